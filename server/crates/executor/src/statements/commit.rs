@@ -17,6 +17,7 @@
 mod locks;
 mod rejections;
 mod request_keys;
+mod retry;
 mod single_group;
 mod stored_response;
 mod unit;
@@ -28,8 +29,7 @@ use std::time::Duration;
 use kalam_engine::first_stale_read;
 use kalam_link_core::SeqId;
 use kalam_model::{
-    ApplyResult, ErrorCode, Feature, RaftGroup, Read, Rejection, RowKey, Scope, Timestamp,
-    WriteCommand,
+    ApplyResult, ErrorCode, Feature, RaftGroup, Read, RowKey, Scope, Timestamp, WriteCommand,
 };
 use kalam_query::request::idempotency::{RequestKey, WriteResult};
 use kalam_query::request::row_locks::RowLocks;
@@ -42,6 +42,7 @@ use kalam_store::{LastSeqs, Slice};
 use super::forwarding;
 use locks::Locks;
 pub(crate) use rejections::check_retryable;
+use retry::{RejectedAttempt, RetryCause};
 pub(crate) use unit::{Attempt, CommitUnit};
 
 /// The maximum number of attempts for a write whose rows change concurrently. The second attempt holds the locks, so it
@@ -181,45 +182,37 @@ async fn run_attempts(
             }
             applied => applied?,
         };
-        match applied {
+        let rejection = match applied {
             ApplyResult::Written(outcome) => return Ok(finish(results, outcome.first_seq)),
             ApplyResult::Replayed { outcome, answer } => {
                 return Ok(finish(WriteResult::decode_all(&answer)?, outcome.first_seq));
             }
             ApplyResult::Done => return unit.ignored(),
-            ApplyResult::Rejected(Rejection::Stale) => {
-                retries.old_rows = OldRows::All;
-                retries
-                    .check_reads(env, &attempt.as_of, &attempt.reads)
-                    .await?;
-            }
-            ApplyResult::Rejected(
-                Rejection::DuplicateKey { .. }
-                | Rejection::DuplicateValues { .. }
-                | Rejection::ForeignKey { .. },
-            ) if attempt.has_run_routines && number + 1 < attempts_max => {}
-            // The next attempt finds the conflicting row. ON CONFLICT then handles it, or a statement that looked for
-            // the row returns another result.
-            ApplyResult::Rejected(Rejection::DuplicateValues { index, .. })
-                if (arbiters.contains(&index) || unit.retries_duplicates(retries.violations))
-                    && number + 1 < attempts_max =>
-            {
-                retries.violations += 1
-            }
-            // Each statement has satisfied the foreign keys before, so the replay finds a conflict.
-            ApplyResult::Rejected(Rejection::ForeignKey { .. })
-                if matches!(unit, CommitUnit::Session { .. }) && retries.violations == 0 =>
-            {
-                retries.violations += 1
-            }
-            ApplyResult::Rejected(rejection) => {
-                check_retryable(rejection, env, key, is_conditional || unit.is_transaction())?;
-            }
+            ApplyResult::Rejected(rejection) => rejection,
             _ => {
                 return Err(Error::internal(
                     "a write returned the result of a DDL command",
                 ));
             }
+        };
+        let rejected = RejectedAttempt {
+            unit: unit.kind(),
+            is_last: number + 1 == attempts_max,
+            has_run_routines: attempt.has_run_routines,
+            is_conditional,
+            arbiters: &arbiters,
+            violations: retries.violations,
+        };
+        match rejected.retry_cause(&rejection) {
+            Some(RetryCause::StaleRead) => {
+                retries.old_rows = OldRows::All;
+                retries
+                    .check_reads(env, &attempt.as_of, &attempt.reads)
+                    .await?;
+            }
+            Some(RetryCause::ConcurrentWrite) => {}
+            Some(RetryCause::Violation) => retries.violations += 1,
+            None => check_retryable(rejection, env, key)?,
         }
         retries.rejections += 1;
     }

@@ -369,7 +369,7 @@ impl Transaction {
         let outcome = match view.overlay.apply(&view.catalog, &sealed.writes, checks)? {
             Ok(outcome) => outcome,
             Err(rejection) => {
-                commit::check_retryable(rejection, env, None, false)?;
+                commit::check_retryable(rejection, env, None)?;
                 return Err(Error::Conflict);
             }
         };

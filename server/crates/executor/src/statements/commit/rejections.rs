@@ -1,4 +1,4 @@
-//! Decides whether a rejected write is retried, and which error the client receives otherwise.
+//! Converts the rejection of a write to the error that the client receives.
 
 use kalam_model::{ApplyResult, Rejection};
 use kalam_query::request::idempotency::RequestKey;
@@ -7,17 +7,14 @@ use kalam_query::write_set::constraint_checks::foreign_key_rejection;
 use kalam_statement::Error;
 use kalam_statement::error::file::FileError;
 
-/// Returns `Ok` if a retry may succeed after this rejection, and the client's error otherwise.
+/// Returns `Ok` if a retry may succeed because the schema or a cascade's rows have changed, and the client's error otherwise.
 pub(crate) fn check_retryable(
     rejection: Rejection,
     env: &StatementEnv<'_>,
     key: Option<&RequestKey>,
-    conditional: bool,
 ) -> Result<(), Error> {
     match rejection {
         Rejection::SchemaChanged { .. } | Rejection::NoSuchTable { .. } => Ok(()),
-        // A concurrent plain INSERT added the key first. The next attempt finds its row, and ON CONFLICT handles it.
-        Rejection::DuplicateKey { .. } if conditional => Ok(()),
         Rejection::DuplicateKey { table, mutation } => {
             let catalog = env.state.engine.catalog();
             // The next attempt reports that the table was dropped.

@@ -14,6 +14,7 @@ use kalam_statement::Error;
 use kalam_statement::output::result::StatementResult;
 use kalam_store::LastSeqs;
 
+use super::retry::UnitKind;
 use crate::statements::dml::{self, PendingResult, Step};
 use crate::statements::schedules;
 use crate::statements::transaction::{StepResult, Transaction, merged, one_request, replay};
@@ -84,11 +85,19 @@ impl<'a> CommitUnit<'a> {
         matches!(self, Self::Statement(step) | Self::ForAllUsers { step, .. } if !matches!(step.statement, Statement::CteWrites(_)))
     }
 
+    pub(super) const fn kind(self) -> UnitKind {
+        match self {
+            Self::Statement(_)
+            | Self::ForAllUsers { .. }
+            | Self::Schedule { .. }
+            | Self::Merged(_) => UnitKind::Autocommit,
+            Self::Request { .. } | Self::Source { .. } => UnitKind::Request,
+            Self::Session { .. } => UnitKind::Session,
+        }
+    }
+
     pub(super) fn is_transaction(self) -> bool {
-        matches!(
-            self,
-            Self::Request { .. } | Self::Source { .. } | Self::Session { .. }
-        )
+        self.kind() != UnitKind::Autocommit
     }
 
     pub(super) const fn can_read_previews(self) -> bool {
@@ -113,19 +122,6 @@ impl<'a> CommitUnit<'a> {
             | Self::Merged(_)
             | Self::Schedule { .. }
             | Self::Request { .. } => Feature::Replication,
-        }
-    }
-
-    /// Returns whether a unique violation causes a retry. A replayed journal checks unique values itself. A transaction
-    /// within one request does not, so it is only retried once.
-    pub(super) fn retries_duplicates(self, earlier_violations: u32) -> bool {
-        match self {
-            Self::Statement(_)
-            | Self::ForAllUsers { .. }
-            | Self::Schedule { .. }
-            | Self::Merged(_) => false,
-            Self::Request { .. } | Self::Source { .. } => earlier_violations == 0,
-            Self::Session { .. } => true,
         }
     }
 

@@ -125,7 +125,7 @@ pub(super) async fn run(
         match env.with_deadline(rewrite.copy_rows(convert)).await?? {
             None => finish(env, &rewrite).await,
             Some(Rejection::DuplicateKey { .. }) => Err(Error::duplicate_key(&target.def, None)),
-            Some(other) => Err(commit::check_retryable(other, env, None, false)
+            Some(other) => Err(commit::check_retryable(other, env, None)
                 .err()
                 .unwrap_or(Error::Conflict)),
         }
