@@ -303,7 +303,11 @@ impl ArrayOperation {
                 let found = positions(items, coerce_literal(value.clone(), element)?).next();
                 found.map_or(Value::Null, |position| count(position as usize))
             }
-            (Self::PositionFrom, [List(items), ..]) if items.is_empty() => Value::Null,
+            (Self::PositionFrom, [List(items), Scalar(value), _])
+                if items.is_empty() || (value.is_null() && !items.iter().any(Value::is_null)) =>
+            {
+                Value::Null
+            }
             (Self::PositionFrom, [List(items), Scalar(value), Scalar(start)]) => {
                 let start =
                     integer(start).ok_or_else(|| wrong_type("an integer as the start", start))?;

@@ -243,7 +243,7 @@ impl Function {
     /// Returns whether the result depends on a timestamp's time zone, so that an instant such as NOW() is passed with one.
     #[must_use]
     pub fn needs_time_zone(&self) -> bool {
-        self.name() == "timezone"
+        matches!(self.name(), "timezone" | "to_char")
             || (self.name().contains("json") && self.parameters.contains(&Kind::Any))
     }
 

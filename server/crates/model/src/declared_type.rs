@@ -8,8 +8,7 @@ use kalam_link_core::{DataType, Value};
 use serde::{Deserialize, Serialize};
 
 use crate::enum_type::EnumType;
-use crate::table::{ColumnDef, ColumnId};
-use crate::table::TableDef;
+use crate::table::{ColumnDef, ColumnId, TableDef};
 
 /// The SQL type of a value whose [`DataType`] only says how it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

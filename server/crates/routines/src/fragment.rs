@@ -182,7 +182,7 @@ pub struct Binding {
 impl Inputs {
     /// Adds a value. `declared` is its type if it is NULL.
     pub fn push(&mut self, hole: usize, value: Value, declared: Option<DataType>) {
-        let data_type = operand_type(&value).or(declared);
+        let data_type = operand_type(&value, declared);
         self.types.push((
             hole,
             InputType {
@@ -239,7 +239,7 @@ impl Inputs {
 
     pub fn resolve(&mut self, index: usize, value: Value) {
         let input = &mut self.types[index].1;
-        (input.data_type, input.is_pending) = (operand_type(&value).or(input.data_type), false);
+        (input.data_type, input.is_pending) = (operand_type(&value, input.data_type), false);
         self.values[index] = value;
         self.size_vector(index);
     }
@@ -384,19 +384,25 @@ impl Hole {
     }
 }
 
-/// Returns the type of a value. A small decimal gets a lower precision, which leaves room for the digits of a quotient.
-fn operand_type(value: &Value) -> Option<DataType> {
+/// Returns the type of a value, or `declared` for NULL. A small decimal gets a low precision, at most the declared one, which
+/// leaves room for the digits of a quotient.
+fn operand_type(value: &Value, declared: Option<DataType>) -> Option<DataType> {
     const WHOLE_DIGITS: u8 = 16;
     if let Value::Decimal(number) = value {
-        let (precision, scale) = (
-            Decimal::PRECISION_MAX.min(WHOLE_DIGITS + number.scale()),
-            number.scale(),
-        );
+        let scale = number.scale();
+        let precision_max = match declared {
+            Some(DataType::Decimal {
+                precision,
+                scale: own,
+            }) if own == scale => precision,
+            _ => Decimal::PRECISION_MAX,
+        };
+        let precision = precision_max.min(WHOLE_DIGITS + scale);
         if number.rescale(precision, scale).is_ok() {
             return Some(DataType::Decimal { precision, scale });
         }
     }
-    value.data_type()
+    value.data_type().or(declared)
 }
 
 /// Returns the expression that converts a [`parameter`] back to its value.

@@ -14,9 +14,8 @@ use super::shared_call::{SharedCall, json_row};
 use super::{Arithmetic, Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::functions::enums::{compares_citext, is_caseless};
-use crate::functions::syntax::string_literal;
-use crate::functions::syntax::{is_bytea_argument, plain_call, rewritten_call};
-use crate::functions::{self, Compatibility, Kind, named};
+use crate::functions::syntax::{is_bytea_argument, plain_call, rewritten_call, string_literal};
+use crate::functions::{self, Compatibility, Kind, named, routine_arguments};
 use crate::scalar_functions::{Function, simple_call};
 use crate::vector_distance::metric_of_function;
 
@@ -187,6 +186,9 @@ impl Compiler<'_> {
                 && (!self.is_stored() || !function.is_portable())
             {
                 value = cast_to(value, DataType::DateTime, OnFailure::Error, ast)?;
+            }
+            if origin == Origin::Unconstrained && function.name() == routine_arguments::NAME {
+                value = self.shared(&functions::casts::NUMERIC_TO_TEXT, vec![value], ast)?;
             }
             if index == 0 && !self.is_stored() {
                 function = for_origin(function, (&value, argument), origin);

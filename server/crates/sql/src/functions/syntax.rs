@@ -35,22 +35,23 @@ pub fn rewritten_call(expr: &Expr) -> Option<PlainCall<'_>> {
         Expr::Cast {
             expr, data_type, ..
         } => {
-            use ast::DataType as T;
+            use ast::{CharacterLength as Length, DataType as T};
             let length = match data_type {
                 T::Char(None) | T::Character(None) => 1,
                 T::Varchar(length) | T::CharVarying(length) | T::CharacterVarying(length) => {
                     match (*length)? {
-                        ast::CharacterLength::IntegerLength { length, .. } => length,
-                        ast::CharacterLength::Max => i32::MAX.unsigned_abs().into(),
+                        Length::IntegerLength { length, .. } => length,
+                        Length::Max => i32::MAX.unsigned_abs().into(),
                     }
                 }
                 _ => return None,
             };
-            let text = cast_to_text(Expr::clone(expr));
-            Some((
-                "left",
-                vec![Cow::Owned(text), Cow::Owned(number(&length.to_string()))],
-            ))
+            let arguments = vec![cast_to_text(Expr::clone(expr)), number(&length.to_string())];
+            if let T::Char(_) | T::Character(_) = data_type {
+                let first = crate::call(Ident::new("left").into(), arguments);
+                return Some(("rtrim", vec![Cow::Owned(Expr::Function(first))]));
+            }
+            Some(("left", arguments.into_iter().map(Cow::Owned).collect()))
         }
         Expr::Function(function) => match simple_call(function) {
             Some((name, arguments)) if name == "age" && arguments.len() == 1 => {

@@ -58,6 +58,13 @@ pub(super) fn prepare_for_shared(name: &str, args: &mut [Operand<'_>]) -> Option
         {
             &FLOAT_TO_CHAR
         }
+        (functions::routine_arguments::NAME, arguments) => {
+            let numerics = arguments
+                .iter_mut()
+                .filter(|own| own.typed.origin == Origin::Unconstrained);
+            numerics.for_each(print);
+            return None;
+        }
         ("concat" | "concat_ws" | "format", parts) => {
             for part in parts {
                 print(part);
