@@ -70,7 +70,7 @@ missing_packages() {
         has ip || echo iproute2
         /usr/bin/python3 -c 'import yaml' 2>/dev/null || echo python3-yaml
     fi
-    if wants docs; then missing python3; fi
+    missing python3
     if wants js || wants ui; then
         has node || echo nodejs
         has npm || echo npm
@@ -210,6 +210,13 @@ rustflags = [\"-C\", \"link-arg=-Wl,-rpath,$(rocksdb_home)/lib\"]"
     [ "$config" = "$(cat "$compiled_config" 2>/dev/null)" ] || echo "$config" >"$compiled_config"
 }
 
+# The wrapper needs GNU tools, so only this script turns it on. .cargo/config.toml includes the file.
+compare_sources() {
+    has sha256sum || return 0
+    [ -e .cargo/wrapper.toml ] || echo 'build.rustc-wrapper = "scripts/record-sources.sh"' >.cargo/wrapper.toml
+    scripts/compare-sources.py "${CARGO_TARGET_DIR:-target}"
+}
+
 node_major() { node --version 2>/dev/null | sed 's/^v//; s/\..*//'; }
 
 # Some distributions ship a Node that is too old. This installs one from the npm registry, for this project only.
@@ -292,6 +299,10 @@ mapfile -t packages < <(missing_packages)
 if wants rust; then
     need_toolchain
     choose_rocksdb
+fi
+
+if wants rust || wants js || wants ui; then
+    compare_sources
 fi
 
 if wants tests; then

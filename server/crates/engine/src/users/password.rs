@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use argon2::Argon2;
 use argon2::password_hash::phc::PasswordHash;
 use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
+use argon2::{Argon2, Params};
 use kalam_model::UserId;
 use kalam_model::user::is_bcrypt;
 use kalam_state::Error;
@@ -186,8 +186,17 @@ impl Passwords {
     }
 }
 
+/// Returns the cost of a new hash. Tests create thousands of accounts, so a development build lets them lower the cost.
+fn hash_cost() -> Params {
+    #[cfg(debug_assertions)]
+    if std::env::var_os("INSECURE_TEST_PASSWORD_HASHES").is_some_and(|value| value == "1") {
+        return Params::new(Params::MIN_M_COST, 1, 1, None).expect("the minimum cost is valid");
+    }
+    Params::DEFAULT
+}
+
 fn hash(password: &str) -> Result<String, Error> {
-    let hash = Argon2::default()
+    let hash = Argon2::from(hash_cost())
         .hash_password(password.as_bytes())
         .map_err(|error| Error::PasswordHash {
             reason: error.to_string(),

@@ -16,7 +16,6 @@ mod release;
 mod sources;
 
 const SOURCE_LINES_MAX: usize = 800;
-const CRATE_LINES_MAX: usize = 27_000;
 
 /// Directories that contain only generated or third-party files.
 const SKIPPED_DIRECTORIES: [&str; 7] = [

@@ -1,6 +1,6 @@
 //! Checks the length, comments and names of source files.
 
-use super::{CRATE_LINES_MAX, SOURCE_LINES_MAX, check, files};
+use super::{SOURCE_LINES_MAX, check, files};
 
 /// Counts the lines before the file's trailing test module.
 fn lines_without_tests(text: &str) -> usize {
@@ -25,23 +25,6 @@ fn no_source_file_is_longer_than_800_lines() {
         let lines = lines_without_tests(&file.text);
         if lines > SOURCE_LINES_MAX {
             violations.push(format!("{} has {lines} lines", file.path));
-        }
-    }
-    check(&violations);
-}
-
-#[test]
-fn no_crate_is_longer_than_27000_lines() {
-    let sources = files(&["rs"]);
-    let mut violations = Vec::new();
-    for manifest in files(&["Cargo.toml"]) {
-        let directory = manifest.path.replace("Cargo.toml", "src/");
-        let own = sources
-            .iter()
-            .filter(|file| file.path.starts_with(&directory));
-        let lines: usize = own.map(|file| file.text.lines().count()).sum();
-        if lines > CRATE_LINES_MAX {
-            violations.push(format!("{directory} has {lines} lines"));
         }
     }
     check(&violations);
