@@ -115,7 +115,10 @@ impl Live {
         }
         let committed = CommitChanges::take(&mut effects);
         let users = effects.users.clone();
+        let odds = if effects.catalog.is_some() { 1 } else { 100 };
+        kalam_state::failpoint::pause(odds);
         self.state.publish(effects);
+        kalam_state::failpoint::pause(odds);
         self.registry.notify_users(&users);
         let Some(committed) = committed else { return };
         match &self.router {
