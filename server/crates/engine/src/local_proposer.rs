@@ -482,6 +482,7 @@ impl Writer {
         }
         let effects = self.applier.finish(&mut batch);
         self.large_writes.drafter.record_commit(&batch);
+        self.live.state.before_commit(&self.store, &effects);
         if !batch.is_empty() {
             let sync = self.sync_mode(&mut batch, &effects);
             batch.commit(sync)?;

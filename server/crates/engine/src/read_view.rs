@@ -11,7 +11,6 @@ use crate::engine::Engine;
 /// The rows and the catalog at one point in time. Cheap to clone.
 #[derive(Clone)]
 pub struct ReadView {
-    /// The rows. The snapshot is taken before the catalog, so that the catalog knows the schema version of every row.
     pub snapshot: Snapshot,
     pub catalog: Arc<Catalog>,
 }
@@ -19,11 +18,8 @@ pub struct ReadView {
 impl ReadView {
     #[inline]
     pub fn now(engine: &Engine) -> Self {
-        let snapshot = engine.snapshot();
-        Self {
-            snapshot,
-            catalog: engine.catalog(),
-        }
+        let (snapshot, catalog) = engine.state.read_view(engine.store());
+        Self { snapshot, catalog }
     }
 
     /// Returns the caller's permissions in this view.

@@ -324,7 +324,7 @@ impl LoadJob {
                 shown,
             } => context.refresh(&subscriber, &feed, &shown)?,
             LoadTask::CheckMemberships(memberships) => {
-                let snapshot = live.store.snapshot();
+                let snapshot = context.snapshot();
                 let have_changed = context.with_permissions(&snapshot, |permissions| {
                     memberships.have_changed(permissions)
                 })?;
@@ -347,6 +347,10 @@ struct JobContext<'a> {
 type Progress = (Vec<Frame>, NextAction);
 
 impl JobContext<'_> {
+    fn snapshot(&self) -> Snapshot {
+        self.live.state.published_snapshot(&self.live.store)
+    }
+
     fn with_permissions<T>(
         &self,
         snapshot: &Snapshot,
@@ -380,7 +384,7 @@ impl JobContext<'_> {
                 .current_rows(table, self.scan_control.now)
                 .map(TableSnapshot::System)
                 .map_err(|error| LoadError::SystemTable(error).into()),
-            _ => Ok(TableSnapshot::Stored(self.live.store.snapshot())),
+            _ => Ok(TableSnapshot::Stored(self.snapshot())),
         }
     }
 }

@@ -29,7 +29,7 @@ pub(crate) const POSTGRES_TRANSPORT: &str = "postgres";
 pub struct Live {
     pub(crate) registry: Arc<SubscriptionRegistry>,
     pub(crate) store: Store,
-    pub(crate) state: Arc<NodeState>,
+    pub state: Arc<NodeState>,
     /// The routing thread. Without one, commits are routed on the thread that publishes them.
     router: Option<Router>,
     pub(crate) system_tables: OnceLock<Arc<SystemTablePoller>>,

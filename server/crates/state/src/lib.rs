@@ -16,7 +16,8 @@
 //! | `concurrency` | Per-key semaphores, blocking work, and tasks that restart after a panic. |
 //! | `cluster` | The `Cluster` trait: linearizable reads, the leader, and calls to other nodes. |
 //! | `fresh_ids` | The values of `SNOWFLAKE_ID()` and the other functions that generate ids. |
-//! | `injected_bugs`, `failpoint` | Bugs that tests inject to prove that they would detect them. |
+//! | `failpoint` | Random pauses with which the stress test widens races. |
+//! | `injected_bugs` | Bugs that tests inject to prove that they would detect them. |
 //! | `options` | The settings that an engine is opened with. |
 //! | `error` | The error type of this crate, `kalam-live`, `kalam-jobs` and `kalam-engine`. |
 

@@ -15,7 +15,8 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwap;
 use kalam_model::{SeqId, TableNumber, UserId};
 use kalam_store::worker::Signal;
-use parking_lot::Mutex;
+use kalam_store::{Snapshot, Store};
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 pub use account_last_seen::LAST_SEEN_RESOLUTION_MS;
@@ -39,6 +40,9 @@ use user_cache::UserCache;
 /// The shared in-memory state of a node. [`publish`](Self::publish) applies the effects of a commit to it.
 pub struct NodeState {
     catalog: ArcSwap<Catalog>,
+    /// The rows that belong to `catalog`, while the commit of the next catalog is in flight. `catalog` changes only under
+    /// the write lock.
+    rows_before_change: RwLock<Option<Snapshot>>,
     pub users: UserCache,
     pub policy_cache: Arc<PolicyCache>,
     pub injected_bugs: InjectedBugs,
@@ -73,6 +77,7 @@ impl NodeState {
         let injected_bugs = InjectedBugs::default();
         Self {
             catalog: ArcSwap::new(catalog),
+            rows_before_change: RwLock::default(),
             users: UserCache::new(),
             policy_cache: Arc::new(PolicyCache::new(injected_bugs.clone())),
             injected_bugs,
@@ -98,6 +103,36 @@ impl NodeState {
     #[inline]
     pub fn catalog(&self) -> Arc<Catalog> {
         self.catalog.load_full()
+    }
+
+    /// Returns a cluster snapshot and the catalog of the same commit (I4). It never waits for a commit.
+    #[inline]
+    pub fn read_view(&self, store: &Store) -> (Snapshot, Arc<Catalog>) {
+        let held = self.rows_before_change.read();
+        (store.cluster_snapshot_at(held.as_ref()), self.catalog())
+    }
+
+    /// Returns a snapshot of this node that is not newer than the catalog which a later call gets.
+    pub fn published_snapshot(&self, store: &Store) -> Snapshot {
+        let held = self.rows_before_change.read();
+        held.clone().unwrap_or_else(|| store.snapshot())
+    }
+
+    /// Hides a commit that changes the catalog from readers until it is published. Call it before the commit.
+    #[inline]
+    pub fn before_commit(&self, store: &Store, effects: &Effects) {
+        if effects.catalog.is_some() {
+            *self.rows_before_change.write() = Some(store.snapshot());
+        }
+    }
+
+    /// Makes the rows of an installed Raft snapshot visible together with their catalog.
+    pub fn unfreeze(&self, store: &Store, effects: &Effects) {
+        let _switching = self.rows_before_change.write();
+        if let Some(catalog) = &effects.catalog {
+            self.catalog.store(Arc::clone(catalog));
+        }
+        store.unfreeze();
     }
 
     /// Returns the users whose data has been purged since the last call, or `None` if they are unknown.
@@ -141,7 +176,9 @@ impl NodeState {
             self.streams
                 .lock()
                 .retain(|table, _| catalog.table_by_number(*table).is_some());
+            let mut held = self.rows_before_change.write();
             self.catalog.store(Arc::clone(catalog));
+            *held = None;
         }
         self.usage
             .publish(&effects.usage_changes, effects.group, effects.last_seq);

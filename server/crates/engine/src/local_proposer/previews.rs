@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak, mpsc as sync_mpsc};
 use std::time::{Duration, Instant};
 
 use kalam_model::Command;
-use kalam_state::Error;
+use kalam_state::{Catalog, Error};
 use kalam_store::Snapshot;
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, mpsc, oneshot};
@@ -23,6 +23,7 @@ const OPEN_TIME_MAX: Duration = Duration::from_millis(2);
 /// A snapshot that includes writes which are applied but not yet durable.
 pub struct Preview {
     pub snapshot: Snapshot,
+    pub catalog: Arc<Catalog>,
     pub(crate) hold: Option<BatchHold>,
     is_durable: Arc<DurableFlag>,
     health: Health,
@@ -157,6 +158,7 @@ impl Writer {
             for request in requests {
                 let _ = request.send(Preview {
                     snapshot: preview.clone(),
+                    catalog: self.live.state.catalog(),
                     hold: Some(hold.clone()),
                     is_durable: Arc::clone(&is_durable),
                     health: self.health.clone(),

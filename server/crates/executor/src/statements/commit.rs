@@ -279,14 +279,14 @@ impl Retries {
             env.state.transactions.count_replay();
         }
         if self.locks.can_release() {
-            let evaluation = unit.evaluate(env, self.locks.preview(env));
+            let evaluation = unit.evaluate(env, self.locks.preview());
             let limited = Box::pin(tokio::time::timeout(LOCKED_TIME_MAX, evaluation));
             if let Ok(evaluated) = limited.await {
                 return evaluated;
             }
             self.locks.release();
         }
-        unit.evaluate(env, self.locks.preview(env)).await
+        unit.evaluate(env, self.locks.preview()).await
     }
 
     /// Completes the attempt's write set and locks its keys. Returns whether the attempt depends on any key, or `None`
@@ -304,7 +304,7 @@ impl Retries {
         let dependencies = write_set.key_dependencies();
         if !dependencies.is_empty() && !self.locks.cover(&dependencies) {
             self.locks.extend(env, &dependencies).await?;
-            let preview = self.locks.preview(env).map(|view| view.snapshot);
+            let preview = self.locks.preview().map(|view| view.snapshot);
             if !write_set.is_still_live(&preview.unwrap_or_else(|| env.state.engine.snapshot()))? {
                 return Ok(None);
             }
@@ -329,7 +329,7 @@ impl Retries {
         }
         let stale = first_stale_read(&env.state.engine.snapshot(), |scope| as_of.of(scope), reads)?;
         // Another attempt on the same preview would be stale again.
-        if stale.is_some() && self.locks.preview(env).is_some() {
+        if stale.is_some() && self.locks.preview().is_some() {
             self.locks.finish().await?;
         }
         if let Some(Read::Rows(read)) = stale {

@@ -82,7 +82,7 @@ impl JobContext<'_> {
         let query = parsed.bind(&table.def, params, &self.client.caller.user)?;
         let limit = check_limit(&query)?;
         let policy = if self.client.caller.is_subject_to_policies(&table.def) {
-            let loaded = self.with_permissions(&self.live.store.snapshot(), |permissions| {
+            let loaded = self.with_permissions(&self.snapshot(), |permissions| {
                 let loading = FeedPolicy::load(permissions, query.predicate.as_ref(), &table.def);
                 self.scan_control.wait(loading)
             });

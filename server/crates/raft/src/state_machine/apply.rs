@@ -122,6 +122,7 @@ impl<E: Environment> Worker<E> {
         let effects = self.applier.finish(&mut batch);
         self.state.write_position(&mut batch, self.applier.group());
         self.drafter.record_commit(&batch);
+        live.state.before_commit(&self.store, &effects);
         self.environment.commit(batch)?;
         live.committed(effects);
         for (token, log_index) in self.marks.drain(..) {

@@ -229,13 +229,12 @@ impl<E: Environment> Worker<E> {
                 .user_groups()
                 .for_each(|group| store.set_remote(layout, group, true));
         }
-        // The catalog is published first, because it must know the schema version of every visible row.
         let effects = self
             .applier
             .reload(&self.store.latest_snapshot())
             .map_err(io::Error::other)?;
+        self.outputs.live.state.unfreeze(&self.store, &effects);
         self.outputs.live.committed(effects);
-        self.store.unfreeze();
         self.outputs.live.snapshot_installed(layout, group);
         self.state = staged.state;
         self.has_member_changes = true;

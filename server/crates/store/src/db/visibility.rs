@@ -26,8 +26,16 @@ impl Store {
 
     /// Works like [`snapshot`](Self::snapshot), but reads the user groups that this node does not serve from other nodes.
     pub fn cluster_snapshot(&self) -> Snapshot {
+        self.cluster_snapshot_at(None)
+    }
+
+    /// Works like [`cluster_snapshot`](Self::cluster_snapshot), but reads this node's keys from `local` if that is given.
+    pub fn cluster_snapshot_at(&self, local: Option<&Snapshot>) -> Snapshot {
         let visibility = self.visibility();
-        let snapshot = self.visible_snapshot(visibility.as_deref());
+        let snapshot = local.map_or_else(
+            || self.visible_snapshot(visibility.as_deref()),
+            Snapshot::clone,
+        );
         match visibility
             .as_ref()
             .and_then(|visibility| visibility.remote.as_ref())

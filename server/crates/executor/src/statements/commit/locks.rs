@@ -41,11 +41,11 @@ impl Locks {
     }
 
     /// Returns the view with the uncommitted writes of the locks' previous owners, if there are any.
-    pub fn preview(&self, env: &StatementEnv<'_>) -> Option<ReadView> {
+    pub fn preview(&self) -> Option<ReadView> {
         let preview = self.held.as_ref().and(self.preview.as_ref())?;
         Some(ReadView {
             snapshot: preview.snapshot.clone(),
-            catalog: env.state.engine.catalog(),
+            catalog: preview.catalog.clone(),
         })
     }
 

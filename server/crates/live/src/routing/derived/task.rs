@@ -230,7 +230,7 @@ impl FeedTask {
         self.feed.begin_run();
         self.registry.derived.runs.fetch_add(1, Ordering::Relaxed);
         let (snapshot, log) = (
-            self.store.snapshot(),
+            self.state.published_snapshot(&self.store),
             ReadLog::new(ReadTracking::Everything),
         );
         // This precedes the query, which reads the clock later and so sees no older row.
