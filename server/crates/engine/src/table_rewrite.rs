@@ -1,8 +1,8 @@
 //! Replaces all rows of a table atomically, however many there are.
 //!
-//! 1. A *staging table* with the new definition is created. From then on, the engine admits no write to the original table.
-//! 2. A schema version of the original rejects the writes that were already admitted.
-//! 3. The staging table is filled, with one commit per batch.
+//! 1. A *staging table* with the new definition is created. From then on, writes to the original table wait.
+//! 2. A schema version *freezes* the original: `apply` rejects its writes, in every group.
+//! 3. The staging table is filled, with one commit per batch. A schema version then tells each group that it has all rows.
 //! 4. One command gives it the name, the policies and the references of the original, which is dropped.
 //!
 //! Until the last step, dropping the staging table undoes everything. After a crash, the startup of a single node or the
@@ -56,7 +56,7 @@ impl TableRewrite {
     pub async fn begin(
         engine: &Arc<Engine>,
         old: &Arc<Table>,
-        new: TableDef,
+        mut new: TableDef,
         indexes: Vec<IndexDef>,
         source: RowSource,
     ) -> Result<Self, Error> {
@@ -65,6 +65,8 @@ impl TableRewrite {
         if engine.catalog().is_being_rewritten(old.def.number) {
             return Err(Error::BeingRewritten(old.def.id.clone()));
         }
+        new.options.frozen_by = None;
+        new.rewrite_history_mut();
         let staging = engine
             .create_table(staging_definition(engine, &old.def, &new, source)?, indexes)
             .await?;
@@ -78,6 +80,7 @@ impl TableRewrite {
         };
         let mut barrier = TableDef::clone(&old.def);
         barrier.schema_version += 1;
+        barrier.options.frozen_by = Some(rewrite.staging.def.number);
         let frozen = engine.alter_table(barrier).await;
         match frozen.and_then(|frozen| check_groups(engine, &old.def).map(|()| frozen)) {
             Ok(frozen) if frozen.indexes == old.indexes => {
@@ -109,6 +112,11 @@ impl TableRewrite {
 
     /// Replaces the original table with the staging table, and returns the result.
     pub async fn finish(&self) -> Result<Arc<Table>, Error> {
+        let filled = TableDef {
+            schema_version: TableReplacement::FILLED_VERSION,
+            ..TableDef::clone(&self.staging.def)
+        };
+        self.engine.alter_table(filled).await?;
         for _ in 0..ATTEMPTS_MAX {
             let command = MetaCommand::ReplaceTable(Box::new(self.replacement()?));
             match self.engine.meta(command).await? {
@@ -136,7 +144,7 @@ impl TableRewrite {
         self.engine.check_policy_columns(old, &self.new)?;
         let mut table = TableDef {
             number: staging.number,
-            schema_version: staging.schema_version + 1,
+            schema_version: TableReplacement::FILLED_VERSION + 1,
             updated_at: now,
             ..self.new.clone()
         };

@@ -72,7 +72,6 @@ features! {
         ExtendedRoutines 17 20 "routines with `OUT` arguments, `FOREACH`, arrays, intervals or vectors without a size"
         CallsPerRow 17 20 "routines and views that call a function for each row"
         QueryExpressions 17 20 "more expressions in defaults and CHECK constraints"
-        TableRewrites 18 21 "table rewrites"
         IndexChanges 18 21 "`ALTER INDEX`, `USING INDEX` and renaming a UNIQUE constraint"
         GeneralForeignKeys 18 21 "`DEFERRABLE` and foreign keys to unique columns"
         GeneratedColumns 18 21 "generated columns and routines as defaults"
@@ -85,6 +84,7 @@ features! {
         UuidUsers 18 21 "UUID columns as owner columns or as the user columns of policies"
         EmailPolicies 18 21 "`auth.email()` in policies"
         MemberSettings 19 1 "`cluster.zone` and `cluster.replicas`"
+        TableRewrites 20 22 "table rewrites"
     }
     Internal {
         ColdTier 1 2 "segments and storages"
@@ -109,6 +109,7 @@ features! {
         PartialErasure 15 1 "erasing files while a purge is blocked"
         NewerRefreshTokens 15 1 "refresh tokens that are newer than their family"
         RebuildingParentIndexes 15 1 "foreign keys whose index is being rebuilt"
+        StagingTables 18 21 "staging tables, without the write barrier and the history of a rewrite"
         ExpiredReaders 19 1 "asking the leader for the nodes whose read index has expired"
     }
 }

@@ -235,9 +235,24 @@ pub struct TableOptions {
     pub on_purge: Option<OnPurge>,
     #[serde(default, skip_serializing_if = "OwnerCheck::is_caller")]
     pub owner_check: OwnerCheck,
-    /// Set in the staging table of a rewrite. The table with this number accepts no writes while the staging table exists.
+    /// In the staging table of a rewrite, the original table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<TableNumber>,
+    /// The staging table of the latest rewrite. `apply` rejects writes while a table with that number exists, which is
+    /// until the rewrite is cancelled or this table is dropped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub frozen_by: Option<TableNumber>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rewrites: Option<Box<RewriteHistory>>,
+}
+
+/// The link from a rewritten table to its predecessors, with which backups and outdated replicas are matched to it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RewriteHistory {
+    /// The table's number before its first rewrite.
+    pub origin: TableNumber,
+    /// How often a USING expression has replaced the values of each column.
+    pub conversions: BTreeMap<ColumnId, u32>,
 }
 
 impl TableOptions {
@@ -271,6 +286,8 @@ impl Default for TableOptions {
             on_purge: None,
             owner_check: OwnerCheck::Caller,
             replaces: None,
+            frozen_by: None,
+            rewrites: None,
         }
     }
 }

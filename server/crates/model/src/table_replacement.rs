@@ -1,11 +1,13 @@
-//! The last step of a table rewrite, in which a staging table takes the place of the original.
+//! The replacement of a table by the staging table of its rewrite, and the identity that the two share.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use crate::constraint::ConstraintRule;
 use crate::index::IndexNumber;
 use crate::policy::Conjunction;
-use crate::table::{TableDef, TableNumber};
+use crate::table::{ColumnId, RewriteHistory, TableDef, TableNumber};
 
 /// The atomic replacement of a table. It is stale if a definition that it was derived from has changed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -22,9 +24,46 @@ pub struct TableReplacement {
 impl TableReplacement {
     /// The setting that running rewrites keep changing. A staging table is abandoned if the value stays the same.
     pub const HEARTBEAT_SETTING: &str = "table_rewrite_heartbeat";
+
+    /// The schema version that a staging table gets after its last row. A replica that has this version has all rows.
+    pub const FILLED_VERSION: u32 = 2;
 }
 
 impl TableDef {
+    /// Returns whether both definitions describe one table, which may have been renamed or rewritten in between. A
+    /// staging table is not yet that table.
+    #[must_use]
+    pub fn is_same_table(&self, other: &Self) -> bool {
+        let identity = |def: &Self| {
+            let origin = def
+                .options
+                .rewrites
+                .as_ref()
+                .map_or(def.number, |own| own.origin);
+            (origin, def.created_at, def.options.replaces)
+        };
+        identity(self) == identity(other)
+    }
+
+    /// Returns the history of rewrites, and starts it if there is none.
+    pub fn rewrite_history_mut(&mut self) -> &mut RewriteHistory {
+        self.options.rewrites.get_or_insert_with(|| {
+            Box::new(RewriteHistory {
+                origin: self.number,
+                conversions: BTreeMap::new(),
+            })
+        })
+    }
+
+    /// Returns how often a USING expression has replaced the values of a column.
+    #[must_use]
+    pub fn conversions_of(&self, column: ColumnId) -> u32 {
+        let history = self.options.rewrites.as_ref();
+        history
+            .and_then(|own| own.conversions.get(&column).copied())
+            .unwrap_or(0)
+    }
+
     /// Redirects the foreign keys and the policies' subqueries that refer to `old`. Returns whether there are any.
     pub fn redirect_references(&mut self, old: TableNumber, new: TableNumber) -> bool {
         let mut is_changed = false;

@@ -26,7 +26,7 @@ use kalam_model::{
     PolicyFilter, PolicyPurpose, Scope, SeqId, TableDef, TableNumber, Timestamp, UserId,
 };
 use kalam_store::system_records::USERS;
-use kalam_store::{Reader as _, Slice, SliceReader, Snapshot};
+use kalam_store::{Reader as _, Slice, SliceReader, Snapshot, raft_groups};
 
 pub use memberships::as_type;
 
@@ -75,6 +75,12 @@ impl Permissions<'_> {
         let hidden = |_| Error::TableNotFound(table.def.id.clone());
         let scope = self.caller.may_read(&table.def).map_err(hidden)?;
         let slice = Slice::new(table.def.number, &scope);
+        if table.def.options.rewrites.is_some() && table.def.options.replaces.is_none() {
+            let group = raft_groups::owner(self.snapshot, &slice)?;
+            if raft_groups::lacks_rewritten_rows(self.snapshot, group, slice.table())? {
+                return Err(Error::Lagging);
+            }
+        }
         let reader = SliceReader::new(self.snapshot, &table.layouts, slice, now);
         Ok(reader.with_policy_filter(self.policy_filter(&table.def, PolicyPurpose::Read).await?))
     }

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use kalam_model::{GroupId, GroupLayout, Placement, RaftGroup, Scope, SeqId, TableNumber};
+use kalam_model::{
+    GroupId, GroupLayout, Placement, RaftGroup, Scope, SeqId, TableNumber, TableReplacement,
+};
 
 use crate::cluster_records::MEMBERS;
 use crate::raft_records::RaftKey;
-use crate::system_records::{EmptyKey, LAST_SEQ, Space, TRUNCATIONS};
+use crate::system_records::{EmptyKey, LAST_SEQ, SCHEMAS, Space, TRUNCATIONS};
 use crate::{Batch, Error, Family, Outbox, Reader, Slice, key_encoding};
 
 /// The layout of a cluster that has been split.
@@ -53,6 +55,20 @@ pub fn delete_layout(batch: &mut Batch) -> Result<(), Error> {
 pub fn is_stored_elsewhere(reader: &impl Reader, scope: &Scope) -> Result<bool, Error> {
     let group = layout(reader)?.group_of(scope);
     Ok(!group.is_main() && LAST_SEQ.get(reader, &group.data())?.is_none())
+}
+
+/// Returns whether the replica of a user group may lack rows that a rewrite has copied to this table.
+pub fn lacks_rewritten_rows(
+    reader: &impl Reader,
+    group: GroupId,
+    table: TableNumber,
+) -> Result<bool, Error> {
+    if group == GroupId::LOCAL {
+        return Ok(false);
+    }
+    let [from, to] = [TableReplacement::FILLED_VERSION, u32::MAX]
+        .map(|version| SCHEMAS.key(&(group, table, version)));
+    Ok(reader.first(Family::Meta, &from..&to)?.is_none())
 }
 
 /// Returns the data group that owns a slice.

@@ -7,6 +7,7 @@ mod failed_messages;
 mod imported_schemas;
 mod integrity;
 mod postgres_schemas;
+mod rewrite_history;
 
 use std::fs;
 use std::path::Path;

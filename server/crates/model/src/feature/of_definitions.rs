@@ -34,7 +34,11 @@ impl TableDef {
             (!options.sequences.is_empty(), F::Sequences),
             (keys().any(|key| key.on_update.is_some()), F::UpdateActions),
             (self.has_char_column(), F::CharColumns),
-            (options.replaces.is_some(), F::TableRewrites),
+            (options.replaces.is_some(), F::StagingTables),
+            (
+                options.rewrites.is_some() || options.frozen_by.is_some(),
+                F::TableRewrites,
+            ),
             (!options.owner_check.is_caller(), F::OwnerCheck),
             (has_uuid_owner, F::UuidUsers),
             (has_general_key, F::GeneralForeignKeys),

@@ -61,7 +61,7 @@ impl Applier {
         {
             return Err(Rejection::Stale.into());
         }
-        batch.use_feature(Feature::TableRewrites)?;
+        batch.use_feature(Feature::StagingTables)?;
         system_records::TABLES.delete(batch, &staging.def.id);
         delete_numbered_records(batch, change.old)?;
         for def in versions() {

@@ -258,7 +258,10 @@ impl Applier {
             .schemas
             .get(&table)
             .ok_or(Rejection::NoSuchTable { table })?;
-        if layouts.current().schema_version != write.schema_version {
+        let def = layouts.current();
+        let is_frozen =
+            (def.options.frozen_by).is_some_and(|staging| self.schemas.contains_key(&staging));
+        if def.schema_version != write.schema_version || is_frozen {
             return Err(Rejection::SchemaChanged { table });
         }
         if write.authors.is_empty() && !self.topic_sources.of_table(table).is_empty() {

@@ -11,7 +11,7 @@ async fn i11_each_feature_of_format_21_upgrades_the_database() {
             "ALTER TABLE t ADD FOREIGN KEY (id) REFERENCES t DEFERRABLE",
             21,
         ),
-        ("ALTER TABLE t ALTER name TYPE INT USING length(name)", 21),
+        ("ALTER TABLE t ALTER name TYPE INT USING length(name)", 22),
         (
             "ALTER TABLE t SET TBLPROPERTIES (OWNER_COLUMN = 'id', ON_PURGE = 'DELETE')",
             21,
