@@ -417,3 +417,34 @@ async fn a_restore_leaves_out_the_rows_whose_retention_period_has_passed() {
     assert_eq!(ids().await, json!([[1], [2]]));
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_follows_a_rewritten_table_but_undoes_no_conversion() {
+    let node = TestNode::start().await;
+    set_up(&node).await;
+    node.sql_ok(
+        "root",
+        "CREATE USER TABLE items (id INT PRIMARY KEY, price INT)",
+    )
+    .await;
+    node.sql_ok(
+        "ann",
+        "INSERT INTO notes VALUES (1, 'saved'); INSERT INTO items VALUES (1, 5)",
+    )
+    .await;
+    let dir = back_up(&node).await;
+    node.sql_ok("ann", "DELETE FROM notes").await;
+    let changes = "ALTER TABLE items ALTER price TYPE BIGINT USING price * 100;
+        ALTER TABLE notes RENAME COLUMN body TO title; ALTER TABLE notes RENAME TO posts;
+        ALTER TABLE posts ADD COLUMN loud TEXT GENERATED ALWAYS AS (upper(title)) STORED";
+    node.sql_ok("root", changes).await;
+    assert_eq!(
+        restore(&node, &dir).await,
+        json!([1, 0, 0, "default.items (converted after the backup)"])
+    );
+    assert_eq!(
+        rows(&node, "ann", "SELECT title, loud, price FROM posts, items").await,
+        json!([["saved", "SAVED", "500"]])
+    );
+    node.stop().await;
+}

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures::executor::block_on;
 use kalam_engine::ForeignKeyLink;
-use kalam_engine::{Catalog, Engine, Table};
+use kalam_engine::{Catalog, Engine, ReadView, Table};
 use kalam_model::{
     ColumnDef, Constraint, IndexDef, IndexState, Row, RowKey, Scope, SeqId, SeqRange, TableDef,
     TableKind, TableNumber, Timestamp, UserId, Value,
@@ -53,11 +53,14 @@ pub(super) fn match_tables(
     backup: &Snapshot,
     user: &UserId,
 ) -> Result<(Vec<TablePair>, Vec<String>), UserDataError> {
-    let (snapshot, catalog) = (engine.snapshot(), engine.catalog());
-    let is_user_table = |table: &&Arc<Table>| table.def.kind == TableKind::User;
+    let ReadView { snapshot, catalog } = ReadView::now(engine);
+    // A staging table has only a part of its rows.
+    let is_restorable =
+        |def: &TableDef| def.kind == TableKind::User && def.options.replaces.is_none();
+    let is_user_table = |table: &&Arc<Table>| is_restorable(&table.def);
     let (mut pairs, mut skipped) = (Vec::new(), Vec::new());
     let mut saved = TABLES.all(backup)?;
-    saved.retain(|def| def.kind == TableKind::User);
+    saved.retain(is_restorable);
     for def in &saved {
         let Some(layouts) = cold_tier::layouts(backup, def.number)? else {
             continue;
@@ -69,7 +72,8 @@ pub(super) fn match_tables(
             }
             continue;
         };
-        if let Some(sources) = column_sources(table, layouts.current())? {
+        let is_converted = is_converted_since(&table.def, def);
+        if !is_converted && let Some(sources) = column_sources(table, layouts.current())? {
             pairs.push(TablePair {
                 table: Arc::clone(table),
                 user: user.clone(),
@@ -82,7 +86,12 @@ pub(super) fn match_tables(
                 parents: RefCell::default(),
             });
         } else if has_rows(&rows)? || has_rows(&reader(&snapshot, &table.layouts, user))? {
-            skipped.push(format!("{} (different key or column types)", def.id));
+            let reason = if is_converted {
+                "converted after the backup"
+            } else {
+                "different key or column types"
+            };
+            skipped.push(format!("{} ({reason})", def.id));
         }
     }
     let successors = saved
@@ -100,20 +109,30 @@ pub(super) fn match_tables(
 }
 
 /// Returns the current table that corresponds to `def`, one of the `saved` tables of the backup. That is the same table,
-/// even if it was renamed. If it was dropped, it is a table with its name that was created after the backup.
+/// even if it was renamed or rewritten. If it was dropped, it is a table with its name that was created after the backup.
 fn successor<'a>(
     catalog: &'a Catalog,
     saved: &[TableDef],
     def: &TableDef,
 ) -> Option<&'a Arc<Table>> {
-    let is_same = |table: &Table, def: &TableDef| {
-        (table.def.number, table.def.created_at) == (def.number, def.created_at)
-    };
-    let same = catalog.table_by_number(def.number);
-    same.filter(|table| is_same(table, def)).or_else(|| {
+    let same = catalog.tables().find(|table| table.def.is_same_table(def));
+    same.or_else(|| {
         let namesake = catalog.table(&def.id);
-        namesake.filter(|table| !saved.iter().any(|other| is_same(table, other)))
+        namesake.filter(|table| !saved.iter().any(|other| table.def.is_same_table(other)))
     })
+}
+
+/// Returns whether the values of a column may mean something else than in the backup.
+fn is_converted_since(current: &TableDef, saved: &TableDef) -> bool {
+    if !current.is_same_table(saved) {
+        // A rewrite in storage format 21 kept the time of creation, but no history.
+        return current.created_at == saved.created_at;
+    }
+    let mut kept = saved
+        .columns
+        .iter()
+        .filter_map(|column| current.column(column.id));
+    kept.any(|column| current.conversions_of(column.id) != saved.conversions_of(column.id))
 }
 
 impl TablePair {
@@ -352,10 +371,12 @@ fn column_sources(
             def.updated_at,
         )
     };
-    let is_ancestor = table
-        .history
-        .iter()
-        .any(|def| version(def) == version(saved));
+    let is_rewritten = table.def.is_same_table(saved) && table.def.number > saved.number;
+    let is_ancestor = is_rewritten
+        || table
+            .history
+            .iter()
+            .any(|def| version(def) == version(saved));
     let source_of = |column: &ColumnDef| {
         if is_ancestor {
             saved.position_of(column.id)
