@@ -31,10 +31,13 @@ pub fn outdated_tables(snapshot: &Snapshot, group: RaftGroup) -> Result<Vec<Tabl
     if received >= Outbox::read(snapshot, RaftGroup::MAIN)?.end() {
         return Ok(outdated);
     }
+    let copies = SCHEMAS.under(snapshot, &group.data())?;
     for table in TABLES.all(snapshot)? {
-        let copies = SCHEMAS.under(snapshot, &(group.data(), table.number))?;
-        if let Some(version) = copies.iter().map(|copy| copy.schema_version).max()
-            && (version < table.schema_version
+        let versions = copies.iter().filter(|copy| copy.is_same_table(&table));
+        if let Some(version) = versions
+            .map(|copy| (copy.number, copy.schema_version))
+            .max()
+            && (version < (table.number, table.schema_version)
                 || !stale_indexes(snapshot, group, table.number)?.is_empty())
         {
             outdated.push(table.id);
@@ -61,7 +64,7 @@ pub fn recovery_warnings(catalog: &Catalog, outdated: &[TableId]) -> Vec<String>
         }));
         warnings.extend(displaced_rows::tables_of(catalog, def).map(|other| {
             format!(
-                "rows of `{id}` without a unique primary key were moved to `{}`",
+                "rows of `{id}` that have missed a rewrite or lack a unique primary key were moved to `{}`",
                 other.def.id
             )
         }));
@@ -84,7 +87,19 @@ pub fn recover_group(
     );
     let is_behind = replica.definitions_received() < Some(main.outbox.end());
     Arc::make_mut(&mut replica.outbox).skip_to_main_group(batch, &main.outbox)?;
-    let (purges, mut required) = (purges_of_accounts(batch)?, Vec::new());
+    // A running rewrite must not finish, because the replica may lack rows that it has copied.
+    let staging = main
+        .catalog
+        .staging_tables()
+        .filter(|table| !table.def.has_one_scope());
+    let mut required = Vec::from_iter(staging.map(|table| MetaCommand::DropTable {
+        id: table.def.id.clone(),
+        number: table.def.number,
+    }));
+    if !required.is_empty() {
+        return Ok(required);
+    }
+    let purges = purges_of_accounts(batch)?;
     replica.purge_requests(batch, &purges)?;
     if is_behind {
         if let Some(buckets) = main.cluster_buckets.clone() {

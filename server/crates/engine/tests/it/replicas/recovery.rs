@@ -6,8 +6,8 @@ use kalam_engine::{Applier, Engine, EngineOptions, Table, outdated_tables, recov
 use kalam_model::member::CLUSTER_LEVEL;
 use kalam_model::{
     ApplyResult, ColumnId, Command, DataType, IndexDef, IndexOrigin, MetaCommand, Mutation,
-    Namespace, RaftGroup, RequestRecord, Row, SeqId, SeqRange, Slot, TableDef, TableKind,
-    TableNumber, UserRecord, Value, WriteOutcome,
+    Namespace, RaftGroup, Rejection, RequestRecord, Row, SeqId, SeqRange, Slot, TableDef,
+    TableKind, TableNumber, TableReplacement, UserRecord, Value, WriteOutcome,
 };
 use kalam_segment::{block_on, file_names};
 use kalam_state::recover_group;
@@ -97,6 +97,39 @@ impl LostGroup {
             table.columns.pop();
             table.primary_key = vec![ColumnId(1)];
         });
+    }
+
+    /// Creates the staging table `s`, and freezes `t`.
+    fn begin_rewrite(&mut self) {
+        let mut table = TableDef::clone(&self.table("t").def);
+        table.rewrite_history_mut();
+        (table.id.name, table.options.replaces) = ("s".into(), Some(table.number));
+        self.change(MetaCommand::CreateTable { table });
+        let staging = self.table("s").def.number;
+        self.alter(|table| table.options.frozen_by = Some(staging));
+    }
+
+    fn finish_rewrite(&mut self) {
+        let (old, mut table) = (self.table("t"), TableDef::clone(&self.table("s").def));
+        (table.id, table.options.replaces, table.schema_version) = (old.def.id.clone(), None, 2);
+        self.change(MetaCommand::ReplaceTable(Box::new(TableReplacement {
+            old: old.def.number,
+            old_version: old.def.schema_version,
+            old_indexes: old.indexes.iter().map(|index| index.number).collect(),
+            table,
+            dependents: Vec::new(),
+        })));
+    }
+
+    fn try_insert(&mut self, table: &TableDef) -> ApplyResult {
+        let row = Row(vec![
+            Value::Null,
+            Value::Text("late".to_owned()),
+            Value::BigInt(999),
+        ]);
+        let mut part = table_write(table.number, &alice(), vec![Mutation::Insert { row }]);
+        part.schema_version = table.schema_version;
+        (self.node).apply(self.group, Command::Write(write(at(1), vec![part])))
     }
 
     fn insert(&mut self, rows: &[(Option<i64>, &str)], first_key: i64) {
@@ -280,4 +313,49 @@ fn a_purged_user_leaves_no_stored_response_and_is_erased_again() {
     let stored = idempotent_requests::get(&store.snapshot(), request.slot, &id, "r");
     assert_eq!(stored.unwrap(), None);
     assert_eq!(erased_users::unerased(&store.snapshot()).unwrap(), [id]);
+}
+
+#[test]
+fn i12_a_write_cannot_overtake_the_end_of_a_rewrite() {
+    let mut lost = LostGroup::with_rows(&[(Some(1), "cold")], &[(Some(2), "hot")]);
+    lost.begin_rewrite();
+    lost.node.relay();
+    let frozen = lost.table("t");
+    lost.finish_rewrite();
+    let table = frozen.def.number;
+    assert_eq!(
+        lost.try_insert(&frozen.def),
+        ApplyResult::Rejected(Rejection::SchemaChanged { table })
+    );
+}
+
+#[test]
+fn the_rows_of_a_missed_rewrite_are_kept_once_in_a_named_table() {
+    for has_seen_start in [false, true] {
+        let mut lost = LostGroup::with_rows(&[(Some(1), "cold")], &[(Some(2), "hot")]);
+        lost.begin_rewrite();
+        if has_seen_start {
+            lost.node.relay();
+            let copied = lost.try_insert(&lost.table("s").def);
+            assert!(matches!(copied, ApplyResult::Written(_)), "{copied:?}");
+        }
+        lost.finish_rewrite();
+        let warnings = lost.recover().concat();
+        assert!(
+            warnings.contains("were moved to `default.t_displaced`"),
+            "{warnings}"
+        );
+        assert_eq!(lost.bodies("t_displaced"), ["cold", "hot"]);
+        assert!(lost.bodies("t").is_empty());
+    }
+}
+
+#[test]
+fn a_recovery_cancels_a_running_rewrite() {
+    let mut lost = LostGroup::with_rows(&[(Some(1), "cold")], &[(Some(2), "hot")]);
+    lost.begin_rewrite();
+    lost.node.relay();
+    lost.recover();
+    lost.try_insert(&lost.table("t").def);
+    assert_eq!(lost.bodies("t"), ["cold", "hot", "late"]);
 }

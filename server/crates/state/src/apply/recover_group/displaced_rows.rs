@@ -1,4 +1,5 @@
-//! Defines the table that keeps the recovered rows whose primary key is NULL, too long, or taken by a newer row.
+//! Defines the table that keeps the recovered rows which do not fit their table. Their primary key is NULL, too long or taken
+//! by a newer row, or they have missed a rewrite.
 //!
 //! It is an ordinary USER table without a key or constraints, so quotas, exports and erasures cover it.
 
@@ -18,6 +19,14 @@ pub(super) fn tables_of<'a>(
     catalog
         .tables()
         .filter(move |table| table.def.comment == comment)
+}
+
+/// Returns the name and the access rules of `current`, with the columns of the `stored` rows.
+pub(super) fn shape(current: &TableDef, stored: &TableDef) -> TableDef {
+    TableDef {
+        columns: stored.visible_columns().to_vec(),
+        ..current.clone()
+    }
 }
 
 /// Returns such a table that has the current columns of `source`.
@@ -43,6 +52,11 @@ pub(super) fn define(catalog: &Catalog, source: &TableDef, now: Timestamp) -> Ta
         nullable: true,
         default: None,
         initial: Value::Null,
+        // The rewrite may have replaced an enum type that was then dropped.
+        declared: column.declared.clone().filter(|own| {
+            own.enum_type()
+                .is_none_or(|own| own.is_citext() || catalog.enum_type(&own.id) == Some(own))
+        }),
         ..column.clone()
     };
     let mut def = TableDef {
@@ -76,8 +90,5 @@ pub(super) fn define(catalog: &Catalog, source: &TableDef, now: Timestamp) -> Ta
 }
 
 fn comment_for(source: &TableDef) -> String {
-    format!(
-        "Recovered rows of {} without a unique primary key",
-        source.id
-    )
+    format!("Recovered rows that do not fit {}", source.id)
 }

@@ -2,13 +2,15 @@
 //! those definitions, such as a backfill or the removal of duplicates.
 //!
 //! Only what storage and queries rely on is repaired: primary keys and NOT NULL. Rows that violate other constraints stay readable.
+//! If the replica has missed a rewrite, all rows of the old table are displaced, because no conversion is known to succeed for them.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use kalam_model::{
     ColumnDef, IndexDef, IndexEntry, IndexNumber, MetaCommand, Row, RowKey, Scope, Segment, SeqId,
-    SeqRange, SliceDirectory, SnowflakeGenerator, TableDef, TableKind, TableOptions, Timestamp,
-    UserId, Value,
+    SeqRange, SliceDirectory, SnowflakeGenerator, TableDef, TableKind, TableOptions,
+    TableReplacement, Timestamp, UserId, Value,
 };
 use kalam_segment::{block_on, storage_lease};
 use kalam_sql::{EvalContext, Expr, RowValues, ScanBudget};
@@ -17,12 +19,12 @@ use kalam_store::key_encoding::KEY_BYTES_MAX;
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::system_records::USERS;
 use kalam_store::{
-    Batch, Direction, RowSearch, Slice, SliceReader, Snapshot, cold_tier, hot_tier, rekey,
+    Batch, Direction, Layouts, RowSearch, Slice, SliceReader, Snapshot, cold_tier, hot_tier, rekey,
     row_codec,
 };
 
 use super::displaced_rows;
-use crate::apply::{Applier, ApplyError};
+use crate::apply::{Applier, ApplyError, truncate};
 use crate::catalog::{Catalog, Table};
 use crate::error::Error;
 use crate::fresh_ids::FreshIds;
@@ -34,6 +36,8 @@ const SNOWFLAKE_NODE: u16 = 0;
 pub(super) struct TableRepair<'a> {
     catalog: &'a Catalog,
     table: &'a Table,
+    /// The predecessor of the table, if the replica has missed a rewrite.
+    replaced: Option<Arc<Layouts>>,
     /// Whether the table has gained a primary key that none of the replica's indexes can supply.
     needs_keys: bool,
     /// The positions of the columns in which NULL is replaced, each with its default.
@@ -55,6 +59,17 @@ impl<'a> TableRepair<'a> {
 
     fn plan(catalog: &'a Catalog, table: &'a Table, replica: &Applier) -> Option<Self> {
         let def = &table.def;
+        if let Some(replaced) = missed_rewrite(def, replica) {
+            return Some(Self {
+                catalog,
+                table,
+                replaced: Some(Arc::clone(replaced)),
+                needs_keys: false,
+                defaults: Vec::new(),
+                not_null: Vec::new(),
+                indexes: Vec::new(),
+            });
+        }
         let old = replica
             .schema_of(def.number)
             .filter(|old| old.schema_version < def.schema_version)?;
@@ -79,6 +94,7 @@ impl<'a> TableRepair<'a> {
         (needs_keys || !defaults.is_empty() || !not_null.is_empty()).then(|| Self {
             catalog,
             table,
+            replaced: None,
             needs_keys,
             defaults,
             not_null,
@@ -105,6 +121,7 @@ impl<'a> TableRepair<'a> {
         replica: &mut Applier,
         now: Timestamp,
     ) -> Result<Vec<MetaCommand>, Error> {
+        let shape = displaced_rows::shape(&self.table.def, self.layouts().current());
         let mut rewriter = Rewriter {
             repair: self,
             snapshot,
@@ -112,7 +129,7 @@ impl<'a> TableRepair<'a> {
             replica,
             now,
             snowflakes: SnowflakeGenerator::new(SNOWFLAKE_NODE, now),
-            displaced: displaced_rows::find(self.catalog, &self.table.def).map(|table| &**table),
+            displaced: displaced_rows::find(self.catalog, &shape).map(|table| &**table),
             has_displaced: false,
             with_nulls: BTreeSet::new(),
         };
@@ -124,7 +141,7 @@ impl<'a> TableRepair<'a> {
         })?;
         let mut required = Vec::new();
         if rewriter.has_displaced && rewriter.displaced.is_none() {
-            let table = displaced_rows::define(self.catalog, &self.table.def, now);
+            let table = displaced_rows::define(self.catalog, &shape, now);
             required.push(MetaCommand::CreateTable { table });
         }
         let mut table = TableDef::clone(&self.table.def);
@@ -141,16 +158,37 @@ impl<'a> TableRepair<'a> {
         Ok(required)
     }
 
+    /// Returns the layouts of the table in which the replica has the rows.
+    fn layouts(&self) -> &Arc<Layouts> {
+        self.replaced.as_ref().unwrap_or(&self.table.layouts)
+    }
+
     /// Returns whether a segment can have rows that need a repair.
     fn concerns(&self, segment: &Segment) -> bool {
         let filled = self.defaults.iter().map(|(position, _)| position);
         self.needs_keys
+            || self.replaced.is_some()
             || filled.chain(&self.not_null).any(|position| {
                 let column = &self.table.def.columns[*position];
                 let summary = segment.columns.iter().find(|one| one.id == column.id);
                 summary.map_or(column.initial.is_null(), |summary| summary.nulls > 0)
             })
     }
+}
+
+/// Returns the replica's predecessor of a rewritten table, unless the replica has received all converted rows.
+fn missed_rewrite<'a>(def: &TableDef, replica: &'a Applier) -> Option<&'a Arc<Layouts>> {
+    let own = replica.schema_of(def.number);
+    if def.options.replaces.is_some()
+        || own.is_some_and(|own| own.schema_version >= TableReplacement::FILLED_VERSION)
+    {
+        return None;
+    }
+    let mut older = replica
+        .schemas
+        .range(..def.number)
+        .map(|(_, layouts)| layouts);
+    older.rfind(|layouts| layouts.current().is_same_table(def))
 }
 
 /// Returns the default with which a new column was backfilled, or else the default of a column that rejects NULL.
@@ -191,7 +229,8 @@ impl Rewriter<'_> {
         let number = table.def.number;
         (self.replica).abandon_segments(self.batch, |slice| slice.table() == number)?;
         let slots = self.replica.slots_of(number);
-        let mut slices = SliceLister::new(number, SlicesWith::Keys).within(&slots);
+        let stored = self.repair.layouts().current().number;
+        let mut slices = SliceLister::new(stored, SlicesWith::Keys).within(&slots);
         while let Some(scope) = slices.next_scope(self.snapshot)? {
             if let Scope::User(user) = scope {
                 let account = USERS.get(self.snapshot, &user)?;
@@ -220,7 +259,14 @@ impl Rewriter<'_> {
     /// Visits the newest rows first, so that they keep their keys.
     fn repair_slice(&mut self, user: &UserId) -> Result<(), ApplyError> {
         let (repair, scope) = (self.repair, Scope::User(user.clone()));
-        let table = repair.table.def.number;
+        if repair.replaced.is_some() {
+            // The rows that were already copied would otherwise exist twice.
+            let copy = Slice::new(repair.table.def.number, &scope);
+            truncate::clear_slice(self.batch, &copy, self.replica.indexes_of(copy.table()))?;
+            self.replica
+                .delete_slice_segments(self.batch, copy.table(), &scope)?;
+        }
+        let table = repair.layouts().current().number;
         let slice = Slice::new(table, &scope);
         let segments = cold_tier::segments(self.snapshot, &slice, SeqRange::ALL)?;
         let hot = cold_tier::hot_part(SeqRange::ALL, &segments);
@@ -271,10 +317,14 @@ impl Rewriter<'_> {
         segment: Option<SeqId>,
     ) -> Result<(), kalam_store::Error> {
         let repair = self.repair;
-        let layouts = &repair.table.layouts;
+        let layouts = repair.layouts();
         let reader = SliceReader::new(self.snapshot, layouts, slice.clone(), self.now);
         let mut rows = reader.rows(seqs, Direction::Reverse)?;
         while let Some((seq, stored)) = block_on(rows.next())? {
+            if repair.replaced.is_some() {
+                self.displace(user, seq, &stored)?;
+                continue;
+            }
             let filled = self.with_defaults(user, &stored);
             let row = filled.as_ref().unwrap_or(&stored);
             let Some(key) = self.usable_key(slice, row)? else {
@@ -351,6 +401,7 @@ impl Rewriter<'_> {
             return Ok(());
         };
         let mut row = row.clone();
+        row.0.truncate(table.def.visible_columns().len());
         row.0.push(Value::BigInt(seq.0.cast_signed()));
         let slice = Slice::new(table.def.number, &Scope::User(user.clone()));
         let key = table.layouts.key_of(&row).unwrap_or_default();
