@@ -534,3 +534,27 @@ async fn blocked_rows_keep_no_other_rows_and_are_not_lost_to_a_cascade() {
     assert_eq!(run(&root, "SELECT id FROM posts").await, json!([]));
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_purge_erases_the_files_of_a_dropped_or_rewritten_table() {
+    for change in [
+        "DROP TABLE docs",
+        "DROP TABLE docs; CREATE SHARED TABLE docs (id INT PRIMARY KEY)",
+        "ALTER TABLE docs RENAME TO posts; ALTER TABLE posts ALTER id TYPE BIGINT",
+    ] {
+        let node = TestNode::start().await;
+        node.create_user("ann", "user").await;
+        let fill = format!("CREATE SHARED TABLE docs (id INT PRIMARY KEY, body TEXT, author TEXT) WITH (OWNER_COLUMN = 'author', ON_PURGE = 'DELETE');
+            INSERT INTO docs VALUES (1, '{COLD}', 'ann'); STORAGE FLUSH TABLE docs; INSERT INTO docs VALUES (2, '{HOT}', 'ann')");
+        node.sql_ok("root", &fill).await;
+        let node = node.restart().await;
+        assert_eq!(canaries(&node.data()), [COLD, HOT]);
+        node.sql_ok("root", &format!("{change}; DROP USER 'ann' PURGE"))
+            .await;
+        eventually(change, async || {
+            canaries(&node.data()).is_empty().then_some(())
+        })
+        .await;
+        node.stop().await;
+    }
+}

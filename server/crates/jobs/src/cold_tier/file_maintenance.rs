@@ -147,6 +147,8 @@ impl MaintenancePass {
         }
         let users = tasks.iter().map(|(user, _)| user.clone()).collect();
         let recorded = purged_user_files::expire_recorded(handles, maintainer, &users)?;
+        let awaits_drop =
+            (handles.table_maintainer()).has_dropped_shared_segments(&handles.store.snapshot())?;
         let (failure, mut done) = (
             purged_user_files::expire_shared(handles, maintainer)?,
             Vec::new(),
@@ -154,7 +156,10 @@ impl MaintenancePass {
         for (user, requested) in tasks {
             let locations = recorded.iter().filter(|(owner, _)| *owner == user);
             let locations = locations.map(|(_, location)| location.clone());
-            if self.expire_listed(handles, maintainer, &user, locations)? && failure.is_none() {
+            if self.expire_listed(handles, maintainer, &user, locations)?
+                && failure.is_none()
+                && !awaits_drop
+            {
                 done.push(FileRecordChange::DeleteTask(requested));
             }
         }

@@ -1,6 +1,7 @@
 //! Makes the replaced files with rows of a purged user due for deletion immediately, without the usual retention period.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 
 use kalam_model::{
     FileRecordChange, FileTask, ReplacedFile, Scope, StorageLocation, TableKind, Timestamp, UserId,
@@ -9,6 +10,7 @@ use kalam_segment::{block_on, file_names};
 use kalam_state::Error;
 use kalam_store::cold_tier::directories;
 use kalam_store::cold_tier::file_records::Maintainer;
+use kalam_store::system_records::EmptyKey;
 
 use super::handles::{ColdTierHandles, keep_replaced_ms_min};
 use super::reconcile::{delete_record, reconcile_slices_as, replaced_files};
@@ -87,37 +89,54 @@ pub(super) fn expire_listed(
     handles.commit(maintainer, &changes)
 }
 
-/// Expires the replaced segments and released uploads of the shared tables that purges change. No record says whose rows such a
-/// file has, so all of them expire. Returns the error of an unavailable storage.
+/// Expires the replaced segments and released uploads of the shared tables that purges change, and of dropped ones. No record
+/// says whose rows such a file has, so all of them expire. Returns the error of an unavailable storage.
 pub(super) fn expire_shared(
     handles: &mut ColdTierHandles,
     maintainer: Maintainer,
 ) -> Result<Option<Error>, Error> {
     let catalog = handles.state.catalog();
     let tables = catalog.purged_tables();
-    if tables.is_empty() {
-        return Ok(None);
-    }
+    let is_affected = |table| tables.contains(&table) || catalog.table_by_number(table).is_none();
+    let shared_table = |task: &FileTask| {
+        let directory = task.directory().filter(|one| one.scope == Scope::Shared)?;
+        Some(directory.table).filter(|table| is_affected(*table))
+    };
     // The queued work comes first, because it records the files as replaced.
     upload_tasks::step_all(
         handles,
         maintainer,
-        |task| matches!(task, FileTask::Upload(place) if tables.contains(&place.directory.table)),
+        |task| matches!(task, FileTask::OrphanedUploads { table, .. } if is_affected(*table)),
     )?;
-    let slices = tables.iter().map(|table| (*table, Scope::Shared)).collect();
-    let failures = reconcile_slices_as(handles, maintainer, &slices)?;
-
-    let (snapshot, mut locations) = (handles.store.snapshot(), BTreeSet::new());
-    for table in tables
+    upload_tasks::step_all(handles, maintainer, |task| {
+        matches!(task, FileTask::Upload(_)) && shared_table(task).is_some()
+    })?;
+    let (snapshot, mut unsettled) = (handles.store.snapshot(), tables.clone());
+    maintainer
+        .tasks()
+        .visit(&snapshot, &EmptyKey, |(task, _)| {
+            unsettled.extend(shared_table(&task));
+            ControlFlow::Continue(())
+        })?;
+    let slices = unsettled
         .iter()
-        .filter_map(|table| catalog.table_by_number(*table))
-    {
-        for def in &*table.history {
-            locations.insert(without_suffix(
-                &directories::choose(&snapshot, def, &Scope::Shared)?.place,
-            ));
+        .map(|table| (*table, Scope::Shared))
+        .collect();
+    let failures = reconcile_slices_as(handles, maintainer, &slices)?;
+    // The directories of the other shared tables, each with the time before which a dropped table may have used it.
+    let (mut kept, mut affected) = (BTreeMap::new(), BTreeSet::new());
+    let shared = catalog
+        .tables()
+        .filter(|table| table.def.kind == TableKind::Shared);
+    for def in shared.flat_map(|table| &table.history) {
+        let location = without_suffix(&directories::choose(&snapshot, def, &Scope::Shared)?.place);
+        if is_affected(def.number) {
+            affected.insert(location);
+        } else {
+            kept.insert(location, def.created_at.unix_ms());
         }
     }
+    kept.retain(|location, _| !affected.contains(location));
     let at = match maintainer {
         // Statements on other nodes may still read the file.
         Maintainer::Leader => Timestamp::now()
@@ -126,7 +145,10 @@ pub(super) fn expire_shared(
     };
     let mut changes = Vec::new();
     for file in replaced_files(handles, maintainer, |file| {
-        file.at > at && file.user.is_none() && locations.contains(&without_suffix(&file.place))
+        let created = kept.get(&without_suffix(&file.place));
+        file.at > at
+            && file.user.is_none()
+            && created.is_none_or(|created| !file.is_upload && file.name.unix_ms() < *created)
     })? {
         changes.push(delete_record(&file));
         changes.push(FileRecordChange::PutReplaced(ReplacedFile { at, ..file }));

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use kalam_model::{Command, FileTask, RaftGroup, Scope, Slot, Timestamp, UserId};
 use kalam_state::{Catalog, Error};
+use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::system_records::{EmptyKey, FILE_TASKS, REPLACED};
 use kalam_store::{
     Slice, Snapshot, Store, Sync, erased_users, idempotent_requests, purges, raft_groups,
@@ -79,6 +80,7 @@ impl Erasure {
             self.postpone_users_of_lost_groups(node)?;
             // A user group deletes the rows only when the purge reaches it.
             if !self.users.is_empty()
+                && !has_dropped_segments(node)?
                 && raft_groups::are_up_to_date(&store.snapshot(), node.lost)?
                 && let Some(deleted_at) = self.delete_requests(store, propose)?
                 && !store.has_snapshot_before(deleted_at)?
@@ -202,10 +204,14 @@ impl Erasure {
 
     fn erase(&mut self, node: ErasedNode<'_>, purged_until: Timestamp) -> Result<(), Error> {
         let (store, started) = (node.store, Instant::now());
+        let existing = node.catalog.tables().flat_map(|table| {
+            let indexes = table.indexes.iter().map(|index| index.number.0);
+            indexes.chain([table.def.number.0])
+        });
+        let mut slots = store.slots_of_dropped_tables(&existing.collect())?;
         let shared = node.catalog.purged_tables().into_iter();
-        let shared = shared.map(|table| Slice::new(table, &Scope::Shared).slot());
-        store.erase_deleted(&self.users, &shared.collect(), purged_until)?;
-
+        slots.extend(shared.map(|table| Slice::new(table, &Scope::Shared).slot()));
+        store.erase_deleted(&self.users, &slots, purged_until)?;
         let (mut batch, mut erased) = (store.batch(), BTreeSet::new());
         for user in self
             .users
@@ -239,6 +245,16 @@ impl Erasure {
         self.job = Some((job, users));
         Ok(())
     }
+}
+
+/// Returns whether a dropped SHARED table still has segment records, whose summaries contain values.
+fn has_dropped_segments(node: ErasedNode<'_>) -> Result<bool, Error> {
+    let maintainer = if node.is_member {
+        Maintainer::Leader
+    } else {
+        Maintainer::SingleNode
+    };
+    Ok(maintainer.has_dropped_shared_segments(&node.store.snapshot())?)
 }
 
 /// Returns whether the cold tier thread may still have to delete files of these users. A replaced file without a time is due.

@@ -43,6 +43,21 @@ pub enum Maintainer {
 }
 
 impl Maintainer {
+    /// Returns whether the task of a dropped SHARED table has yet to delete its segment records.
+    pub fn has_dropped_shared_segments(self, reader: &impl Reader) -> Result<bool, Error> {
+        let mut cursor = Vec::new();
+        // These tasks sort before all others.
+        while let [(FileTask::DroppedTable(table), _)] =
+            self.tasks().next_page(reader, &mut cursor, 1)?[..]
+        {
+            let slice = Slice::new(table, &Scope::Shared);
+            if !super::segments(reader, &slice, SeqRange::ALL)?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Returns the maintainer of a storage in a cluster, or `None` if the storage does not exist.
     pub fn in_cluster(reader: &impl Reader, storage: &str) -> Result<Option<Self>, Error> {
         if storage == TableOptions::LOCAL_STORAGE {

@@ -141,3 +141,31 @@ fn records_without_a_name_are_erased_also_after_a_restart_or_a_snapshot() {
         assert!(!has_secret(dir.path()), "{key:?}, {restarts}");
     }
 }
+
+#[test]
+fn the_slot_of_a_dropped_shared_table_is_erased_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, dropped) = (open(dir.path()), Slice::new(TableNumber(1), &Scope::Shared));
+    change(&store, |batch| {
+        COUNTERS.put(batch, TABLE_COUNTER, &3);
+        batch.put(
+            Family::Rows,
+            joined(dropped.prefix(), b"key"),
+            SECRET.to_vec(),
+        );
+    });
+    let slots = |existing| {
+        store
+            .slots_of_dropped_tables(&BTreeSet::from([existing]))
+            .unwrap()
+    };
+    assert!(slots(1).is_empty());
+    change(&store, |batch| {
+        batch.delete_range(Family::Rows, prefix_range(dropped.prefix()))
+    });
+    store
+        .erase_deleted(&BTreeSet::new(), &slots(2), Timestamp(0))
+        .unwrap();
+    assert!(!has_secret(dir.path()));
+    assert!(slots(2).is_empty());
+}

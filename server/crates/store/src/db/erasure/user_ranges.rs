@@ -1,6 +1,7 @@
-//! Finds the key ranges with a user's name in which the memtables or the files have any entry, including deleted ones.
+//! Finds the key ranges of users and of dropped tables in which the memtables or the files have any entry, including deleted ones.
 
-use std::ops::Range;
+use std::collections::BTreeSet;
+use std::ops::{Range, RangeInclusive};
 
 use kalam_model::topic::TopicNumber;
 use kalam_model::{Scope, Slot, TableNumber, UserId};
@@ -19,11 +20,7 @@ impl Store {
         &self,
         users: impl Iterator<Item = &'a UserId>,
     ) -> Result<Vec<KeySpan>, Error> {
-        let numbers = |counter| {
-            let next = COUNTERS.get(&self.batch(), counter)?.unwrap_or(0);
-            Ok::<_, Error>(0..=u32::try_from(next).unwrap_or(u32::MAX))
-        };
-        let (tables, topics) = (numbers(TABLE_COUNTER)?, numbers(TOPIC_COUNTER)?);
+        let (tables, topics) = (self.numbers(TABLE_COUNTER)?, self.numbers(TOPIC_COUNTER)?);
         let (has_range_deletes, mut used) = (self.has_range_deletes(Family::Keys)?, Vec::new());
         for user in users {
             let (scope, slot) = (Scope::User(user.clone()), Slot::of_user(user).0);
@@ -35,12 +32,7 @@ impl Store {
             // In `stream`, the time bucket precedes the user.
             used.extend(self.if_used(Family::Stream, slot)?);
             let slices = (tables.clone()).map(|number| Slice::new(TableNumber(number), &scope));
-            let rows = slices.flat_map(|slice| {
-                let families = [Family::Rows, Family::Keys, Family::Tombstones];
-                let rows = families.map(|family| (family, slice.prefix().to_vec()));
-                rows.into_iter()
-                    .chain([(Family::Meta, SEGMENTS.key(&slice))])
-            });
+            let rows = slices.flat_map(|slice| prefixes_of(&slice));
             let offsets = (topics.clone())
                 .map(|number| (Family::Meta, USER_OFFSETS.key(&(TopicNumber(number), user))));
             for (family, prefix) in rows.chain(offsets) {
@@ -48,6 +40,31 @@ impl Store {
             }
         }
         Ok(used)
+    }
+
+    /// Returns the slots that still have data of a dropped or rewritten SHARED table. No definition says who owned its rows.
+    pub fn slots_of_dropped_tables(
+        &self,
+        existing: &BTreeSet<u32>,
+    ) -> Result<BTreeSet<Slot>, Error> {
+        let mut slots = BTreeSet::new();
+        for number in self
+            .numbers(TABLE_COUNTER)?
+            .filter(|one| !existing.contains(one))
+        {
+            let slice = Slice::new(TableNumber(number), &Scope::Shared);
+            for (family, prefix) in prefixes_of(&slice) {
+                let used = self.if_used(family, key_encoding::prefix_range(&prefix))?;
+                slots.extend(used.map(|_| slice.slot()));
+            }
+        }
+        Ok(slots)
+    }
+
+    /// Returns all numbers that a counter has issued.
+    fn numbers(&self, counter: &str) -> Result<RangeInclusive<u32>, Error> {
+        let next = COUNTERS.get(&self.batch(), counter)?.unwrap_or(0);
+        Ok(0..=u32::try_from(next).unwrap_or(u32::MAX))
     }
 
     /// Returns the range if it has a value or a deletion marker. Every hidden value lies under a newer value, a marker or a
@@ -75,4 +92,11 @@ impl Store {
         let totals = totals.map_err(Error::Read)?.unwrap_or_default();
         Ok(!totals.contains("# range deletions=0;"))
     }
+}
+
+fn prefixes_of(slice: &Slice) -> impl Iterator<Item = (Family, Vec<u8>)> + use<> {
+    let families = [Family::Rows, Family::Keys, Family::Tombstones];
+    let rows = families.map(|family| (family, slice.prefix().to_vec()));
+    rows.into_iter()
+        .chain([(Family::Meta, SEGMENTS.key(slice))])
 }
