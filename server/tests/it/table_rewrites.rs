@@ -189,6 +189,31 @@ async fn a_cluster_drops_the_staging_table_of_a_dead_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rewrite_keeps_cold_rows_cold_and_its_writes_small() {
+    let node = TestNode::start().await;
+    node.create_user("ann", "user").await;
+    node.sql_ok(
+        "root",
+        "CREATE USER TABLE t (id INT PRIMARY KEY, body TEXT)",
+    )
+    .await;
+    node.sql_ok(
+        "ann",
+        "INSERT INTO t SELECT n, 'x' FROM generate_series(1, 40) AS s (n)",
+    )
+    .await;
+    // The new rows exceed the size of one write, and fit into the quota only when they are compressed.
+    let change = "STORAGE FLUSH TABLE t; ALTER USER 'ann' SET QUOTA '5MB'; ALTER TABLE t ALTER body TYPE TEXT USING repeat(body, 500000)";
+    node.sql_ok("root", change).await;
+    node.sql_ok("ann", "INSERT INTO t VALUES (0, '')").await;
+    assert_eq!(
+        rows(&node, "ann", "SELECT sum(octet_length(body))::int FROM t").await,
+        json!([[20_000_000]])
+    );
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_type_covers_every_user_and_loses_no_write_in_a_split_cluster() {
     let nodes = TestNode::start_cluster(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "2")]).await;
     nodes[0]

@@ -27,6 +27,21 @@ struct RowBatch {
     bytes: usize,
 }
 
+impl RowBatch {
+    /// Adds a row. If it does not fit, it starts a new batch, and the full one is returned.
+    fn push(&mut self, scope: &Scope, row: Row) -> Option<Self> {
+        let bytes = Mutation::INSERT_BYTES + row.encoded_bytes();
+        let is_full = self.bytes + bytes > BATCH_BYTES || self.slices.len() == BATCH_SLICES;
+        let full = is_full.then(|| std::mem::take(self));
+        self.bytes += bytes;
+        match self.slices.last_mut() {
+            Some((last, rows)) if last == scope => rows.push(row),
+            _ => self.slices.push((scope.clone(), vec![row])),
+        }
+        full
+    }
+}
+
 impl TableRewrite {
     /// Writes the result of `convert` for each row of the original table. Returns the rejection that has stopped it, if any.
     pub async fn copy_rows<E: From<Error>>(
@@ -42,33 +57,38 @@ impl TableRewrite {
         let (sender, mut receiver) = mpsc::channel::<RowBatch>(1);
         let reading = run_blocking(move || read_batches(&search, &sender));
         let writing = async move {
+            // A conversion can make rows much larger, so they are batched again.
+            let mut converted = RowBatch::default();
             while let Some(batch) = receiver.recv().await {
-                let mut writes = Vec::with_capacity(batch.slices.len());
                 for (scope, rows) in batch.slices {
-                    let mutations = rows
-                        .into_iter()
-                        .map(|row| convert(row).map(|row| Mutation::Insert { row }));
-                    writes.push(
-                        self.engine
-                            .write(self.command(scope, mutations.collect::<Result<_, _>>()?)),
-                    );
-                }
-                for result in try_join_all(writes).await? {
-                    match result {
-                        ApplyResult::Rejected(Rejection::UserPurged { .. }) => {}
-                        ApplyResult::Rejected(rejection) => return Ok(Some(rejection)),
-                        _ => {}
+                    for row in rows {
+                        if let Some(full) = converted.push(&scope, convert(row)?)
+                            && let Some(rejection) = self.write(full).await?
+                        {
+                            return Ok(Some(rejection));
+                        }
                     }
                 }
             }
-            Ok::<_, E>(None)
+            Ok::<_, E>(self.write(converted).await?)
         };
         let (read, written) = tokio::join!(reading, writing);
         read?;
         written
     }
 
-    fn command(&self, scope: Scope, mutations: Vec<Mutation>) -> WriteCommand {
+    async fn write(&self, batch: RowBatch) -> Result<Option<Rejection>, Error> {
+        let writes = (batch.slices.into_iter())
+            .map(|(scope, rows)| self.engine.write(self.command(scope, rows)));
+        let mut results = try_join_all(writes).await?.into_iter();
+        Ok(results.find_map(|result| match result {
+            ApplyResult::Rejected(Rejection::UserPurged { .. }) => None,
+            ApplyResult::Rejected(rejection) => Some(rejection),
+            _ => None,
+        }))
+    }
+
+    fn command(&self, scope: Scope, rows: Vec<Row>) -> WriteCommand {
         let (table, schema_version) = (self.staging.def.number, self.staging.def.schema_version);
         WriteCommand {
             time: Timestamp::now(),
@@ -77,7 +97,10 @@ impl TableRewrite {
                 schema_version,
                 scope,
                 omits_old_rows: false,
-                mutations,
+                mutations: rows
+                    .into_iter()
+                    .map(|row| Mutation::Insert { row })
+                    .collect(),
                 authors: Vec::new(),
             }],
             ..WriteCommand::default()
@@ -89,20 +112,10 @@ impl TableRewrite {
 fn read_batches(search: &AllSlicesSearch, sender: &mpsc::Sender<RowBatch>) -> Result<(), Error> {
     let pending = RefCell::new(RowBatch::default());
     search.finds(|scope, row| {
-        let (mut batch, bytes) = (
-            pending.borrow_mut(),
-            Mutation::INSERT_BYTES + row.encoded_bytes(),
-        );
-        let is_full = batch.bytes + bytes > BATCH_BYTES || batch.slices.len() == BATCH_SLICES;
-        if is_full && sender.blocking_send(std::mem::take(&mut *batch)).is_err() {
-            return Ok(true);
-        }
-        batch.bytes += bytes;
-        match (batch.slices.last_mut(), scope.unwrap_or(&Scope::Shared)) {
-            (Some((last, rows)), scope) if last == scope => rows.push(row.clone()),
-            (_, scope) => batch.slices.push((scope.clone(), vec![row.clone()])),
-        }
-        Ok(false)
+        let full = pending
+            .borrow_mut()
+            .push(scope.unwrap_or(&Scope::Shared), row.clone());
+        Ok(full.is_some_and(|batch| sender.blocking_send(batch).is_err()))
     })?;
     let _ = sender.blocking_send(pending.into_inner());
     Ok(())

@@ -2,7 +2,9 @@
 
 mod backfill;
 mod change_type;
+mod comparisons;
 mod not_null;
+mod one_rewrite;
 mod several;
 
 use std::sync::Arc;
@@ -22,7 +24,6 @@ use kalam_store::stream_table;
 use self::not_null::NullCheck;
 pub(super) use self::not_null::finds_null;
 use super::constraints::owner_column;
-use super::rewrite;
 use super::rollback::Rollback;
 use super::views::dependents;
 use super::{
@@ -116,6 +117,9 @@ async fn alter(
     table: &Arc<Table>,
     change: &AlterTable,
 ) -> Result<Outcome, Error> {
+    if rewrites(env, table, change)? {
+        return Box::pin(one_rewrite::alter(env, table, &[change])).await;
+    }
     let outcome = match change {
         AlterTable::AddColumn {
             column: new,
@@ -123,38 +127,11 @@ async fn alter(
         } if table.def.column_index(&new.name).is_none() => {
             check_new_identifier(&new.name)?;
             let column = column_definition::define(env, table.def.next_column, new)?;
-            if new.generation.is_some() {
-                let mut def = next_version(env, table);
-                add_column(env, &mut def, new)?;
-                follow_column_changes(env, table, &mut def)?;
-                Outcome::Altered(
-                    Box::pin(rewrite::run(
-                        env,
-                        table,
-                        def,
-                        None,
-                        (
-                            "a new generated column",
-                            "fill an ordinary column in a BEFORE trigger",
-                        ),
-                    ))
-                    .await?,
-                )
-            } else if backfill::is_needed(&column)? {
+            if backfill::is_needed(&column)? {
                 backfill::add_column(env, reference, new, &column, *if_exists).await?
             } else {
                 apply(env, reference, change).await?
             }
-        }
-        AlterTable::ModifyColumn {
-            name,
-            new_type,
-            using,
-            ..
-        } if rewrites(env, table, change)? => {
-            let rewriting =
-                change_type::rewrite(env, table, name, new_type.clone(), using.as_ref());
-            Outcome::Altered(Box::pin(rewriting).await?)
         }
         AlterTable::DropColumn {
             name,
@@ -410,7 +387,7 @@ fn follow_column_changes(
     triggers::follow_column_changes(&table.def, def)
 }
 
-/// Returns whether the change is one of type that needs a rewrite.
+/// Returns whether the change needs a new value in every row.
 fn rewrites(env: &StatementEnv<'_>, table: &Table, change: &AlterTable) -> Result<bool, Error> {
     match change {
         AlterTable::ModifyColumn {
@@ -420,6 +397,9 @@ fn rewrites(env: &StatementEnv<'_>, table: &Table, change: &AlterTable) -> Resul
             may_rewrite: true,
             ..
         } => change_type::needs_rewrite(env, table, name, new_type, using.as_ref()),
+        AlterTable::AddColumn { column, .. } => {
+            Ok(column.generation.is_some() && table.def.column_index(&column.name).is_none())
+        }
         _ => Ok(false),
     }
 }

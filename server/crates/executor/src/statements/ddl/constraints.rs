@@ -33,6 +33,7 @@ pub(super) use self::column_changes::{check_drop_column, follow_column_changes};
 use self::names::Names;
 pub(super) use self::new_column::add_to_column;
 pub(super) use self::remove::{check_unreferenced, drop_from_copy, release_column, release_tables};
+pub(super) use self::rename::is_key_name;
 use super::alter_table::Outcome;
 use super::indexes::INDEXES_MAX;
 use super::tables;
@@ -43,7 +44,11 @@ pub(super) async fn create_table(
     def: TableDef,
     constraints: &[NewConstraint],
 ) -> Result<Arc<Table>, Error> {
-    let (def, indexes) = with_constraints(env, def, constraints)?;
+    let (mut def, indexes) = with_constraints(env, def, &[], constraints)?;
+    // A new table has no rows, so NOT VALID is ignored, as in PostgreSQL.
+    for constraint in &mut def.constraints {
+        constraint.state = ConstraintState::Valid;
+    }
     Ok(env.state.engine.create_table(def, indexes).await?)
 }
 
@@ -98,15 +103,35 @@ pub(super) async fn alter(
     tables::target_table(env, reference).map(Outcome::Altered)
 }
 
-/// Returns the definition of a new table with its constraints, and the indexes that those need.
+/// Adds constraints to a copy of a table, and returns the definition and the indexes for its rewrite.
+pub(super) fn add_to_copy(
+    env: &StatementEnv<'_>,
+    mut copy: Table,
+    constraints: &[NewConstraint],
+) -> Result<(TableDef, Vec<IndexDef>), Error> {
+    for new in constraints {
+        if let NewRule::PrimaryKey(columns) = &new.rule {
+            let name = (new.name.clone()).unwrap_or_else(|| copy.def.primary_key_name());
+            let mut def = primary_key::with_key(env, &copy, &name, columns)?;
+            for column in &mut def.columns {
+                column.nullable &= !def.primary_key.contains(&column.id);
+            }
+            copy.indexes.retain(|index| !index.becomes_key_of(&def));
+            copy.def = Arc::new(def);
+        }
+    }
+    with_constraints(env, TableDef::clone(&copy.def), &copy.indexes, constraints)
+}
+
+/// Returns a definition with further constraints, and the `existing` indexes with those that all its constraints need.
 fn with_constraints(
     env: &StatementEnv<'_>,
     mut def: TableDef,
+    existing: &[Arc<IndexDef>],
     constraints: &[NewConstraint],
 ) -> Result<(TableDef, Vec<IndexDef>), Error> {
     let (keys, mut others): (Vec<_>, Vec<_>) =
         (constraints.iter()).partition(|new| matches!(new.rule, NewRule::PrimaryKey(_)));
-    check_count(&def, others.len())?;
     if let Some(name) = keys.first().and_then(|key| key.name.clone())
         && name != def.primary_key_name()
     {
@@ -116,17 +141,26 @@ fn with_constraints(
             state: ConstraintState::Valid,
         });
     }
-    let (catalog, table) = (env.state.engine.catalog(), Table::of(def.clone()));
+    let (catalog, mut table) = (env.state.engine.catalog(), Table::of(def.clone()));
+    table.indexes = existing.to_vec();
+    check_count(&table, others.len())?;
     let mut names = Names::new(&catalog, &table);
     others.iter().try_for_each(|new| names.reserve(new))?;
     // A foreign key can reference the unique columns of its own table.
     others.sort_by_key(|new| !matches!(new.rule, NewRule::Unique(_)));
-    let (mut indexes, mut indexed) = (Vec::<IndexDef>::new(), Table::of(def.clone()));
+    let (mut indexes, mut indexed) = (
+        Vec::from_iter(existing.iter().map(|index| IndexDef::clone(index))),
+        table.clone(),
+    );
     for new in others {
         let NewRule::Unique(columns) = &new.rule else {
             let rule = definition::rule(env, &catalog, &indexed, &new.rule)?;
             let name = names.of_rule(new, &rule);
-            let state = ConstraintState::Valid;
+            let state = if new.is_not_valid {
+                ConstraintState::NotValid
+            } else {
+                ConstraintState::Valid
+            };
             def.constraints.push(Constraint { name, rule, state });
             continue;
         };
@@ -166,8 +200,10 @@ fn unique_constraints(table: &Table) -> impl Iterator<Item = &Arc<IndexDef>> {
     indexes.filter(|index| index.origin == IndexOrigin::UniqueConstraint)
 }
 
-fn check_count(def: &TableDef, count: usize) -> Result<(), Error> {
-    if count > CONSTRAINTS_MAX {
+fn check_count(table: &Table, added: usize) -> Result<(), Error> {
+    let def = &table.def;
+    let rules = (def.constraints.iter()).filter(|one| one.rule != ConstraintRule::PrimaryKey);
+    if rules.count() + unique_constraints(table).count() + added > CONSTRAINTS_MAX {
         let reason = format!("a table has at most {CONSTRAINTS_MAX} constraints");
         return Err(Error::definition(&def.id, reason));
     }

@@ -1,21 +1,29 @@
 //! The changes that replace every row of a table through a [`TableRewrite`]: a new type, a generated column, a new or dropped primary key, and a COPY
 //! that exceeds one write.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kalam_engine::ForeignKeyLink;
+use kalam_engine::cluster::Target;
 use kalam_engine::{ReadView, RowSource, Table, TableRewrite};
+use kalam_link_core::quote;
 use kalam_model::{
-    Feature, IndexDef, IndexState, Rejection, Row, SeqId, TableDef, TableKind, Timestamp, Value,
+    ColumnId, Feature, IndexDef, IndexState, Rejection, Row, SeqId, TableDef, TableKind, Timestamp,
+    Value,
 };
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::constraint_checks::check_row;
+use kalam_sql::parse::cold_tier::{StorageStatement, Tables};
+use kalam_sql::statement::TableRef;
 use kalam_sql::{Expr, IdSource, RowValues};
 use kalam_statement::Error;
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 
 use super::constraints::existing_rows;
-use crate::statements::commit;
+use crate::statements::{cold_tier, commit, forwarding};
+
+/// The expression that computes each converted column from the old row.
+pub(super) type Conversions = BTreeMap<ColumnId, Expr>;
 
 /// Returns the property that keeps a table from being rewritten, if it has one.
 pub(super) fn obstacle(
@@ -60,13 +68,13 @@ pub(super) fn obstacle(
         .find_map(|(applies, name)| applies.then_some(name)))
 }
 
-/// Gives a table the definition `new`, and returns the result. The column at the position in `converted` gets the values of that
-/// expression. `change` and `hint` describe the statement for a table that has an [`obstacle`].
+/// Gives a table a new definition and new indexes, and returns the result. `change` and `hint` describe the statement for a table
+/// that has an [`obstacle`].
 pub(super) async fn run(
     env: &StatementEnv<'_>,
     table: &Arc<Table>,
-    new: TableDef,
-    converted: Option<(usize, Expr)>,
+    (new, indexes): (TableDef, Vec<IndexDef>),
+    conversions: &Conversions,
     (change, hint): (&str, &str),
 ) -> Result<Arc<Table>, Error> {
     if let Some(obstacle) = obstacle(env, table)? {
@@ -76,52 +84,20 @@ pub(super) async fn run(
         });
     }
     let old = &table.def;
-    let breaks = |link: &&Arc<ForeignKeyLink>| {
-        let mut keys = link
-            .child
-            .current()
-            .foreign_keys()
-            .filter(|(constraint, _)| constraint.name == link.name);
-        keys.any(|(_, key)| {
-            let referenced = key.referenced(old);
-            referenced != key.referenced(&new)
-                || converted
-                    .as_ref()
-                    .is_some_and(|(at, _)| referenced.contains(&old.columns[*at].id))
-        })
-    };
-    if let Some(link) = env
-        .state
-        .engine
-        .catalog()
-        .foreign_keys()
-        .referencing(old.number)
-        .iter()
-        .find(breaks)
-    {
-        let (constraint, table) = (link.name.clone(), link.child.current().id.clone());
-        return Err(kalam_engine::Error::NeededByConstraint { constraint, table }.into());
-    }
-    let indexes = table
-        .indexes
-        .iter()
-        .filter(|index| !index.becomes_key_of(&new));
-    let indexes = indexes
-        .map(|index| IndexDef::clone(index).with_case_rules(&new))
-        .collect();
+    check_references(env, old, &new, conversions)?;
+    let indexes = Vec::from_iter(indexes.into_iter().map(|index| index.with_case_rules(&new)));
+    let (snapshot, mut cold) = (
+        env.state.engine.snapshot(),
+        SliceLister::new(old.number, SlicesWith::Segments),
+    );
+    let has_cold_rows = env
+        .blocking(move || Ok(!cold.next_page(&snapshot)?.is_empty()))
+        .await?;
     let target = Table::of(new.clone());
     let rewrite =
         TableRewrite::begin(&env.state.engine, table, new, indexes, RowSource::Original).await?;
     let filling = async {
-        let convert = |row| {
-            new_row(
-                env,
-                (old, row),
-                &target,
-                rewrite.staging(),
-                converted.as_ref(),
-            )
-        };
+        let convert = |row| new_row(env, (old, row), &target, rewrite.staging(), conversions);
         match env.with_deadline(rewrite.copy_rows(convert)).await?? {
             None => finish(env, &rewrite).await,
             Some(Rejection::DuplicateKey { .. }) => Err(Error::duplicate_key(&target.def, None)),
@@ -132,7 +108,68 @@ pub(super) async fn run(
     };
     let result = filling.await;
     rewrite.cancel().await;
-    result
+    let table = result?;
+    // The change is committed, so the statement must not fail.
+    if has_cold_rows && let Err(error) = Box::pin(flush(env, &table.def)).await {
+        tracing::warn!(%error, table = %old.id, "the rows of a rewritten table stay in the hot tier until its next flush");
+    }
+    Ok(table)
+}
+
+/// Fails if a foreign key references a key or a column that changes.
+fn check_references(
+    env: &StatementEnv<'_>,
+    old: &TableDef,
+    new: &TableDef,
+    conversions: &Conversions,
+) -> Result<(), Error> {
+    for link in env
+        .state
+        .engine
+        .catalog()
+        .foreign_keys()
+        .referencing(old.number)
+    {
+        let child = if link.child_number() == old.number {
+            new
+        } else {
+            link.child.current()
+        };
+        let breaks = child.foreign_keys().any(|(constraint, key)| {
+            let referenced = key.referenced(old);
+            constraint.name == link.name
+                && (referenced != key.referenced(new)
+                    || referenced.iter().any(|id| conversions.contains_key(id)))
+        });
+        if breaks {
+            let (constraint, table) = (link.name.clone(), child.id.clone());
+            return Err(kalam_engine::Error::NeededByConstraint { constraint, table }.into());
+        }
+    }
+    Ok(())
+}
+
+/// Returns the copied rows to the cold tier, where they need less disk space and quota.
+async fn flush(env: &StatementEnv<'_>, table: &TableDef) -> Result<(), Error> {
+    let (namespace, name) = (table.id.namespace.to_string(), table.id.name.to_string());
+    let sql = format!(
+        "STORAGE FLUSH TABLE {}",
+        quote::qualified(&namespace, &name)
+    );
+    let env = StatementEnv {
+        sql: &sql,
+        ..env.clone()
+    };
+    if env.state.engine.cluster().is_some() {
+        return forwarding::utility(&env, Target::Leader).await.map(drop);
+    }
+    let tables = Tables::One(TableRef {
+        namespace: Some(namespace),
+        name,
+    });
+    cold_tier::run(&env, &StorageStatement::Flush(tables))
+        .await
+        .map(drop)
 }
 
 /// Starts a load that is too large for one write. Returns `None` unless the caller is an administrator, and the table is an empty
@@ -203,29 +240,36 @@ pub(super) async fn count_rows(
 /// Converts a row of `old` to a row of `target`, and checks it against the constraints of the staging table.
 fn new_row(
     env: &StatementEnv<'_>,
-    (old, mut row): (&TableDef, Row),
+    (old, mut stored): (&TableDef, Row),
     target: &Table,
     staging: &Table,
-    converted: Option<&(usize, Expr)>,
+    conversions: &Conversions,
 ) -> Result<Row, Error> {
     let new = &target.def;
-    if let Some((at, expr)) = converted {
-        let value = expr.write(
-            &RowValues::new(&row.0, SeqId::ZERO),
-            &env.eval(),
-            &new.columns[*at],
-        );
-        row.0[*at] = value.map_err(|error| match old.kind {
+    let mut row = Row(Vec::with_capacity(new.columns.len()));
+    for column in &new.columns {
+        let value = match conversions.get(&column.id) {
+            Some(expr) => expr.write(&RowValues::new(&stored.0, SeqId::ZERO), &env.eval(), column),
+            None => Ok(column.initial.clone()),
+        };
+        row.0.push(value.map_err(|error| match old.kind {
             // The error could quote a user's private value (I8).
             TableKind::User => Error::definition(
-                &new.columns[*at].name,
+                &column.name,
                 "a user's row has a value that cannot be converted",
             ),
             _ => error.into(),
-        })?;
+        })?);
     }
-    if old.visible_columns().len() < new.visible_columns().len() {
-        row.0.insert(old.visible_columns().len(), Value::Null);
+    for (column, value) in new.columns.iter().zip(&mut row.0) {
+        if let Some(at) = old
+            .position_of(column.id)
+            .filter(|_| !conversions.contains_key(&column.id))
+        {
+            let kept = std::mem::replace(&mut stored.0[at], Value::Null);
+            *value = kalam_store::widen(kept, column.data_type)
+                .ok_or_else(|| Error::internal("a value does not fit its widened column"))?;
+        }
     }
     target
         .generate(&mut row, &env.eval())
@@ -236,10 +280,8 @@ fn new_row(
             ),
             _ => error.into(),
         })?;
-    if old.has_hidden_key() != new.has_hidden_key() {
-        row.0.resize_with(new.columns.len(), || {
-            Value::BigInt(env.ids.snowflake(Timestamp::now()))
-        });
+    if new.has_hidden_key() && !old.has_hidden_key() {
+        row.0[new.visible_columns().len()] = Value::BigInt(env.ids.snowflake(Timestamp::now()));
     }
     if let Some((column, _)) = new
         .columns

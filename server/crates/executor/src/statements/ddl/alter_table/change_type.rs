@@ -1,7 +1,5 @@
 //! ALTER COLUMN … TYPE. A wider type only changes the definition, and any other type rewrites the table.
 
-use std::sync::Arc;
-
 use kalam_engine::Table;
 use kalam_link_core::quote;
 use kalam_model::{ColumnDef, ColumnType, DataType, DeclaredType, IndexMethod, TableDef, Value};
@@ -11,8 +9,8 @@ use kalam_sql::statement::Conversion;
 use kalam_sql::{ColumnScope, TYPE_CHANGE_HINT, ast, coerce};
 use kalam_statement::Error;
 
-use super::{follow_column_changes, next_version};
-use crate::statements::ddl::{column_definition, rewrite, show_tables};
+use super::{comparisons, follow_column_changes, next_version};
+use crate::statements::ddl::{column_definition, show_tables};
 
 /// Returns whether a change of type needs new values or new keys.
 pub(super) fn needs_rewrite(
@@ -52,13 +50,14 @@ pub(super) fn widen(
     )
 }
 
-pub(super) async fn rewrite(
+/// Returns the next version of `table`, and the expression that computes the column from a row of `stored`.
+pub(super) fn convert(
     env: &StatementEnv<'_>,
-    table: &Arc<Table>,
+    (stored, table): (&TableDef, &Table),
     name: &str,
     mut new_type: ColumnType,
     using: Option<&Conversion>,
-) -> Result<Arc<Table>, Error> {
+) -> Result<(TableDef, kalam_sql::Expr), Error> {
     column_definition::resolve_declared(env, &mut new_type.declared)?;
     let at = dml_plan::column(name, table)?;
     let (old, mut def) = (&table.def.columns[at], next_version(env, table));
@@ -69,7 +68,7 @@ pub(super) async fn rewrite(
     let conversion = kalam_sql::compile(
         &conversion,
         &ColumnScope::Table {
-            table: &table.def,
+            table: stored,
             alias: None,
         },
     )
@@ -84,15 +83,15 @@ pub(super) async fn rewrite(
     column.initial = Value::Null;
     set_type(env, column, new_type)?;
     check_indexable(table, old, column)?;
+    comparisons::check(env, &table.def, old, column)?;
     follow_column_changes(env, table, &mut def)?;
-    rewrite::run(
-        env,
-        table,
-        def,
-        Some((at, conversion)),
-        ("this change of type", TYPE_CHANGE_HINT),
-    )
-    .await
+    if using.is_some_and(|using| !using.is_plain) {
+        *def.rewrite_history_mut()
+            .conversions
+            .entry(old.id)
+            .or_default() += 1;
+    }
+    Ok((def, conversion))
 }
 
 /// Completes a type for a column whose stored values stay. They must remain equal to the strings that they were written as.

@@ -2,7 +2,7 @@
 //!
 //! The changes are first made to a copy of the table, which finds most errors before anything is committed. That copy is
 //! committed as one schema version, unless a change concerns a constraint or has to check or fill rows. The changes then run
-//! one at a time.
+//! one at a time. If a change needs a rewrite, that rewrite also makes the others.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,10 @@ use kalam_sql::parse::constraint::ConstraintChange;
 use kalam_sql::statement::{AlterTable, TableRef};
 use kalam_statement::Error;
 
-use super::{ATTEMPTS_MAX, Outcome, PlannedChange, backfill, next_version, not_null, plan_change};
+use super::{
+    ATTEMPTS_MAX, Outcome, PlannedChange, backfill, next_version, not_null, one_rewrite,
+    plan_change,
+};
 use crate::statements::ddl::{constraints, definition_change, tables};
 
 pub(super) async fn alter(
@@ -24,6 +27,9 @@ pub(super) async fn alter(
 ) -> Result<Outcome, Error> {
     for _ in 0..ATTEMPTS_MAX {
         let table = tables::target_table(env, reference)?;
+        if needs_rewrite(env, &table, changes) {
+            return Box::pin(with_rewrite(env, reference, changes)).await;
+        }
         let altered = match dry_run(env, &table, changes).await {
             Ok(None) => return one_at_a_time(env, reference, changes).await,
             Ok(Some(copy)) if copy.def == table.def => {
@@ -38,6 +44,58 @@ pub(super) async fn alter(
         }
     }
     Err(Error::Conflict)
+}
+
+/// A change that is invalid for the stored table may be valid after an earlier change, so its error is left to the later steps.
+fn needs_rewrite(env: &StatementEnv<'_>, table: &Table, changes: &[AlterTable]) -> bool {
+    changes.iter().any(|change| match change {
+        AlterTable::Constraint(ConstraintChange::Drop {
+            name,
+            cascades: false,
+            ..
+        }) => constraints::is_key_name(table, name),
+        _ => super::rewrites(env, table, change).unwrap_or(false),
+    })
+}
+
+/// The changes that a rewrite cannot make come first, so that a failed statement never keeps a conversion.
+async fn with_rewrite(
+    env: &StatementEnv<'_>,
+    reference: &TableRef,
+    changes: &[AlterTable],
+) -> Result<Outcome, Error> {
+    let mut included = Vec::new();
+    for change in changes {
+        let table = tables::target_table(env, reference)?;
+        if let AlterTable::DropColumn {
+            name,
+            cascades: true,
+            ..
+        } = change
+            && let Some(at) = table.def.column_index(name)
+        {
+            constraints::release_column(env, &table, table.def.columns[at].id).await?;
+        }
+        if one_rewrite::can_include(env, &table, change)? {
+            included.push(change);
+            continue;
+        }
+        // The change may reuse the name of a dropped constraint or column.
+        let frees_name = |earlier: &mut &AlterTable| match (*earlier, change) {
+            (AlterTable::DropColumn { name, .. }, AlterTable::AddColumn { column, .. }) => {
+                *name == column.name
+            }
+            (earlier, _) => matches!(
+                earlier,
+                AlterTable::Constraint(ConstraintChange::Drop { .. })
+            ),
+        };
+        for step in Vec::from_iter(included.extract_if(.., frees_name).chain([change])) {
+            let table = tables::target_table(env, reference)?;
+            Box::pin(super::alter(env, reference, &table, step)).await?;
+        }
+    }
+    one_rewrite::alter(env, &tables::target_table(env, reference)?, &included).await
 }
 
 /// Returns the changed copy, which keeps the table's schema version. Returns `None` if the changes take several commands.

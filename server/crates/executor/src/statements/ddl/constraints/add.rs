@@ -175,11 +175,7 @@ fn names_for<'a>(
     table: &'a Table,
     new: &NewConstraint,
 ) -> Result<Names<'a>, Error> {
-    let rules = table.def.constraints.iter();
-    let count = rules
-        .filter(|one| one.rule != ConstraintRule::PrimaryKey)
-        .count();
-    check_count(&table.def, count + unique_constraints(table).count() + 1)?;
+    check_count(table, 1)?;
     let mut names = Names::new(catalog, table);
     names.reserve(new)?;
     Ok(names)

@@ -2,10 +2,11 @@
 //! index's name in its namespace. The name of a UNIQUE constraint is both.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
 use kalam_model::constraint::default_name;
-use kalam_model::{ColumnId, ConstraintRule, TableDef};
+use kalam_model::{ColumnId, ConstraintRule, IndexDef, IndexOrigin, TableDef};
 use kalam_sql::parse::constraint::{NewConstraint, NewRule};
 use kalam_statement::Error;
 
@@ -15,6 +16,7 @@ use super::unique_constraints;
 pub(super) struct Names<'a> {
     catalog: &'a Catalog,
     def: &'a TableDef,
+    indexes: &'a [Arc<IndexDef>],
     constraints: BTreeSet<String>,
     /// The indexes that the statement is going to create.
     new_indexes: BTreeSet<String>,
@@ -30,6 +32,7 @@ impl<'a> Names<'a> {
         Self {
             catalog,
             def,
+            indexes: &table.indexes,
             constraints,
             new_indexes: BTreeSet::new(),
         }
@@ -94,7 +97,16 @@ impl<'a> Names<'a> {
 
     fn is_index(&self, name: &str) -> bool {
         let namespace = &self.def.id.namespace;
-        self.new_indexes.contains(name) || self.catalog.index(namespace, name).is_some()
+        let is_stored = self
+            .catalog
+            .index(namespace, name)
+            .is_some_and(|(table, index)| {
+                // The statement may have dropped the constraint from its copy of the table.
+                table.def.id != self.def.id
+                    || index.origin != IndexOrigin::UniqueConstraint
+                    || self.indexes.iter().any(|own| own.number == index.number)
+            });
+        self.new_indexes.contains(name) || is_stored
     }
 
     /// Appends 1, 2, … to the label while the name is taken.

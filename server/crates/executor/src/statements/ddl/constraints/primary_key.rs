@@ -16,15 +16,15 @@ use kalam_model::{Constraint, ConstraintRule, ConstraintState, OnDelete, TableDe
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::constraint::{NewConstraint, NewRule};
-use kalam_sql::statement::{AlterTable, TableRef};
+use kalam_sql::statement::{AlterTable, IfExists, TableRef};
 use kalam_statement::Error;
 use kalam_store::rekey;
 
+use super::add;
 use super::add::add_unique;
 use super::remove;
-use super::{add, owner_column};
 use crate::statements::ddl::alter_table::{self, KEY_CHANGE_HINT, next_version};
-use crate::statements::ddl::rewrite;
+use crate::statements::ddl::rewrite::{self, Conversions};
 use crate::statements::ddl::{definition_change, tables};
 
 /// The number of keys and index entries from which a rewrite is used, because one commit would need too much memory.
@@ -53,30 +53,12 @@ pub(super) async fn drop_named(
             remove::matching(engine, link.child_number(), &|one| one.name == link.name).await?;
         }
     }
-    let mut keyless = Table::clone(&*tables::target_table(env, reference)?);
-    Arc::make_mut(&mut keyless.def).add_hidden_key();
-    // A foreign key or an owner column may have used the primary key as its index.
-    let keyless_def = Arc::clone(&keyless.def);
-    owner_column::ensure_index(env, &keyless, &keyless_def).await?;
-    for (_, key) in keyless_def.foreign_keys() {
-        keyless
-            .indexes
-            .clone_from(&tables::target_table(env, reference)?.indexes);
-        add::ensure_index(env, &keyless, key).await?;
-    }
     let table = tables::target_table(env, reference)?;
-    let mut def = next_version(env, &table);
-    def.constraints
-        .retain(|one| one.rule != ConstraintRule::PrimaryKey);
-    def.add_hidden_key();
-    rewrite::run(
-        env,
-        &table,
-        def,
-        None,
-        ("dropping a primary key", KEY_CHANGE_HINT),
-    )
-    .await?;
+    let mut keyless = Table::clone(&table);
+    remove::drop_from_copy(&mut keyless, name, IfExists::Fail)?;
+    let new = super::add_to_copy(env, keyless, &[])?;
+    let description = ("dropping a primary key", KEY_CHANGE_HINT);
+    rewrite::run(env, &table, new, &Conversions::new(), description).await?;
     Ok(true)
 }
 
@@ -94,19 +76,9 @@ pub(super) async fn add(
     if rewrite::obstacle(env, table)?.is_none()
         && rewrite::count_rows(env, &table.def, rows_max).await? >= rows_max
     {
-        let mut def = keyed;
-        def.columns
-            .iter_mut()
-            .filter(|column| def.primary_key.contains(&column.id))
-            .for_each(|column| column.nullable = false);
-        rewrite::run(
-            env,
-            table,
-            def,
-            None,
-            ("adding a primary key", KEY_CHANGE_HINT),
-        )
-        .await?;
+        let new = super::add_to_copy(env, Table::clone(table), std::slice::from_ref(new))?;
+        let description = ("adding a primary key", KEY_CHANGE_HINT);
+        rewrite::run(env, table, new, &Conversions::new(), description).await?;
         return Ok(name);
     }
     let mut nullable = Vec::from_iter(keyed.key_indexes().map(|at| &keyed.columns[at]));
@@ -158,7 +130,7 @@ pub(super) async fn add(
 }
 
 /// Returns the next version of the table, with the key. Its columns stay nullable if they are, which `apply` rejects.
-fn with_key(
+pub(super) fn with_key(
     env: &StatementEnv<'_>,
     table: &Table,
     name: &str,

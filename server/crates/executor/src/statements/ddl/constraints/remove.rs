@@ -39,19 +39,29 @@ pub(super) async fn by_name(
     Ok(matching(engine, table.def.number, &has_name).await?)
 }
 
-/// Drops a constraint from a copy of a table, to check a statement before it runs.
+/// Drops a constraint from a copy of a table.
 pub(crate) fn drop_from_copy(
     table: &mut Table,
     name: &str,
     if_exists: IfExists,
 ) -> Result<(), Error> {
+    let is_key = super::is_key_name(table, name);
     let def = Arc::make_mut(&mut table.def);
+    if is_key {
+        def.constraints
+            .retain(|one| one.rule != ConstraintRule::PrimaryKey);
+        def.add_hidden_key();
+        return Ok(());
+    }
     let count = def.constraints.len() + table.indexes.len();
     (def.constraints).retain(|one| one.name != name || one.rule == ConstraintRule::PrimaryKey);
     (table.indexes).retain(|one| one.name != name || one.origin != IndexOrigin::UniqueConstraint);
     if def.constraints.len() + table.indexes.len() == count && if_exists == IfExists::Fail {
         return Err(super::not_found(name));
     }
+    table.indexes.retain(|one| {
+        one.origin != IndexOrigin::ForeignKey || def.foreign_keys().any(|(_, key)| key.can_use(one))
+    });
     Ok(())
 }
 

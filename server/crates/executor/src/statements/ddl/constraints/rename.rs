@@ -78,7 +78,7 @@ pub(super) async fn index_to_constraint(
     ))
 }
 
-pub(super) fn is_key_name(table: &Table, name: &str) -> bool {
+pub(crate) fn is_key_name(table: &Table, name: &str) -> bool {
     !table.def.declared_key().is_empty() && name == table.def.primary_key_name()
 }
 
