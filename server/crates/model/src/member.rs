@@ -2,6 +2,7 @@
 //!
 //! These records say which nodes should be in the cluster. The leader changes the Raft membership to match them.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -169,6 +170,37 @@ pub enum MemberCommand {
 #[must_use]
 pub fn voter_count(members: usize) -> usize {
     (members.min(VOTERS_MAX).saturating_sub(1) & !1) + 1
+}
+
+/// Returns the number of replicas that each user group should have. A member's setting applies even while it is down.
+#[must_use]
+pub fn requested_replicas(members: &[Member]) -> usize {
+    let joined = members.iter().filter(|member| member.is_joined());
+    joined
+        .map(|member| member.settings.replicas)
+        .fold(FAULT_TOLERANT_VOTERS, usize::max)
+}
+
+/// Returns how many of `candidates` should vote in the main group. Three voters that survive the loss of any zone take
+/// precedence over five that do not, unless five replicas are requested.
+#[must_use]
+pub fn main_voter_count(members: &[Member], candidates: &[MemberId]) -> usize {
+    let count = voter_count(candidates.len());
+    let mut zones = BTreeMap::<&str, usize>::new();
+    for member in members
+        .iter()
+        .filter(|member| candidates.contains(&member.id))
+    {
+        *zones.entry(member.settings.zone.as_str()).or_default() += 1;
+    }
+    // A node without a zone may not have recorded its settings yet.
+    let has_enough_zones = zones.len() >= FAULT_TOLERANT_VOTERS && !zones.contains_key("");
+    let spread_voters_max: usize = zones.into_values().map(|size| size.min(count / 2)).sum();
+    if has_enough_zones && spread_voters_max < count {
+        count.min(requested_replicas(members))
+    } else {
+        count
+    }
 }
 
 /// Returns a `host:port` in the form in which addresses are compared, or `None` if it is not one.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kalam_model::member::{FAULT_TOLERANT_VOTERS, voter_count};
+use kalam_model::member::{FAULT_TOLERANT_VOTERS, main_voter_count, voter_count};
 use kalam_model::{ClusterDef, Member, MemberCommand, MemberId, MemberState};
 
 use super::zones::Zones;
@@ -82,7 +82,12 @@ impl ClusterView {
     fn new_voters(&self, current: &BTreeSet<MemberId>) -> Option<BTreeSet<MemberId>> {
         let mut candidates = Vec::from_iter(self.joined().map(|member| member.id));
         candidates.retain(|id| !self.dead.contains(id));
-        let wanted = voter_count(candidates.len());
+        let count_for = |candidates: &[MemberId]| match self.cluster.awaited_voters {
+            // The founder has set the awaited number without knowing the zones.
+            Some(_) => voter_count(candidates.len()),
+            None => main_voter_count(&self.members, candidates),
+        };
+        let wanted = count_for(&candidates);
         candidates.retain(|id| current.contains(id) || self.ready.contains(id));
         candidates.sort_by_key(|id| {
             (
@@ -91,7 +96,7 @@ impl ClusterView {
                 !self.ready.contains(id),
             )
         });
-        let new = Zones::of(&self.members).choose(&candidates, voter_count(candidates.len()));
+        let new = Zones::of(&self.members).choose(&candidates, count_for(&candidates));
         let is_complete = new.len() == wanted || new.len() > current.len();
         let loses_fault_tolerance =
             current.len() >= FAULT_TOLERANT_VOTERS && new.len() < FAULT_TOLERANT_VOTERS;
@@ -184,6 +189,23 @@ mod tests {
         check(&[1, 2, 3], "aabc", Some(&[1, 3, 4]));
         check(&[1, 2, 3, 4, 5], "aaabbbccc", Some(&[1, 2, 4, 5, 7]));
         check(&[1, 3, 6, 8, 9], "aaabbbccc", None);
+        check(&[1, 2, 3, 4, 5], "aaabc", Some(&[1, 4, 5]));
+        check(&[1, 4, 5], "aaabc", None);
+        check(&[1, 4, 5], "aaabcc", Some(&[1, 2, 4, 5, 6]));
+        check(&[1, 2, 3, 4, 5], "aaabb", None);
+    }
+
+    #[test]
+    fn uneven_zones_get_five_voters_while_forming_or_on_request() {
+        for (awaited_voters, replicas) in [(Some(5), 3), (None, 5)] {
+            let mut view = view(&[1, 4, 5], &[1, 2, 3, 4, 5], &[]);
+            for (member, zone) in view.members.iter_mut().zip("aaabc".chars()) {
+                member.settings.zone = zone.into();
+            }
+            view.cluster.awaited_voters = awaited_voters;
+            view.members[0].settings.replicas = replicas;
+            assert_voters(&view, Some(&[1, 2, 3, 4, 5]));
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 
-use kalam_model::member::{FAULT_TOLERANT_VOTERS, voter_count};
+use kalam_model::member::{FAULT_TOLERANT_VOTERS, requested_replicas, voter_count};
 use kalam_model::{Member, MemberCommand, MemberId, Placement, PlacementChange};
 
 use super::zones::Zones;
@@ -33,13 +33,9 @@ impl Nodes {
         let active = members
             .iter()
             .filter(|member| member.is_joined() && !dead.contains(&member.id));
-        let joined = BTreeSet::from_iter(active.clone().map(|member| member.id));
-        let requested = active
-            .map(|member| member.settings.replicas)
-            .max()
-            .unwrap_or_default();
+        let joined = BTreeSet::from_iter(active.map(|member| member.id));
         Self {
-            replicas: requested
+            replicas: requested_replicas(members)
                 .min(voter_count(joined.len()))
                 .max(FAULT_TOLERANT_VOTERS),
             zones: Zones::of(members),

@@ -1,6 +1,8 @@
 //! Combines the members' records and the nodes' reports into one description of the cluster. It needs no majority, so
 //! it also describes a cluster that is down.
 
+mod fault_tolerance;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
@@ -46,6 +48,8 @@ pub struct ClusterOverview {
     pub leader_last_log_index: Option<u64>,
     /// The nodes in the order of their ids.
     pub nodes: Vec<NodeOverview>,
+    /// The records of all members, including those that have left.
+    pub members: Vec<Member>,
     /// The placement of each user group, as the node that was asked knows it.
     pub placements: Vec<Placement>,
 }
@@ -245,6 +249,8 @@ impl ClusterOverview {
         warnings.extend(self.broken_links().into_iter().map(|(first, second)| {
             format!("nodes {first} and {second} reach each other only through other nodes")
         }));
+        warnings.extend(self.zone_warnings());
+        warnings.extend(self.replica_warnings());
         if self.is_disk_full() {
             warnings.push("writes are rejected, because a disk is full".to_owned());
         }
@@ -270,6 +276,7 @@ impl ClusterOverview {
             leader: Some(id),
             term: None,
             leader_last_log_index: None,
+            members: Vec::new(),
             placements: Vec::new(),
             nodes: vec![NodeOverview {
                 id,
@@ -321,6 +328,7 @@ impl ClusterOverview {
                 .last_log_index
                 .filter(|_| has_majority && newest.role == RaftRole::Leader),
             nodes: Vec::new(),
+            members: members.clone(),
             placements,
         };
         let joined = BTreeSet::from_iter(

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use kalam_link_core::{DataType, Value};
-use kalam_model::member::{FAULT_TOLERANT_VOTERS, voter_count};
+use kalam_model::member::{FAULT_TOLERANT_VOTERS, main_voter_count};
 use kalam_model::{
     ApplyResult, Command, GroupId, MemberCommand, MemberId, MetaCommand, RaftGroup, Rejection,
 };
@@ -185,7 +185,7 @@ fn join_progress(overview: &ClusterOverview, id: MemberId, joined: &[MemberId]) 
             "node {id} has the status `{}`",
             node.status.as_str()
         ))
-    } else if !node.is_voter && voters.count() < voter_count(joined.len()) {
+    } else if !node.is_voter && voters.count() < main_voter_count(&overview.members, joined) {
         Progress::Pending("the voters change once enough learners have caught up".to_owned())
     } else {
         Progress::Done

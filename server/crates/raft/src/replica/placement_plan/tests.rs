@@ -280,6 +280,18 @@ fn the_groups_of_a_dead_node_are_copied_once_and_return_with_it() {
 }
 
 #[test]
+fn the_number_of_replicas_outlasts_the_node_that_requested_it() {
+    let mut members = Vec::from_iter((1..=6).map(|id| member(id, MemberSettings::default())));
+    members[0].settings.replicas = 5;
+    let mut placements = split(4, &nodes_of(&members, &[]));
+    let survivors = nodes_of(&members, &[1]);
+    settle(&mut placements, &survivors);
+    for placement in placements {
+        assert_eq!(placement.voters, survivors.joined);
+    }
+}
+
+#[test]
 fn a_group_whose_majority_is_dead_stays_where_it_is() {
     let (before, survivors) = (split(8, &nodes(1..=5)), nodes_in("aaaaa", 3, &[1, 2]));
     let mut placements = before.clone();

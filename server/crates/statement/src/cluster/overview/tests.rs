@@ -153,6 +153,47 @@ fn clocks_more_than_a_second_apart_cause_a_warning() {
 }
 
 #[test]
+fn a_zone_with_a_majority_causes_a_warning() {
+    let warnings = |zones: &str, group: &[u32]| {
+        let mut overview = overview(&healthy());
+        for (node, zone) in overview.nodes.iter_mut().zip(zones.chars()) {
+            node.zone = Some(zone.to_string());
+        }
+        let mut placement = Placement::after_split(RaftGroup(1), &overview.members);
+        placement.voters = group.iter().copied().map(MemberId).collect();
+        overview.placements.push(placement);
+        let mut warnings = overview.warnings();
+        warnings.retain(|warning| warning.contains("zone"));
+        warnings
+    };
+    assert!(warnings("abc", &[1, 2, 3]).is_empty());
+    assert!(warnings("aaa", &[1, 2, 3]).is_empty());
+    assert_eq!(
+        warnings("aab", &[1, 2, 3]),
+        ["the loss of zone `a` would stop the cluster"]
+    );
+    assert_eq!(
+        warnings("abc", &[2]),
+        ["the loss of zone `b` would stop 1 user group(s)"]
+    );
+}
+
+#[test]
+fn fewer_replicas_than_requested_cause_a_warning() {
+    let mut overview = overview(&healthy());
+    overview.placements = vec![Placement::after_split(RaftGroup(1), &overview.members)];
+    assert!(overview.replica_warnings().is_empty());
+    overview.members[0].settings.replicas = 5;
+    assert_eq!(
+        overview.replica_warnings(),
+        [
+            "1 user group(s) have fewer than 5 replicas",
+            "only some nodes have `cluster.replicas = 5`, so removing them would reduce the replicas"
+        ]
+    );
+}
+
+#[test]
 fn a_full_disk_degrades_the_cluster() {
     let mut reports = healthy();
     reports.get_mut(&MemberId(3)).unwrap().0.is_disk_full = true;
