@@ -13,7 +13,7 @@ use std::sync::Arc;
 use kalam_model::{
     ErrorCode, IndexDef, IndexState, IndexValues, Row, RowKey, SeqId, SeqRange, Timestamp, UploadId,
 };
-use kalam_segment::block_on;
+use kalam_segment::{block_on, read_in_parts};
 
 pub use report::{Report, Violation, ViolationKind};
 pub use scopes::StoredScopes;
@@ -49,7 +49,7 @@ impl SliceCheck<'_> {
     }
 
     fn compare(&self, report: &mut Report, check_row: &CheckRow<'_>) -> Result<(), Error> {
-        self.check_tiers()?;
+        self.check_tiers(report)?;
         let sweep = SWEEPS.get(self.snapshot, &self.slice)?;
         let ready = Vec::from_iter(self.indexes_in(IndexState::Ready));
         let (mut keys, mut entries) = (0, vec![0; ready.len()]);
@@ -85,7 +85,10 @@ impl SliceCheck<'_> {
     }
 
     /// Fails unless each sequence number belongs to one segment, or else to the hot tier. A scan relies on that.
-    fn check_tiers(&self) -> Result<(), Error> {
+    ///
+    /// Also verifies each segment's file, which a scan may find in the cache. A member can lack a copy without any fault, so
+    /// another member's intact copy is enough.
+    fn check_tiers(&self, report: &Report) -> Result<(), Error> {
         let segments = cold_tier::segments(self.snapshot, &self.slice, SeqRange::ALL)?;
         if !segments.is_sorted_by(|one, next| one.seqs.last < next.seqs.first) {
             return Err(Error::corrupt("slice", "has segments that overlap"));
@@ -95,6 +98,13 @@ impl SliceCheck<'_> {
             if cold_tier::hot_rows(self.snapshot, &self.slice, cold, |_| true)?.is_some() {
                 return Err(Error::corrupt("slice", "has a hot row among its cold rows"));
             }
+        }
+        for segment in segments.iter().take_while(|_| !report.is_stopped()) {
+            let storage = cold_tier::storage(self.snapshot, &segment.place.storage)?;
+            let part_bytes = storage.part_bytes() as u64;
+            block_on(read_in_parts(&storage, segment, part_bytes, |_| {
+                Ok::<(), Error>(())
+            }))?;
         }
         Ok(())
     }
@@ -164,11 +174,11 @@ impl SliceCheck<'_> {
         for (position, column) in table.file_columns() {
             let id = UploadId::of_value(&row.0[position]);
             let message = if uploads::attachment(self.snapshot, &self.slice, key, column)? != id {
-                "the value and the attached file differ"
+                "the value and the attached file differ".to_owned()
             } else if let Some(id) = id
-                && uploads::get(self.snapshot, &self.slice, id)?.is_none()
+                && let Some(damage) = self.find_file_damage(id)?
             {
-                "the file has no record"
+                damage
             } else {
                 continue;
             };
@@ -176,6 +186,21 @@ impl SliceCheck<'_> {
             report.add(ViolationKind::File, Some(name), Some(key), message);
         }
         Ok(())
+    }
+
+    /// Reads an uploaded file, and describes its damage. The description names the file, so two files that were removed during
+    /// two passes are different violations.
+    fn find_file_damage(&self, id: UploadId) -> Result<Option<String>, Error> {
+        let Some(upload) = uploads::get(self.snapshot, &self.slice, id)? else {
+            return Ok(Some("the file has no record".to_owned()));
+        };
+        let Some(file) = uploads::open(self.snapshot, upload)? else {
+            return Ok(Some("the upload of the file is unfinished".to_owned()));
+        };
+        match file.read_verified(file.storage.part_bytes(), |_| Ok::<(), Error>(())) {
+            Err(error) if error.code() == ErrorCode::DataCorrupt => Ok(Some(error.to_string())),
+            other => other.map(|()| None),
+        }
     }
 
     fn indexes_in(&self, state: IndexState) -> impl Iterator<Item = &IndexDef> {

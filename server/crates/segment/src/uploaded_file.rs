@@ -78,6 +78,14 @@ impl UploadedFile {
         )
     }
 
+    /// Fails unless `hash` is the hash of the bytes that were uploaded.
+    pub fn check_hash(&self, hash: ContentHash) -> Result<(), Error> {
+        if hash.finish() != self.info.sha256 {
+            return Err(self.damaged("it does not match its SHA-256 hash"));
+        }
+        Ok(())
+    }
+
     /// Returns whether this node's copy exists and is not truncated.
     #[must_use]
     pub fn is_present(&self) -> bool {
@@ -129,10 +137,7 @@ impl UploadedFile {
             hash.update(&part);
             consume(part)?;
         }
-        if hash.finish() != self.info.sha256 {
-            return Err(self.damaged("it does not match its SHA-256 hash").into());
-        }
-        Ok(())
+        Ok(self.check_hash(hash)?)
     }
 
     fn read_own(&self, range: &Range<u64>) -> Result<Bytes, Error> {

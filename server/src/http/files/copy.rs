@@ -4,8 +4,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use futures::TryStreamExt as _;
 use kalam_executor::FileRequest;
-use kalam_link_core::ErrorCode;
-use kalam_serving::response::{RequestError, json};
+use kalam_serving::response::json;
 
 use super::{Failure, RequestHead, download, upload};
 use crate::http::openapi;
@@ -48,10 +47,6 @@ pub(super) async fn copy(head: RequestHead) -> Result<Response, Failure> {
     let new = target.upload(query.name.as_deref().unwrap_or(&original.name));
     let parts = download::parts_of(file, 0..original.size).err_into();
     let (info, guard) = upload::store(&head.state.engine, new, original.size, parts).await?;
-    if info.sha256 != original.sha256 {
-        let message = "the file does not match its SHA-256 hash";
-        return Err(RequestError::new(ErrorCode::DataCorrupt, message).into());
-    }
     guard.keep();
     Ok(json(StatusCode::OK, &info))
 }

@@ -11,7 +11,7 @@ use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::file::{FileInfo, FileLink};
 use kalam_model::{Caller, ServerError, UploadId};
-use kalam_segment::uploaded_file::UploadedFile;
+use kalam_segment::uploaded_file::{ContentHash, UploadedFile};
 use kalam_serving::response::{RequestError, json};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 
@@ -195,21 +195,41 @@ async fn body_of(file: UploadedFile, range: Range<u64>) -> Result<Body, ServerEr
     Ok(Body::from_stream(stream::iter(first.map(Ok)).chain(parts)))
 }
 
+/// Streams a byte range. If the range is the whole file and does not match its hash, an error replaces the last part.
 pub(super) fn parts_of(
     file: UploadedFile,
     range: Range<u64>,
 ) -> impl Stream<Item = Result<Bytes, ServerError>> + Unpin {
+    let is_whole = range == (0..file.info.size);
     let (parts, file) = (file.parts(range), Arc::new(file));
+    let (source, mut hash, mut hashed_bytes) = (Arc::clone(&file), ContentHash::default(), 0_u64);
+    let verify = move |part: Result<Bytes, ServerError>| -> Result<Bytes, ServerError> {
+        let part = part?;
+        if is_whole {
+            hash.update(&part);
+            hashed_bytes += part.len() as u64;
+            if hashed_bytes == file.info.size {
+                file.check_hash(std::mem::take(&mut hash))
+                    .map_err(server_error)?;
+            }
+        }
+        Ok(part)
+    };
     stream::iter(parts)
-        .map(move |part| read(Arc::clone(&file), part))
+        .map(move |part| read(Arc::clone(&source), part))
         .buffered(PARTS_AHEAD)
+        .map(verify)
 }
 
 async fn read(file: Arc<UploadedFile>, part: Range<u64>) -> Result<Bytes, ServerError> {
     match tokio::task::spawn_blocking(move || file.read(part)).await {
-        Ok(read) => read.map_err(|error| kalam_executor::Error::from(error).to_server_error()),
+        Ok(read) => read.map_err(server_error),
         Err(_) => Err(ServerError::new(ErrorCode::InternalError, "internal error")),
     }
+}
+
+fn server_error(error: kalam_segment::Error) -> ServerError {
+    kalam_executor::Error::from(error).to_server_error()
 }
 
 fn escaped(text: &str) -> PercentEncode<'_> {

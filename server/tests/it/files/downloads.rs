@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{FileClient, INSERT, USER_TABLE, path_of, pattern, schema_in, start, stored};
 use crate::backup::s3_server::S3Server;
-use crate::harness::{ServerProcess, TestResponse};
+use crate::harness::{ServerProcess, TestResponse, assert_no_violations};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn files_of_any_number_of_parts_return_unchanged_from_a_directory_and_a_bucket() {
@@ -78,6 +78,34 @@ async fn ranges_and_conditions_follow_the_standard() {
     }
     std::fs::remove_file(&stored(&node.data())[0]).unwrap();
     assert_eq!(ann.get(&path).await.code(), "DATA_CORRUPT");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_file_is_a_violation_and_never_downloads_completely() {
+    let (node, ann, _) = start(USER_TABLE, &[]).await;
+    let small = path_of(&ann.insert(1, b"abc").await);
+    let large = path_of(&ann.insert(2, &pattern(600 << 10)).await);
+    assert_no_violations(&node.sql("root", "CHECK DATABASE").await);
+    let files = stored(&node.data());
+    for path in &files {
+        let mut bytes = std::fs::read(path).unwrap();
+        bytes[0] ^= 1;
+        std::fs::write(path, bytes).unwrap();
+    }
+    assert_eq!(ann.get(&small).await.code(), "DATA_CORRUPT");
+    let download = async { ann.request(Method::GET, &large).send().await?.bytes().await };
+    assert!(download.await.is_err());
+    let copy = ann.request(Method::POST, &format!("{large}/copy"));
+    assert_eq!(TestResponse::of(copy).await.code(), "DATA_CORRUPT");
+
+    std::fs::remove_file(&files[0]).unwrap();
+    let response = node.sql_ok("root", "CHECK DATABASE").await;
+    let rows = response["results"][0]["rows"].as_array().unwrap();
+    assert_eq!(
+        Vec::from_iter(rows.iter().map(|row| json!([row[2], row[4]]))),
+        [json!(["file", "(id)=(1)"]), json!(["file", "(id)=(2)"])]
+    );
     node.stop().await;
 }
 

@@ -291,6 +291,26 @@ async fn i14_damaged_segments_are_found() {
 }
 
 #[tokio::test]
+async fn i14_the_cache_does_not_hide_a_damaged_or_deleted_segment() {
+    let db = open().await;
+    let slice = Target::new(&db, "rooms", &add_user(&db, "ann").await).slice;
+    db.run(&root(), "STORAGE FLUSH TABLE rooms").await;
+    assert_eq!(db.rows(&root(), "CHECK DATABASE").await, "[]");
+    let snapshot = db.engine.snapshot();
+    let segment = cold_tier::segments(&snapshot, &slice, SeqRange::ALL)
+        .unwrap()
+        .remove(0);
+    let storage = cold_tier::storage(&snapshot, &segment.place.storage).unwrap();
+    let path = kalam_segment::file_names::path(&segment.place, segment.name);
+    let mut bytes = storage.get(&path).await.unwrap().unwrap().to_vec();
+    bytes[8] ^= 1;
+    storage.put(&path, bytes.into()).await.unwrap();
+    assert_eq!(violations(&db, "CHECK DATABASE").await, ["ann storage"]);
+    storage.remove(&path).await.unwrap();
+    assert_eq!(violations(&db, "CHECK DATABASE").await, ["ann storage"]);
+}
+
+#[tokio::test]
 async fn a_null_is_found_but_not_a_row_that_predates_a_constraint() {
     let db = open().await;
     let mut target = Target::new(&db, "rooms", &add_user(&db, "ann").await);
