@@ -136,11 +136,7 @@ export class KalamClient<D = any> extends Queries<D> {
       values,
       namespace,
       files: new FileTransfers(http, tokens, platform, options.fetch),
-      send: (sql, params, call, isSmall) => {
-        const fetch =
-          isSmall && !options.fetch ? platform.fetchSmall : undefined;
-        return runQuery(http, tokens, sql, params, call, fetch).then(recover);
-      },
+      send: (...request) => runQuery(http, tokens, ...request).then(recover),
       queues: {
         isDefault: options.ordered ?? !platform.cancelsIo,
         sendAs: (user) => (sql, params, call) => {

@@ -15,8 +15,8 @@ export interface HttpRequest {
   timeoutMs?: number;
   /** Whether the request must not be sent again once a server may have executed it. */
   isSentOnce?: boolean;
-  /** Sends each attempt in place of the client's `fetch`, for example to add a body that is not JSON. */
-  fetch?: ((url: string, init: RequestInit) => Promise<Response>) | undefined;
+  /** Sends each attempt in place of the client's `fetch`, to add a body that is not JSON. */
+  fetch?: (url: string, init: RequestInit) => Promise<Response>;
   /** Whether the caller reads the body of a successful response. */
   isDownload?: boolean;
 }

@@ -2,7 +2,6 @@
 import { fromBase64 } from "./base64.js";
 import type { LoadModule } from "./core.js";
 import type { SocketConstructor } from "./core-host.js";
-import type { HttpRequest } from "./failover.js";
 
 /** The behaviour that differs between runtimes. */
 export interface Platform {
@@ -15,8 +14,6 @@ export interface Platform {
   cancelsIo?: true;
   /** Set if `fetch` can stream a request body over any HTTP version. */
   streamsUploads?: true;
-  /** A cheaper `fetch` for an idempotent request with a small response. */
-  fetchSmall?: HttpRequest["fetch"];
   /** Returns a WebSocket constructor, synchronously if one is available. */
   loadSocket: () => SocketConstructor | Promise<SocketConstructor>;
 }

@@ -41,12 +41,11 @@ import type {
 } from "./types.js";
 import { toCheckedParams, type ValueOptions } from "./values.js";
 
-/** @internal Sends statements to the server, and throws if one fails. `params` is JSON text. `isSmall` marks an idempotent write without result rows. */
+/** @internal Sends statements to the server, and throws if one fails. `params` is JSON text. */
 export type Send = (
   sql: string,
   params: string | undefined,
   options: QueryOptions,
-  isSmall?: boolean,
 ) => Promise<Envelope>;
 
 /** @internal The transport and value settings that queries use. */
@@ -316,8 +315,8 @@ export class Queries<D = any> {
     where: object,
     column: string,
     pieces:
-      | AsyncIterable<string | null | undefined>
-      | Iterable<string | null | undefined>,
+      | AsyncIterable<string | Uint8Array | null | undefined>
+      | Iterable<string | Uint8Array | null | undefined>,
     options: PiecesOptions = {},
   ): Promise<string> {
     await loadCore(this.#context.platform.loadModule);
@@ -329,8 +328,7 @@ export class Queries<D = any> {
       async ({ sql, params }) =>
         count(
           await this.#send(
-            (text, values, call) =>
-              this.#context.send(text, values, call, true),
+            this.#context.send,
             this.#wrapForUser(sql),
             toCheckedParams(params),
             options,

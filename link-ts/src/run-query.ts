@@ -1,6 +1,5 @@
 // Sends statements over HTTP without waiting for earlier writes. `write-queues.ts` sends ordered writes.
 import { isRepeatable } from "./core.js";
-import type { HttpRequest } from "./failover.js";
 import { type Envelope, envelopeOf, type Http } from "./http.js";
 import { newRequestId } from "./request-id.js";
 import type { TokenSource } from "./tokens.js";
@@ -28,7 +27,6 @@ export async function runQuery(
   sql: string,
   params: string | undefined,
   options: QueryOptions,
-  fetch?: HttpRequest["fetch"],
 ): Promise<Envelope> {
   const { signal, requestId } = options;
   const isSentOnce = !(http.hasFailover && isRepeatable(sql));
@@ -40,6 +38,6 @@ export async function runQuery(
       : { ...options, requestId: requestId ?? newRequestId() },
   );
   const send = (token: string | undefined) =>
-    http.post({ path: "/v1/api/sql", body, token, signal, isSentOnce, fetch });
+    http.post({ path: "/v1/api/sql", body, token, signal, isSentOnce });
   return envelopeOf(await tokens.send(send, signal));
 }

@@ -69,6 +69,7 @@ export async function writePieces(
   write: (text: string) => Promise<void>,
   { pauseMs = PAUSE_MS, signal }: PiecesOptions,
 ): Promise<string> {
+  const decoder = new TextDecoder();
   let text = "";
   /** The first half of a surrogate pair, until its second half arrives. */
   let half = "";
@@ -97,9 +98,13 @@ export async function writePieces(
     for await (const piece of pieces) {
       signal?.throwIfAborted();
       if (hasFailed) break;
-      if (typeof (piece ?? "") !== "string")
-        throw invalid(`a piece has the type ${typeof piece}, not string`);
-      const added = half + (piece ?? "");
+      const decoded = ArrayBuffer.isView(piece)
+        ? decoder.decode(piece as Uint8Array, { stream: true })
+        : String(piece ?? "");
+      // An object without its own `toString` would be stored as "[object Object]".
+      if (decoded === {}.toString.call(piece) && decoded !== piece)
+        throw invalid("a piece has the type object, not string");
+      const added = half + decoded;
       const whole = added.replace(/[\ud800-\udbff]$/, "");
       half = added.slice(whole.length);
       text += whole;
@@ -114,7 +119,7 @@ export async function writePieces(
     endPause();
     await writing;
   }
-  text += half;
+  text += half + decoder.decode();
   if (written !== text) await write(text);
   return text;
 }

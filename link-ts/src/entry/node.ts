@@ -3,7 +3,6 @@ import packed from "virtual:core";
 import { type ClientOptions, KalamClient } from "../client.js";
 import type { SocketConstructor } from "../core-host.js";
 import { KalamError } from "../errors.js";
-import { fetchSmall } from "../node-dispatch.js";
 import { globalSocket, type Platform, unpack } from "../platform.js";
 
 export * from "../index.js";
@@ -12,7 +11,6 @@ const platform: Platform = {
   loadModule: () => unpack(packed),
   closesIdleSocket: true,
   streamsUploads: true,
-  fetchSmall,
   loadSocket: () => globalSocket() ?? packageSocket(),
 };
 

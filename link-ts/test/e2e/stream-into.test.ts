@@ -2,6 +2,7 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
+import { Readable } from "node:stream";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { Auth, createClient, type KalamClient } from "../../dist/node.js";
 import { TestServer, until } from "../support/server.js";
@@ -177,6 +178,15 @@ test("empty chunks are skipped, half a character waits, and other types are reje
   expect(await bodyOf(25n)).toBe("a🙂");
 });
 
+test("a Node stream's Buffers are decoded, even within a character", async () => {
+  const ada = service.as("ada");
+  await ada.insert("notes", { id: 26n });
+  const bytes = Buffer.from("Grüße ");
+  const pieces = Readable.from([bytes.subarray(0, 3), bytes.subarray(3), 42]);
+  await ada.streamInto("notes", { id: 26n }, "body", pieces);
+  expect(await bodyOf(26n)).toBe("Grüße 42");
+});
+
 test("without the option `fetch`, writes have the same errors, can be aborted, follow redirects and reach a mock", async () => {
   const { access_token } = await (
     await fetch(`${server.url}/v1/api/auth/login`, {
@@ -221,7 +231,9 @@ test("without the option `fetch`, writes have the same errors, can be aborted, f
   await closed;
 
   const direct = new AbortController();
-  silent.removeAllListeners("request").on("request", (_, response) => {
+  let userAgent: string | undefined;
+  silent.removeAllListeners("request").on("request", (request, response) => {
+    userAgent = request.headers["user-agent"];
     closed = once(response, "close");
     direct.abort(new Error("stopped"));
   });
@@ -229,6 +241,7 @@ test("without the option `fetch`, writes have the same errors, can be aborted, f
     "stopped",
   );
   await closed;
+  expect(userAgent).toMatch(/^(node|undici)/);
   silent.close().closeAllConnections();
   await expect(stream(url, "app.notes")).rejects.toMatchObject({
     code: "UNREACHABLE",
