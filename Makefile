@@ -49,9 +49,10 @@ cli/dist/kalam-link.tgz: $(LINK) | setup-ui
 	@mkdir -p $(@D)
 	@packed=$$(npm pack --silent --ignore-scripts --workspace link-ts --pack-destination $(@D)) && mv "$(@D)/$$packed" $@
 
+# `--lib` adds the native module of the Python package, which `kalam dev` installs.
 build: setup-rust ui
 	@echo "Building the server and the shell. The first build takes about 20 minutes on two cores."
-	@$(BUILD)
+	@$(BUILD) --lib
 
 # Runs a development build.
 run: export KALAMDB_DATA_DIR ?= $(CURDIR)/data
@@ -178,7 +179,7 @@ measure: setup-rust ui
 # Release binaries must run on other machines, so they link RocksDB statically. Setting RUSTFLAGS, even to an empty
 # value, removes the rpath to the prebuilt library.
 release: setup-rust ui
-	ROCKSDB_COMPILE=1 RUSTFLAGS="$$RUSTFLAGS" cargo build --release --locked --package kalam-server --package kalam-cli --package kalam-bench
+	ROCKSDB_COMPILE=1 RUSTFLAGS="$$RUSTFLAGS" cargo build --release --locked --package kalam-server --package kalam-cli --package kalam-bench --package kalam-python
 	@echo "built kalamdb-server, kalam and kalam-bench in $(CARGO_TARGET_DIR)/release"
 
 # The binaries for distribution: built with link-time optimisation, and stripped.

@@ -6,7 +6,7 @@
 #   KALAMDB_RELEASES_URL   a mirror of the release page
 set -eu
 
-RELEASES=${KALAMDB_RELEASES_URL:-https://github.com/kalamdb/kalamdb/releases}
+RELEASES=${KALAMDB_RELEASES_URL:-https://github.invalid/owner/kalamdb/releases}
 PROGRAMS='kalamdb-server kalam'
 OTHER_WAYS='use the Docker image, or build from a clone'
 

@@ -11,12 +11,16 @@ done
 
 # Link RocksDB statically. Setting RUSTFLAGS, even to nothing, overrides any library path that scripts/setup.sh set.
 export ROCKSDB_COMPILE=1 RUSTFLAGS="${RUSTFLAGS:-}" CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-target}"
+module=libkalam_python.so
 if [ "$(uname -s)" = Darwin ]; then
+    module=libkalam_python.dylib
     # On macOS, a plain fsync does not flush the drive's write cache.
     export CXXFLAGS="${CXXFLAGS:-} -DHAVE_FULLFSYNC" MACOSX_DEPLOYMENT_TARGET=12.0
 fi
 cargo build --locked --profile dist --package kalam-server
-cargo build --locked --profile dist-shell --package kalam-cli
+# The shell embeds the Python package's native module, which `kalam dev` installs.
+cargo build --locked --profile dist --package kalam-python
+KALAM_PYTHON_MODULE=$(cd "$CARGO_TARGET_DIR/dist" && pwd)/$module cargo build --locked --profile dist-shell --package kalam-cli
 cp "$CARGO_TARGET_DIR/dist/kalamdb-server" "$CARGO_TARGET_DIR/dist-shell/kalam" LICENSE "$programs"
 # The benchmark runs on Linux only.
 if [ "$(uname -s)" = Linux ]; then
@@ -24,7 +28,7 @@ if [ "$(uname -s)" = Linux ]; then
     cp "$CARGO_TARGET_DIR/dist-shell/kalam-bench" "$programs"
 fi
 
-crates=$(cargo tree --locked --package kalam-server --package kalam-cli --package kalam-bench \
+crates=$(cargo tree --locked --package kalam-server --package kalam-cli --package kalam-bench --package kalam-python \
     --edges normal,no-proc-macro --prefix none --format '{p} {l}')
 echo "$crates" | grep -v -e '^kalam-' -e '(\*)$' -e '^$' | sort -u | while read -r name version licence; do
     printf '\n==== %s %s: %s\n\n' "$name" "$version" "$licence"

@@ -3,7 +3,7 @@
 clone=$(cd "$(dirname "$0")/.." && pwd)
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' "$clone/Cargo.toml")
 homepage=$(sed -n 's/^repository = "\(.*\)"$/\1/p' "$clone/Cargo.toml")
-repository=${homepage#https://github.com/}
+repository=${homepage#https://*/}
 
 fail() {
     echo "error: $*" >&2

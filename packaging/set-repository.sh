@@ -9,7 +9,7 @@ echo "$new" | grep -Eqx '[A-Za-z0-9-]+/[A-Za-z0-9._-]+' || fail "$new is not OWN
 
 cd "$clone"
 export OLD="$repository" NEW="$new"
-# Image names must be lowercase.
-git grep -ilF -e "github.com/$OLD" -e "ghcr.io/$OLD" | while read -r file; do
-    perl -pi -e 's{github\.com/\Q$ENV{OLD}\E}{github.com/$ENV{NEW}}g; s{ghcr\.io/\Q$ENV{OLD}\E}{ghcr.io/\L$ENV{NEW}}gi' "$file"
+# The placeholders have the reserved domain .invalid, which never resolves. Image names must be lowercase.
+git grep -ilE "(github|ghcr)\.(com|io|invalid)/$OLD" | while read -r file; do
+    perl -pi -e 's{github\.(?:com|invalid)/\Q$ENV{OLD}\E}{github.com/$ENV{NEW}}g; s{ghcr\.(?:io|invalid)/\Q$ENV{OLD}\E}{ghcr.io/\L$ENV{NEW}}gi' "$file"
 done

@@ -23,6 +23,7 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v4
+      - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
       - if: github.event_name == 'push'
         run: packaging/release-notes.sh "$GITHUB_REF_NAME"
 
@@ -79,6 +80,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
+      - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
       - run: make ui
       - uses: actions/upload-artifact@v4
         with:
@@ -99,6 +101,7 @@ jobs:
     timeout-minutes: 240
     steps:
       - uses: actions/checkout@v4
+      - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
       - run: rustup toolchain install
       - uses: actions/download-artifact@v4
         with: { name: ui }
@@ -144,6 +147,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
+      - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
       - uses: actions/setup-python@v5
         with: { python-version: "3.10" }
       - uses: PyO3/maturin-action@v1
@@ -167,6 +171,7 @@ jobs:
       packages: write
     steps:
       - uses: actions/checkout@v4
+      - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
       - uses: actions/download-artifact@v4
         with: { pattern: image-*, merge-multiple: true }
       - env:
@@ -202,6 +207,7 @@ jobs:
       id-token: write
     steps:
       - uses: actions/checkout@v4
+      - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
       # Trusted publishing needs npm 11.5.1, which Node 24 includes.
       - uses: actions/setup-node@v4
         with: { node-version: 24 }

@@ -4,6 +4,7 @@ pub mod dev;
 pub mod init;
 mod mailbox;
 pub mod process_group;
+mod python_packages;
 mod worker;
 
 use std::io::{self, Write as _};
@@ -18,6 +19,7 @@ const MANIFEST: &str = "package.json";
 const CONFIG: &str = "server.toml";
 const MIGRATIONS: &str = "migrations";
 const REQUIREMENTS: &str = "requirements.txt";
+const VIRTUAL_ENVIRONMENT: &str = ".kalam/venv";
 
 /// An error from `kalam init` or `kalam dev`.
 #[derive(Debug, thiserror::Error)]
@@ -30,6 +32,8 @@ pub enum ProjectError {
     NoPythonWorker,
     #[error("`python3` was not found on the PATH")]
     NoPython,
+    #[error("the Python client's module `{name}` was not found next to `kalam` or on the PATH")]
+    NoPythonModule { name: String },
     #[error("this `kalam` was built without the npm package `kalam-link`")]
     NoPackage,
     #[error("the current directory is not a KalamDB project: `{file}` is missing")]
@@ -62,7 +66,7 @@ impl ProjectError {
             }
             Self::NoPythonWorker => "run `kalam init assistant --python`",
             Self::NoPython => "install Python 3.10 or later",
-            Self::NoPackage => "build it with `make build`",
+            Self::NoPackage | Self::NoPythonModule { .. } => "build it with `make build`",
             Self::NoProject { .. } => "create one with `kalam init` in an empty directory",
             Self::NoNpm => "install Node.js 20.19 or later",
             Self::Port { option, .. } => return Some(format!("choose another with `{option}`")),

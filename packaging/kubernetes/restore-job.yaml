@@ -31,7 +31,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: restore
-          image: ghcr.io/kalamdb/kalamdb:0.1.0
+          image: ghcr.invalid/owner/kalamdb:0.1.0
           args: [restore, $(SOURCE), --data-dir, /data/kalamdb]
           envFrom:
             - secretRef:

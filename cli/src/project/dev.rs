@@ -14,7 +14,8 @@ use kalam_link::Client;
 use serde::Deserialize;
 
 use super::process_group::ProcessGroup;
-use super::worker::{Worker, install_python_packages};
+use super::python_packages::install_python_packages;
+use super::worker::Worker;
 use super::{CONFIG, MANIFEST, MIGRATIONS, ProjectError, mailbox, print, read_json};
 use crate::codegen::{self, BigInts, Language, Timestamps, TypeScript};
 use crate::connection::{ConnectionArgs, DEV_DATA as DATA, connect};

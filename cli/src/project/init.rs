@@ -63,8 +63,8 @@ fn files_of(Args { template, python }: &Args) -> Result<Files, ProjectError> {
     let mut files =
         Files::from_iter(own.map(|(path, content)| (path.to_owned(), content.to_vec())));
     let vendored = format!(r#""kalam-link": "file:{PACKAGE_PATH}""#);
-    let mut manifest =
-        String::from_utf8_lossy(&files[MANIFEST]).replace(r#""kalam-link": "*""#, &vendored);
+    let mut manifest = String::from_utf8_lossy(&files[MANIFEST])
+        .replace(r#""kalam-link": "file:../../../link-ts""#, &vendored);
     if !python {
         files.retain(|path, _| path != PYTHON_WORKER && path != REQUIREMENTS);
     } else if files.contains_key(PYTHON_WORKER) {

@@ -1,20 +1,16 @@
 //! Runs a project's worker for `kalam dev`, and restarts it when it exits or its file is saved.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use kalam_cli_common::find_binary::find_binary;
 use kalam_link::{Client, json};
 
 use super::process_group::ProcessGroup;
-use super::{ProjectError, REQUIREMENTS, print};
+use super::{VIRTUAL_ENVIRONMENT, print};
 use crate::error::Error;
 
-const VIRTUAL_ENVIRONMENT: &str = ".kalam/venv";
-/// A copy of the requirements that were installed last.
-const INSTALLED: &str = ".kalam/venv/requirements.txt";
 const SOURCES: [&str; 2] = ["worker.ts", "worker.py"];
 const API_KEY: &str = "kalam-dev";
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
@@ -107,31 +103,4 @@ impl Worker {
 
 fn read_sources() -> [Option<Vec<u8>>; 2] {
     SOURCES.map(|path| fs::read(path).ok())
-}
-
-/// Installs the packages of a Python worker into the project's own virtual environment, if they have changed.
-pub(super) async fn install_python_packages() -> Result<(), Error> {
-    let wanted = fs::read(REQUIREMENTS).ok();
-    let Some(wanted) = wanted.filter(|wanted| fs::read(INSTALLED).ok().as_ref() != Some(wanted))
-    else {
-        return Ok(());
-    };
-    print("Installing the Python packages.");
-    let mut create = Command::new(find_binary("python3").ok_or(ProjectError::NoPython)?);
-    create.args(["-m", "venv", VIRTUAL_ENVIRONMENT]);
-    ProcessGroup::spawn("python3 -m venv", &mut create)?
-        .wait()
-        .await?;
-    let mut install = Command::new(PathBuf::from_iter([VIRTUAL_ENVIRONMENT, "bin", "pip"]));
-    install.args([
-        "install",
-        "--quiet",
-        "--disable-pip-version-check",
-        "--requirement",
-        REQUIREMENTS,
-    ]);
-    ProcessGroup::spawn("pip install", &mut install)?
-        .wait()
-        .await?;
-    fs::write(INSTALLED, wanted).map_err(Error::writing(Path::new(INSTALLED)))
 }

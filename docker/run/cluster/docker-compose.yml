@@ -1,14 +1,15 @@
 # A cluster of three nodes on one machine. See docs/operations/cluster.md.
 #
-# Start the cluster:       export KALAMDB_CLUSTER_SECRET=$(openssl rand -hex 32); docker compose up -d --wait
+# Start the cluster:       export KALAMDB_CLUSTER_SECRET=$(openssl rand -hex 32); docker compose up -d --build --wait
 # Show the root password:  docker exec kalamdb-1 cat /data/root-credential
 # Open a SQL shell:        docker exec -it kalamdb-1 kalam
 name: kalamdb-cluster
 
 # The image's health check requests /readyz, so a node is healthy while it is in contact with a majority.
 x-node: &node
-  image: ghcr.io/kalamdb/kalamdb:${KALAMDB_VERSION:-latest}
-  pull_policy: missing
+  image: ghcr.invalid/owner/kalamdb:${KALAMDB_VERSION:-latest}
+  # The first node pulls or builds the image for all nodes.
+  pull_policy: never
   read_only: true
   tmpfs:
     - /tmp
@@ -33,7 +34,8 @@ services:
   kalamdb-1:
     <<: *node
     container_name: kalamdb-1
-    # Used by `docker compose up --build` in a clone of the repository. The other nodes use the same image.
+    pull_policy: missing
+    # Used by `docker compose up --build` in a clone of the repository.
     build:
       context: ../../..
       target: kalamdb

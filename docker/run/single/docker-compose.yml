@@ -5,7 +5,7 @@ name: kalamdb
 services:
   kalamdb:
     container_name: kalamdb
-    image: ghcr.io/kalamdb/kalamdb:${KALAMDB_VERSION:-latest}
+    image: ghcr.invalid/owner/kalamdb:${KALAMDB_VERSION:-latest}
     pull_policy: missing
     # Used by `docker compose up --build` in a clone of the repository.
     build:

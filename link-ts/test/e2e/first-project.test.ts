@@ -217,22 +217,22 @@ test("the assistant answers offline questions, shares a conversation, and erases
   await bob.getByText("This conversation is not shared.").waitFor();
 });
 
-test.runIf(isLong)(
-  "`--python` runs the Python worker",
-  { timeout: 3_600_000 },
-  async () => {
-    const project = new Project({}, "assistant", "--python");
-    const source = join(import.meta.dirname, "../../../link-core/python");
-    project.write(
-      "requirements.txt",
-      project.read("requirements.txt").replace(/^kalam-link==.*/, source),
-    );
-    await project.start();
-    const ada = await signUp(project, "ada@example.com");
-    await fill(ada, "Question", "Anyone there?");
-    await ada.getByText(`${ECHO} Anyone there?`).waitFor();
-  },
-);
+test("`--python` runs the Python worker with the client of this build", async () => {
+  const project = new Project({}, "assistant", "--python");
+  expect(project.read("requirements.txt")).not.toContain("kalam-link");
+  if (!isLong) {
+    // Without a registry, only the client of this build can satisfy the requirement.
+    project.write("requirements.txt", "--no-index\nkalam-link\n");
+    // The worker calls no model, so a stub saves the installation.
+    project.write("openai/__init__.py", "AsyncOpenAI = dict");
+    project.write("openai/types/chat.py", "ChatCompletionMessageParam = dict");
+  }
+  await project.start();
+  project.run(".kalam/venv/bin/python", "-c", "import kalam_link");
+  const ada = await signUp(project, "ada@example.com");
+  await fill(ada, "Question", "Anyone there?");
+  await ada.getByText(`${ECHO} Anyone there?`).waitFor();
+});
 
 /** A page's script, which signs in and shows the answer to one question. */
 const ASK = `

@@ -44,7 +44,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: kalamdb
-          image: ghcr.io/kalamdb/kalamdb:0.1.0
+          image: ghcr.invalid/owner/kalamdb:0.1.0
           ports:
             - name: api
               containerPort: 8080

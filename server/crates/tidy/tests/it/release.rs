@@ -12,21 +12,60 @@ fn setting(path: &str, key: &str) -> String {
 
 #[test]
 fn every_project_url_matches_cargo_toml() {
-    let repository = setting("Cargo.toml", "repository").replace("https://github.com/", "");
+    let repository = setting("Cargo.toml", "repository").replace("https://", "");
+    let image = repository
+        .to_lowercase()
+        .replace("github.com/", "ghcr.io/")
+        .replace("github.invalid/", "ghcr.invalid/");
     let places = [
-        ("github.com/", repository.clone()),
-        ("ghcr.io/", repository.to_lowercase()),
+        ("github.com/", &repository),
+        ("github.invalid/", &repository),
+        ("ghcr.io/", &image),
+        ("ghcr.invalid/", &image),
     ];
     let mut violations = Vec::new();
-    for file in files(&["md", "install.sh", "docker-compose.yml", "package.json"]) {
-        for (host, name) in &places {
-            if !file
-                .text
-                .split(host)
-                .skip(1)
-                .all(|rest| rest.starts_with(name))
-            {
-                violations.push(format!("{} has a URL other than {host}{name}", file.path));
+    for file in files(&[
+        "md",
+        "install.sh",
+        "docker-compose.yml",
+        "package.json",
+        "stateful-set.yaml",
+        "restore-job.yaml",
+        "prometheus-alerts.yml",
+        "grafana-dashboard.json",
+    ]) {
+        for (host, url) in places {
+            let mut found = file.text.match_indices(host);
+            if !found.all(|(start, _)| file.text[start..].starts_with(url.as_str())) {
+                violations.push(format!("{} has a URL other than {url}", file.path));
+            }
+        }
+    }
+    check(&violations);
+}
+
+#[test]
+fn every_release_job_sets_the_repository_after_its_checkout() {
+    let workflow = read(".github/workflows/release.yml");
+    for rest in workflow.split("actions/checkout@").skip(1) {
+        let step = rest.lines().nth(1).unwrap_or_default();
+        assert!(step.contains("packaging/set-repository.sh"), "{step}");
+    }
+}
+
+/// Anyone can register a name under which no release is published.
+#[test]
+fn our_packages_are_never_installed_from_a_registry() {
+    let installers = ["npm install ", "npm i ", "pip install ", "cargo add "];
+    let mut violations = Vec::new();
+    for file in files(&["md", "requirements.txt"]) {
+        for command in file.text.split(['\n', '`']) {
+            let installs = file.path.ends_with(".txt")
+                || installers.iter().any(|name| command.contains(*name));
+            let is_local = command.contains("--git file:") || command.contains("--path ");
+            let mut words = command.split([' ', '"', '\'']);
+            if installs && !is_local && words.any(|word| word.starts_with("kalam-link")) {
+                violations.push(format!("{} has `{command}`", file.path));
             }
         }
     }
@@ -50,10 +89,6 @@ fn versions_agree() {
         (
             "packaging/kubernetes/restore-job.yaml",
             format!(":{version}\n"),
-        ),
-        (
-            "docs/examples/assistant/requirements.txt",
-            format!("kalam-link=={version}\n"),
         ),
         ("Dockerfile", format!("/rust:{rust}-")),
     ] {

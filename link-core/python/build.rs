@@ -1,0 +1,8 @@
+//! Lets Cargo link the module on macOS without maturin. The interpreter provides Python's symbols at run time.
+
+fn main() {
+    println!("cargo::rerun-if-changed=build.rs");
+    if std::env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system == "macos") {
+        println!("cargo::rustc-link-arg-cdylib=-Wl,-undefined,dynamic_lookup");
+    }
+}
