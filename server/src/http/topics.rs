@@ -14,6 +14,7 @@ use kalam_engine::topics::{
     Consume, Delivery, LIMIT_DEFAULT, LIMIT_MAX, Report, ReportOutcome, ReportTarget,
     WAIT_SECONDS_MAX,
 };
+use kalam_executor::RequestMeta;
 use kalam_link_core::ErrorCode;
 use kalam_model::object_name::DEFAULT_NAMESPACE;
 use kalam_model::topic::{
@@ -28,6 +29,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+use super::middleware::RequestId;
 use super::read_body::parse;
 use super::serve::Peer;
 use super::sql::SqlState;
@@ -136,9 +138,10 @@ pub(super) fn routes(engine: &Arc<Engine>, sql: &SqlState) -> OpenApiRouter {
 async fn consume(
     State(state): State<TopicsState>,
     Extension(peer): Extension<Peer>,
+    Extension(id): Extension<RequestId>,
     request: Request,
 ) -> Response {
-    respond(state.consume(peer, request).await)
+    respond(state.consume(&id, peer, request).await)
 }
 
 /// Acknowledges the messages of one partition up to an offset.
@@ -166,12 +169,23 @@ fn respond(outcome: Result<impl Serialize, RequestError>) -> Response {
 }
 
 impl TopicsState {
-    async fn consume(&self, peer: Peer, request: Request) -> Result<ConsumeResponse, RequestError> {
+    async fn consume(
+        &self,
+        id: &RequestId,
+        peer: Peer,
+        request: Request,
+    ) -> Result<ConsumeResponse, RequestError> {
+        let meta = RequestMeta {
+            x_request_id: Some(id.as_str()),
+            client_ip: Some(peer.0.ip()),
+            ..RequestMeta::default()
+        };
         let (caller, params): (_, ConsumeRequest) = self.admit(peer, request).await?;
         let def = self.topic(&params.topic_id)?;
         let consume = params.validate()?;
-        let consumed = self.engine.consume(&def, &caller, None, &consume).await;
-        let consumed = consumed.map_err(failure)?;
+        let executor = &self.sql.statements.executor;
+        let consumed = executor.consume(&caller, &def, &consume, meta).await;
+        let consumed = consumed.map_err(|error| RequestError::from(error.to_server_error()))?;
         let deliveries = consumed.deliveries.into_iter();
         Ok(ConsumeResponse {
             messages: deliveries.map(|delivery| message(&def, delivery)).collect(),

@@ -1,6 +1,7 @@
 //! The entry point of the crate: parses a request, dispatches each statement and collects the results.
 
 mod bulk_load;
+mod consume_topic;
 pub(crate) mod describe;
 mod dispatch;
 pub(crate) mod file_access;

@@ -172,3 +172,24 @@ async fn a_service_gets_neither_the_token_nor_the_live_queries_of_another() {
     assert_eq!(response.unwrap().status(), 404);
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_administrator_who_receives_rows_of_other_users_is_audited() {
+    let node = start().await;
+    node.create_user("dora", "dba").await;
+    let sql = "SELECT DISTINCT actor_user_id, target, details FROM system.audit_log
+        WHERE action = 'READ_TOPIC' AND ip_address IS NOT NULL ORDER BY 1";
+    write(&node, 0, &["root"]).await;
+    assert_eq!(users(&node, "root", "").await, json!(["root"]));
+    assert_eq!(node.sql_ok("root", sql).await["results"][0]["row_count"], 0);
+
+    write(&node, 1, &["ann"]).await;
+    assert_eq!(users(&node, "root", "").await, json!(["root", "ann"]));
+    assert_eq!(users(&node, "bot", "").await, json!(["ann"]));
+    let reading = json!({"topic_id": "ai.news", "group_id": "g", "start": "Earliest"});
+    assert_eq!(post(&node, "dora", "consume", &reading).await.0, 200);
+    let expected = ["dora", "root"].map(|actor| [actor, "ai.news", "ai.notes"]);
+    let records = node.sql_ok("root", sql).await["results"][0]["rows"].take();
+    assert_eq!(records, json!(expected));
+    node.stop().await;
+}

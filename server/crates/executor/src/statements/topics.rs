@@ -1,14 +1,15 @@
 //! The statements for topics. Administrators create and alter topics, and services consume them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kalam_engine::topics::{Consume, Delivery, Report, ReportOutcome, ReportTarget};
+use kalam_engine::topics::{Consume, ConsumeResult, Delivery, Report, ReportOutcome, ReportTarget};
 use kalam_link_core::{DataType, Value};
 use kalam_model::topic::{
     Incarnation, Operation, Resolution, TopicDef, TopicNumber, TopicRejection, TopicSource,
 };
-use kalam_model::{Action, ColumnId, Feature, TableDef, TableKind};
+use kalam_model::{Action, ColumnId, Feature, TableDef, TableKind, Timestamp};
+use kalam_query::request::impersonation_audit::PendingAudit;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::topic::{AlterTopic, ResolveFailed, TopicStatement, bind_condition};
 use kalam_sql::statement::{IfExists, TableRef};
@@ -288,14 +289,12 @@ async fn consume_messages(
     def: &TopicDef,
     consume: &Consume,
 ) -> Result<StatementResult, Error> {
-    let worker = env.meta.presence.map(|presence| presence.worker());
     let rows_max = usize::try_from(env.state.limits.result_rows_max).unwrap_or(usize::MAX);
     let consume = Consume {
         limit: consume.limit.min(rows_max),
         ..consume.clone()
     };
-    let engine = &env.state.engine;
-    let consumed = engine.consume(def, env.caller, worker, &consume).await?;
+    let consumed = consume_audited(env, def, &consume).await?;
     let name = def.id.to_string();
     let deliveries = consumed.deliveries.into_iter();
     let rows = Vec::from_iter(deliveries.map(|delivery| row(&name, delivery)));
@@ -305,6 +304,37 @@ async fn consume_messages(
             .then(|| format!("Skipped {skipped} message(s) that this account may not read")),
         ..result::rows(&env.caller.user, fields, &rows)
     })
+}
+
+/// Consumes messages. An administrator or an impersonator gets other users' rows only after their audit record is stored.
+pub(crate) async fn consume_audited(
+    env: &StatementEnv<'_>,
+    def: &TopicDef,
+    consume: &Consume,
+) -> Result<ConsumeResult, Error> {
+    let worker = env.meta.presence.map(|presence| presence.worker());
+    let (engine, caller) = (&env.state.engine, env.caller);
+    let consumed = engine.consume(def, caller, worker, consume).await?;
+    if caller.role.is_admin() || caller.actor.is_some() {
+        for table in tables_of_other_users(env, &consumed.deliveries) {
+            let mut record = env.audit_record("READ_TOPIC", &def.id.to_string(), "allowed");
+            // The statement may have waited for minutes.
+            record.at = Timestamp::now();
+            record.details = Some(table);
+            let audit = PendingAudit::new(env.state, record);
+            Box::pin(audit.write(env.state)).await?;
+        }
+    }
+    Ok(consumed)
+}
+
+/// Returns the per-user tables of the messages that do not belong to the authenticated account.
+fn tables_of_other_users(env: &StatementEnv<'_>, deliveries: &[Delivery]) -> BTreeSet<String> {
+    let reader = env.caller.actor.as_ref().unwrap_or(&env.caller.user);
+    (deliveries.iter().map(|delivery| &delivery.message))
+        .filter(|message| message.is_shared != Some(true) && message.user != *reader)
+        .map(|message| message.table.clone())
+        .collect()
 }
 
 fn row(topic: &str, delivery: Delivery) -> Vec<Value> {

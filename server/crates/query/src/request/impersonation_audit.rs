@@ -1,4 +1,4 @@
-//! Writes the audit records of `EXECUTE AS USER`.
+//! Writes the audit records of `EXECUTE AS USER`, and of a `CONSUME` that returns other users' rows.
 //!
 //! A worker that streams an answer impersonates its user hundreds of times. A node therefore records queries and writes
 //! once per actor, user, set of tables and minute.
@@ -20,8 +20,8 @@ const COVERED_MS: u64 = 60_000;
 /// The number of records that are remembered. Forgetting one only causes an additional record.
 const REMEMBERED_MAX: usize = 8_192;
 
-/// The actor, the impersonated user and the table names.
-type Key = (UserId, String, String);
+/// The actor, the action, the impersonated user or the topic, and the table names.
+type Key = (UserId, String, String, String);
 
 /// The times of the latest records. A record is added only after its commit, so no statement relies on one that is lost.
 pub struct RecentImpersonations(Cache<Key, Timestamp>);
@@ -43,6 +43,7 @@ impl RecentImpersonations {
 fn key_of(record: &AuditRecord) -> Option<Key> {
     Some((
         record.actor.clone(),
+        record.action.clone(),
         record.target.clone(),
         record.details.clone()?,
     ))
