@@ -81,6 +81,13 @@ impl TopicDef {
         now.minus_ms(self.retention_ms())
     }
 
+    /// Returns whether no source has ordering keys that depend on the column's type.
+    #[must_use]
+    pub fn normalizes_keys(&self) -> bool {
+        let mut sources = self.sources.iter();
+        sources.all(|source| source.normalizes_key || source.ordering_column.is_none())
+    }
+
     /// Returns the next revision of the topic without the sources on `table`, or `None` if there are no such sources.
     #[must_use]
     pub fn without_table(&self, table: TableNumber) -> Option<Self> {
@@ -104,6 +111,10 @@ pub struct TopicSource {
     /// The column whose value is the ordering key of the messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordering_column: Option<ColumnId>,
+    /// Whether equal values of different types get the same ordering key. A source keeps the rule that it was created with,
+    /// because messages with a new key would overtake the pending ones.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub normalizes_key: bool,
 }
 
 /// The version of the rules by which an expression is parsed and evaluated. A source keeps the version that it was created

@@ -69,7 +69,11 @@ pub fn policy_features(policy: &Policy, table: &TableDef) -> impl Iterator<Item 
 
 /// Returns the features of a topic's source on `table`.
 pub fn source_features(source: &TopicSource, table: &TableDef) -> impl Iterator<Item = Feature> {
+    use kalam_model::DataType::{BigInt, Text, Uuid};
     let condition = source.condition.as_deref();
+    // The keys of these types are the same with and without normalization.
+    let has_other_keys = (source.ordering_column.and_then(|id| table.column(id)))
+        .is_some_and(|own| own.is_citext() || !matches!(own.data_type, BigInt | Text | Uuid));
     let own = Feature::used([
         (
             condition.is_some_and(|sql| condition_is_extended(sql, table)),
@@ -77,6 +81,10 @@ pub fn source_features(source: &TopicSource, table: &TableDef) -> impl Iterator<
         ),
         (!source.rules.is_original(), Feature::RevisedExpressions),
         (source.ordering_column.is_some(), Feature::TopicWorkers),
+        (
+            source.normalizes_key && has_other_keys,
+            Feature::NormalizedOrderingKeys,
+        ),
     ]);
     own.chain(condition.into_iter().flat_map(syntax_features))
 }

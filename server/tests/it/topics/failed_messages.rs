@@ -174,3 +174,27 @@ async fn keys_and_failures_work_through_a_follower_of_a_split_cluster() {
     assert_eq!(next().await, [3]);
     cluster[0].assert_replicas_agree(3).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_that_crashes_its_worker_fails_alone() {
+    let node = start().await;
+    node.sql_ok("root", LIMIT).await;
+    write(&node, 0, &["ann", "bob", "ann"]).await;
+    let worker = connect(&node).await;
+    assert_eq!(consume_offsets(&worker, "").await, [0, 1, 2]);
+    worker.close().await;
+
+    let worker = connect(&node).await;
+    assert_eq!(consume_offsets(&worker, "WAIT 300").await, [0]);
+    assert_eq!(consume_offsets(&worker, "").await, NONE);
+    worker.close().await;
+
+    let worker = connect(&node).await;
+    for offset in [1_u64, 2] {
+        assert_eq!(consume_offsets(&worker, "WAIT 300").await, [offset]);
+        report(&worker, "ACK", &format!("OFFSETS ({offset})")).await;
+    }
+    let columns = group_columns(&node, "lag::INT, failed::INT").await;
+    assert_eq!(columns, json!([0, 1]));
+    node.stop().await;
+}

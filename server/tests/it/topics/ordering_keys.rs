@@ -95,3 +95,31 @@ async fn the_ordering_column_can_be_renamed_but_not_dropped() {
     }
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i17_equal_keys_share_a_queue_whatever_their_type() {
+    let node = start().await;
+    let keys = [
+        ("BIGINT", "10"),
+        ("INT", "10"),
+        ("DECIMAL(6, 2)", "10"),
+        ("DOUBLE", "10"),
+        ("INT", "1"),
+        ("CITEXT", "'Ada'"),
+        ("CITEXT", "'aDA'"),
+        ("TEXT", "'ADA'"),
+    ];
+    for (number, (data_type, value)) in keys.iter().enumerate() {
+        let table = format!("ai.t{number}");
+        let source = format!(
+            "CREATE TABLE {table} (id INT PRIMARY KEY, k {data_type});
+            ALTER TOPIC ai.news ADD SOURCE {table} ON INSERT WITH (ordering_key = 'k')"
+        );
+        node.sql_ok("root", &source).await;
+        let insert = format!("INSERT INTO {table} VALUES (0, {value})");
+        run_as(&node, "ann", &insert).await;
+    }
+    let worker = connect(&node).await;
+    assert_eq!(consume_offsets(&worker, "ONE PER USER").await, [0, 4, 5, 7]);
+    node.stop().await;
+}

@@ -83,6 +83,8 @@ struct PollAttempt<'a> {
     attempts_max: Option<u32>,
     /// The messages that have reached that limit.
     exhausted: Vec<(ReportTarget, Vec<u64>)>,
+    /// Whether the result takes no further message, so that a last attempt cannot fail because of another message.
+    is_closed: bool,
 }
 
 impl Engine {
@@ -160,6 +162,10 @@ impl Engine {
                     worker.record_deliveries(def, group, &consumed.deliveries);
                 }
             }
+            if poll.is_closed && !consumed.deliveries.is_empty() {
+                // Busy workers may have waited for this worker to take a last attempt.
+                consumers.changed.notify_waiters();
+            }
             for skips in poll.skips {
                 self.store_skips(def, &consumers, skips).await?;
             }
@@ -212,6 +218,7 @@ impl Engine {
             attempts_max: (consume.group.as_ref())
                 .and_then(|group| current.attempts_max.get(group).copied()),
             exhausted: Vec::new(),
+            is_closed: false,
         })
     }
 
@@ -341,18 +348,30 @@ impl PollAttempt<'_> {
         if !self.unjoined.is_empty() {
             return Ok(self);
         }
+        let key = |position: &GroupPosition| (group.clone(), position.partition.index);
         for position in &positions {
             let new = || Assignment::new(position.incarnation());
-            let key = (group.clone(), position.partition.index);
-            let assignment = assignments.entry(key).or_insert_with(new);
+            let assignment = assignments.entry(key(position)).or_insert_with(new);
             if assignment.incarnation != position.incarnation() {
                 *assignment = new();
             }
+            assignment.set_attempts_max(self.attempts_max);
             assignment.expire_leases(self.now);
             // These messages are closed as `Http` instead of as this worker, which may still be processing a message
             // that another consumer has acknowledged.
             assignment.close_below(position.next, LeaseHolder::Http);
             assignment.unread = assignment.unread.max(position.next);
+        }
+        let has_isolated = |own: &GroupPosition| assignments[&key(own)].has_isolated_for(holder);
+        if let Some(index) = positions.iter().position(has_isolated) {
+            // A busy worker gets nothing and an idle one starts here, so that other messages cannot starve the last attempt.
+            positions.rotate_left(index);
+            let is_busy = |own: &GroupPosition| assignments[&key(own)].has_leases_of(holder);
+            self.is_closed = positions.iter().any(is_busy);
+        }
+        for position in &positions {
+            let assignment =
+                (assignments.get_mut(&key(position))).expect("each position has an assignment");
             self.lease_from(position, assignment, holder)?;
             if !assignment.skipped.is_empty() {
                 self.skips.push(SkippedMessages {
@@ -387,7 +406,9 @@ impl PollAttempt<'_> {
             {
                 break;
             }
-            if self.is_full() || self.steps >= POLL_STEPS_MAX {
+            let is_last = next.is_some_and(|offset| assignment.has_one_retry_left(offset));
+            self.is_closed |= is_last && !self.consumed.deliveries.is_empty();
+            if self.is_closed || self.is_full() || self.steps >= POLL_STEPS_MAX {
                 self.consumed.has_more = true;
                 break;
             }
@@ -424,22 +445,27 @@ impl PollAttempt<'_> {
             } else if let Some(message) = self.open_message(position, offset)? {
                 let attempt = assignment.lease(offset, holder, until);
                 self.deliver(partition, message, attempt, Some(assignment.incarnation));
+                self.is_closed = is_last;
             } else {
                 assignment.close(offset);
                 self.steps += 1;
             }
         }
-        if !exhausted.is_empty() {
-            let target = ReportTarget {
-                group: position.group.clone(),
-                partition: partition.index,
-                incarnation: Some(assignment.incarnation),
-            };
-            self.exhausted.push((target, exhausted));
-        }
+        self.add_exhausted(position, exhausted);
         let last = self.consumed.deliveries.last();
         self.consumed.next_offset = last.map_or(assignment.unread, |last| last.message.offset + 1);
         Ok(())
+    }
+
+    fn add_exhausted(&mut self, position: &GroupPosition, offsets: Vec<u64>) {
+        if !offsets.is_empty() {
+            let target = ReportTarget {
+                group: position.group.clone(),
+                partition: position.partition.index,
+                incarnation: Some(position.incarnation()),
+            };
+            self.exhausted.push((target, offsets));
+        }
     }
 
     /// Reads the next page of message headers and adds those messages to their queues.

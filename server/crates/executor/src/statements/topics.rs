@@ -166,6 +166,10 @@ async fn try_to_alter(
                 ordering_column: (options.ordering_key.as_deref())
                     .map(|name| ordering_column(table, name))
                     .transpose()?,
+                // The sources of a topic share queues, so they must follow the same rule.
+                normalizes_key: options.ordering_key.is_some()
+                    && def.normalizes_keys()
+                    && engine.supports(Feature::NormalizedOrderingKeys),
                 rules: condition
                     .as_ref()
                     .map(|sql| kalam_sql::rules_of_condition(sql, table))

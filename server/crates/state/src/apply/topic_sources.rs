@@ -9,7 +9,7 @@ use kalam_model::topic::{
     TopicSource,
 };
 use kalam_model::{
-    ChangeKind, Feature, Row, SeqId, TableDef, TableNumber, Timestamp, UserId, Value,
+    ChangeKind, ColumnDef, Feature, Row, SeqId, TableDef, TableNumber, Timestamp, UserId, Value,
 };
 use kalam_sql::Predicate;
 use kalam_sql::parse::topic::bind_condition;
@@ -39,6 +39,7 @@ pub(super) struct BoundTopicSource {
     payload: Payload,
     /// The position of the ordering column.
     ordering_column: Option<usize>,
+    normalizes_key: bool,
 }
 
 impl TopicSources {
@@ -114,7 +115,18 @@ impl BoundTopicSource {
             condition: source.condition.as_deref().and_then(bind),
             payload: source.payload,
             ordering_column: source.ordering_column.and_then(|id| table.position_of(id)),
+            normalizes_key: source.normalizes_key,
         }
+    }
+
+    fn ordering_key(&self, table: &TableDef, row: &Row) -> Option<OrderingKey> {
+        let index = self.ordering_column?;
+        let json = match &row.0[index] {
+            Value::Null => return None,
+            value if self.normalizes_key => json_of(&normalize(value, &table.columns[index])),
+            value => json_of(value),
+        };
+        Some(OrderingKey::of(&json))
     }
 
     /// Returns whether the row satisfies the source's condition. An evaluation error counts as a match, so that it
@@ -182,9 +194,7 @@ impl MessageWriter {
                 key: has_key.then(|| JsonObject::of(table, row, table.key_indexes()).finish()),
                 payload: payload(bound_source.payload, change, row),
                 is_shared: Some(table.has_one_scope()),
-                ordering_key: (bound_source.ordering_column.map(|index| &row.0[index]))
-                    .filter(|value| !value.is_null())
-                    .map(|value| OrderingKey::of(&json_of(value))),
+                ordering_key: bound_source.ordering_key(table, row),
                 retried_for: None,
             };
             if !table.has_one_scope() && !std::mem::replace(&mut self.has_private, true) {
@@ -207,6 +217,26 @@ impl MessageWriter {
             }
         }
         Ok(())
+    }
+}
+
+/// Converts an ordering key so that equal values have the same JSON. The result is part of the storage format.
+fn normalize(value: &Value, column: &ColumnDef) -> Value {
+    const DAY_MICROS: i64 = 86_400_000_000;
+    // Adding zero turns -0 into 0.
+    let float = |number: f64| Value::Text((number + 0.0).to_string());
+    match value {
+        Value::SmallInt(number) => Value::BigInt(i64::from(*number)),
+        Value::Int(number) => Value::BigInt(i64::from(*number)),
+        Value::Float(number) => float(f64::from(*number)),
+        Value::Double(number) => float(*number),
+        Value::Decimal(number) if number.scale() > 0 => {
+            let text = number.to_string();
+            Value::Text(text.trim_end_matches('0').trim_end_matches('.').to_owned())
+        }
+        Value::Date(days) => Value::Timestamp(i64::from(*days).saturating_mul(DAY_MICROS)),
+        Value::Text(text) if column.is_citext() => Value::Text(text.to_lowercase()),
+        other => other.clone(),
     }
 }
 

@@ -57,6 +57,12 @@ impl LogGenerator {
                 .last()
                 .filter(|_| has_key)
                 .map(|column| column.id),
+            normalizes_key: has_key
+                && cluster_records::supports(
+                    &self.fixture.store.snapshot(),
+                    Feature::NormalizedOrderingKeys,
+                )
+                .unwrap(),
             operation: self.pick(&[Operation::Insert, Operation::Update, Operation::Delete]),
             condition: self.pick(&CONDITIONS).map(str::to_owned),
             payload: self.pick(&Payload::ALL),

@@ -208,6 +208,7 @@ fn journal_topic() -> TopicDef {
             payload: Payload::Key,
             rules: kalam_model::topic::ExpressionRules::Original,
             ordering_column: None,
+            normalizes_key: false,
         }],
         revision: 1,
         created_at: START,

@@ -54,6 +54,11 @@ pub struct Assignment {
     heads: BTreeMap<u64, QueueId>,
     /// The leased messages, ordered by lease expiry.
     expiries: BTreeSet<(Instant, u64)>,
+    /// The attempt limit of the consumer group.
+    attempts_max: Option<u32>,
+    /// The open messages whose last attempt needs a worker to itself, because the previous worker never reported. Any of
+    /// them may have crashed that worker.
+    isolated: BTreeSet<u64>,
 }
 
 /// A message that was read from the topic and is not yet acknowledged.
@@ -61,6 +66,8 @@ struct OpenMessage {
     queue: QueueId,
     is_shared: bool,
     attempts: u32,
+    /// Whether `attempts` includes the last delivery.
+    is_counted: bool,
     /// The worker to which the message was last delivered.
     receiver: Option<LeaseHolder>,
     /// The lease expiry, if the message is leased.
@@ -96,6 +103,15 @@ impl Assignment {
             queues: HashMap::new(),
             heads: BTreeMap::new(),
             expiries: BTreeSet::new(),
+            attempts_max: None,
+            isolated: BTreeSet::new(),
+        }
+    }
+
+    pub fn set_attempts_max(&mut self, attempts_max: Option<u32>) {
+        if self.attempts_max != attempts_max {
+            self.attempts_max = attempts_max;
+            self.isolated.clear();
         }
     }
 
@@ -128,6 +144,7 @@ impl Assignment {
             queue: id,
             is_shared,
             attempts: 0,
+            is_counted: false,
             receiver: None,
             until: None,
         };
@@ -173,6 +190,7 @@ impl Assignment {
         self.hold(offset, holder, until);
         self.open.get_mut(&offset).map_or(0, |open| {
             open.attempts = open.attempts.saturating_add(1);
+            open.is_counted = true;
             open.receiver = Some(holder);
             open.attempts
         })
@@ -181,6 +199,22 @@ impl Assignment {
     /// Returns the delivery count of an open message.
     pub fn attempts(&self, offset: u64) -> Option<u32> {
         Some(self.open.get(&offset)?.attempts)
+    }
+
+    /// Returns whether a message's next delivery is a retry, and the last one that the attempt limit allows.
+    pub fn has_one_retry_left(&self, offset: u64) -> bool {
+        (self.attempts_max).is_some_and(|max| max > 1 && self.attempts(offset) == Some(max - 1))
+    }
+
+    /// Returns whether a message that needs a worker to itself is deliverable, or is leased to `holder`.
+    pub fn has_isolated_for(&self, holder: LeaseHolder) -> bool {
+        let mut isolated = self.isolated.iter();
+        isolated.any(|offset| self.holder_of(*offset).is_none_or(|own| own == holder))
+    }
+
+    pub fn has_leases_of(&self, holder: LeaseHolder) -> bool {
+        let mut leases = self.expiries.iter();
+        leases.any(|(_, offset)| self.holder_of(*offset) == Some(holder))
     }
 
     /// Blocks the queue of a message that has no attempts left, so that its failure can be recorded. Returns false if an
@@ -199,9 +233,7 @@ impl Assignment {
     /// Takes back the last attempt of the given messages that `holder` has leased.
     pub fn refund_attempts(&mut self, holder: LeaseHolder, offsets: &[u64]) {
         for offset in self.held_by(holder, offsets) {
-            if let Some(open) = self.open.get_mut(&offset) {
-                open.attempts = open.attempts.saturating_sub(1);
-            }
+            self.refund_attempt(offset);
         }
     }
 
@@ -216,6 +248,7 @@ impl Assignment {
 
     /// Removes a message that was acknowledged or no longer exists.
     pub fn close(&mut self, offset: u64) {
+        self.isolated.remove(&offset);
         self.set_expiry(offset, None);
         if let Some(open) = self.open.remove(&offset) {
             self.update_queue(&open.queue, |queue| {
@@ -256,7 +289,8 @@ impl Assignment {
     /// Releases the queues of the given messages that `holder` has leased, for redelivery at `again_at`. Returns how
     /// many of the messages it held.
     pub fn nack(&mut self, holder: LeaseHolder, offsets: &[u64], again_at: Instant) -> usize {
-        let held = self.held_by(holder, offsets);
+        let mut held = self.held_by(holder, offsets);
+        held.sort_unstable();
         for &offset in &held {
             if let Some(first) = self.release_queue(offset) {
                 self.hold(first, LeaseHolder::Delay, again_at);
@@ -278,7 +312,7 @@ impl Assignment {
     pub fn release_all(&mut self, holder: LeaseHolder) {
         let leased = Vec::from_iter(self.expiries.iter().map(|(_, offset)| *offset));
         for offset in self.held_by(holder, &leased) {
-            self.release_queue(offset);
+            self.release_unreported(offset);
         }
     }
 
@@ -287,7 +321,7 @@ impl Assignment {
         while let Some(&(until, offset)) = self.expiries.first()
             && until <= now
         {
-            self.release_queue(offset);
+            self.release_unreported(offset);
         }
     }
 
@@ -329,15 +363,40 @@ impl Assignment {
         });
     }
 
-    /// Returns all leased messages in this message's queue to the waiting state. Returns the first of them.
+    fn refund_attempt(&mut self, offset: u64) {
+        if let Some(open) = self.open.get_mut(&offset)
+            && std::mem::take(&mut open.is_counted)
+        {
+            open.attempts = open.attempts.saturating_sub(1);
+        }
+    }
+
+    /// Releases a message's queue without a report from its holder, which was handling the first leased message.
+    fn release_unreported(&mut self, offset: u64) {
+        let Some(&first) = self.queue_of(offset).and_then(|queue| queue.leased.first()) else {
+            return;
+        };
+        if !self.has_one_retry_left(first) {
+            self.isolated.remove(&first);
+        } else if self.holder_of(first) != Some(LeaseHolder::Delay) {
+            self.isolated.insert(first);
+        }
+        self.release_queue(first);
+    }
+
+    /// Returns all leased messages in this message's queue to the waiting state. Returns the first of them. Under an
+    /// attempt limit, the later messages use no attempt, because they have only waited for this one.
     fn release_queue(&mut self, offset: u64) -> Option<u64> {
         let id = self.open.get(&offset)?.queue.clone();
         let leased = self.update_queue(&id, |queue| {
             queue.waiting.extend(&queue.leased);
             std::mem::take(&mut queue.leased)
         });
-        for &offset in &leased {
-            self.set_expiry(offset, None);
+        for &released in &leased {
+            self.set_expiry(released, None);
+            if released > offset && self.attempts_max.is_some() {
+                self.refund_attempt(released);
+            }
         }
         leased.first().copied()
     }

@@ -1,4 +1,4 @@
-//! Tests of the memory bounds. `server/tests/it/topics/backlog.rs` tests delivery.
+//! Tests of the memory bounds and the attempt counts. `server/tests/it/topics/backlog.rs` tests delivery.
 
 use std::time::Duration;
 
@@ -48,4 +48,23 @@ fn a_user_at_the_limit_of_leases_leaves_room_for_others() {
     assert_eq!(lease_all(user(0)), QUEUE_OPEN_MAX);
     assert_eq!(lease_all(user(1)), QUEUE_OPEN_MAX);
     assert_eq!(lease_all(user(2)), 1);
+}
+
+#[test]
+fn messages_behind_a_retried_one_use_no_attempts() {
+    let (mut assignment, holder, now) = (read(3, 1), LeaseHolder::Socket(1), Instant::now());
+    assignment.set_attempts_max(Some(9));
+    let deliver = |assignment: &mut Assignment| {
+        assignment.expire_leases(now);
+        [0, 1, 2].map(|offset| assignment.lease(offset, holder, now))
+    };
+    assert_eq!(deliver(&mut assignment), [1, 1, 1]);
+    assert_eq!(deliver(&mut assignment), [2, 1, 1]);
+    assignment.release_all(holder);
+    assert_eq!(deliver(&mut assignment), [3, 1, 1]);
+    assignment.nack(holder, &[2, 1], now);
+    assert_eq!(deliver(&mut assignment), [4, 2, 1]);
+    assignment.refund_attempts(holder, &[0, 1, 2]);
+    assignment.nack(holder, &[0, 1, 2], now);
+    assert_eq!(deliver(&mut assignment), [4, 2, 1]);
 }
