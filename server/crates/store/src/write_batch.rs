@@ -309,6 +309,18 @@ impl Batch {
         }
     }
 
+    /// Adds a system record directly to the writes that were [encoded ahead](Self::encode_ahead), if there are any. The
+    /// batch must not read the key, or have another write to it.
+    pub(crate) fn put_encoded_record(&mut self, key: &[u8], value: &[u8]) {
+        let family = Family::Meta;
+        let Some(encoded) = &mut self.encoded else {
+            return self.put(family, key.to_vec(), value.to_vec());
+        };
+        encoded.writes.put_cf(self.inner.family(family), key, value);
+        self.may_change_cached_records |= RecordCache::is_cached(family, key);
+        self.stale.record(family, Write::Put, key, key);
+    }
+
     fn encode(&mut self, sync: Sync) -> WriteBatch {
         let mut writes = match self.encoded.take() {
             Some(encoded) => {

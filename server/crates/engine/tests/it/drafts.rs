@@ -3,11 +3,13 @@
 use std::sync::mpsc;
 
 use kalam_model::constraint::{Constraint, ConstraintRule, ConstraintState, ForeignKey, OnDelete};
-use kalam_model::topic::Author;
-use kalam_model::{ColumnId, Command, SeqRange, TableKind, WriteCommand};
+use kalam_model::topic::{
+    Author, ExpressionRules, Operation, Payload, TopicCommand, TopicDef, TopicNumber, TopicSource,
+};
+use kalam_model::{ColumnId, Command, Scope, SeqRange, TableKind, WriteCommand};
 use kalam_state::Drafter;
-use kalam_store::Sync;
 use kalam_store::cold_tier::directories;
+use kalam_store::{Batch, Sync};
 
 use crate::support::{
     Fixture, alice, at, delete, dump, insert, table_def, table_write, user, write, written,
@@ -76,4 +78,80 @@ fn i2_a_draft_is_discarded_if_a_flush_begins_in_a_table_that_it_cascades_to() {
         assert_eq!(result, expected);
         assert_eq!(dump(&fixture.store), dump(&direct.store));
     }
+}
+
+/// Returns a table with a topic, a small write, and a later write whose offsets take one, two and three bytes.
+fn writes_to_a_topic() -> (Fixture, [WriteCommand; 2]) {
+    let (mut fixture, table) = Fixture::with_table(TableKind::User);
+    let source = TopicSource {
+        table: table.def.number,
+        operation: Operation::Insert,
+        condition: None,
+        payload: Payload::Full,
+        rules: ExpressionRules::Original,
+        ordering_column: Some(table.def.columns[1].id),
+        normalizes_key: false,
+    };
+    let topic = TopicNumber(1);
+    let command = TopicCommand::Define(Box::new(TopicDef {
+        number: topic,
+        id: table.def.id.clone(),
+        partitions: 1,
+        retention_hours: 1,
+        sources: vec![source],
+        revision: 1,
+        created_at: at(0),
+        attempts_max: Default::default(),
+    }));
+    fixture.commit([Command::Topic { topic, command }]);
+    let inserts = |time: u64, name: &str, count: i64| {
+        let rows = (0..count).map(|id| insert(id, &(id % 3).to_string()));
+        let mut rows = table_write(table.def.number, &Scope::User(user(name)), rows.collect());
+        rows.authors = Author::only(Some(user(name)));
+        write(at(time), vec![rows])
+    };
+    // The first message raises the storage format, which would conflict with a draft.
+    written(&fixture.write(inserts(1, "carol", 1)));
+    (
+        fixture,
+        [inserts(2, "bob", 2), inserts(1_000, "alice", 300)],
+    )
+}
+
+/// Drafts the large write, lets the small write overtake it, and adopts the draft.
+fn adopt_overtaken_draft() -> (Fixture, Batch) {
+    let (mut fixture, [small, large]) = writes_to_a_topic();
+    let (mut drafter, (guard, finished)) = (Drafter::default(), mpsc::channel::<()>());
+    let batch = (fixture.store.batch(), Sync::No);
+    drafter.start(&fixture.applier, batch, || Some(large), guard);
+    finished.recv().unwrap_err();
+    let mut batch = fixture.store.batch();
+    written(
+        &fixture
+            .applier
+            .apply(&mut batch, Command::Write(small))
+            .unwrap(),
+    );
+    let _effects = fixture.applier.finish(&mut batch);
+    drafter.record_commit(&batch);
+    batch.commit(Sync::No).unwrap();
+    let draft = drafter.finish(&fixture.applier).unwrap();
+    let (_, batch) = fixture.applier.adopt(draft).unwrap();
+    (fixture, batch)
+}
+
+#[test]
+fn i2_a_draft_stores_the_same_messages_without_leaving_them_to_sort_and_encode() {
+    let (mut direct, writes) = writes_to_a_topic();
+    for command in writes {
+        written(&direct.write(command));
+    }
+    let (mut fixture, mut batch) = adopt_overtaken_draft();
+    let _effects = fixture.applier.finish(&mut batch);
+    batch.commit(Sync::No).unwrap();
+    assert_eq!(dump(&fixture.store), dump(&direct.store));
+
+    // Only the partition's extent is not in RocksDB's format yet.
+    let (_fixture, batch) = adopt_overtaken_draft();
+    assert_eq!(batch.into_raw_writes().unwrap().len(), 1);
 }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use kalam_model::{ApplyResult, Command, Scope, SeqId, UserId, WriteCommand};
 use kalam_store::system_records::PENDING_SEGMENTS;
-use kalam_store::{Batch, ReadSet, Slice, Sync, WrittenKeys, topic};
+use kalam_store::topic::encoded_messages::EncodedMessages;
+use kalam_store::{Batch, ReadSet, Slice, Sync, WrittenKeys};
 
 use super::Applier;
 use super::topic_sources::DeferredMessages;
@@ -18,6 +19,7 @@ pub struct Draft {
     /// The copy after the write.
     copy: Applier,
     batch: Batch,
+    messages: Vec<EncodedMessages>,
     result: ApplyResult,
     first_seq: SeqId,
     /// The slices that the write can change.
@@ -62,9 +64,13 @@ impl Applier {
         self.durable |= sync == Sync::Yes && !batch.is_empty();
         let reads = batch.take_reads();
         batch.encode_ahead(sync);
+        let messages = (self.deferred_messages.take().into_iter().flatten())
+            .map(|(partition, messages)| EncodedMessages::new(partition, messages))
+            .collect();
         let draft = Draft {
             copy: self,
             batch,
+            messages,
             result,
             first_seq,
             slices,
@@ -109,12 +115,13 @@ impl Applier {
         let Draft {
             copy,
             mut batch,
+            messages,
             result,
             slices,
             ..
         } = draft;
-        for (partition, messages) in copy.deferred_messages.into_iter().flatten() {
-            topic::append_all(&mut batch, partition, messages)?;
+        for of_partition in messages {
+            of_partition.append(&mut batch)?;
         }
         self.last_seq = self.last_seq.max(copy.last_seq);
         self.durable = copy.durable;
