@@ -7,7 +7,8 @@ from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, M
 from typing import Literal, TypeVar
 
 from ._native import Job
-from .base import BaseClient, BaseConsumer, BaseLiveQuery, RunWhile, push, queue_of, report_failure
+from .base import BaseClient, BaseConsumer, BaseLiveQuery, RunWhile, push, queue_of
+from .callbacks import check_callback, check_returned
 from .results import Event, FileInfo, Result, parse_event, parse_file, parse_result
 from .values import Params, Row, encode_key, encode_params
 
@@ -27,12 +28,15 @@ class AsyncClient(BaseClient):
 
     async def transaction(self, body: Callable[[AsyncClient], Awaitable[_T]], *, retries: int = 10) -> _T:
         """See `Client.transaction`."""
+        check_callback(body, is_awaited=True)
         feed = self._connection.transaction(retries)
         failure: Exception | None = None
         try:
             while job := await feed.next().future():
                 try:
-                    result, failure = await body(self._with(job.connection)), None
+                    transaction = self._with(job.connection)
+                    result, failure = await body(transaction), None
+                    check_returned(result, transaction)
                 except Exception as error:
                     failure = error
                 job.finish(None if failure is None else "rollback")
@@ -57,6 +61,7 @@ class AsyncClient(BaseClient):
         run_while: RunWhile | None = None,
     ) -> AsyncConsumer:
         """See `Client.consume`. Each handler has a task, which is cancelled with its lease or by `run_while`."""
+        check_callback(handler, is_awaited=True)
         return AsyncConsumer(self._consume(topic, group, start, concurrency, run_while), handler)
 
     async def stream_into(
@@ -133,6 +138,8 @@ class AsyncConsumer(BaseConsumer[Callable[[Event], Awaitable[object]]]):
             # Closing the feed cancels the jobs.
             self._feed.close()
             await asyncio.gather(*tasks.values(), return_exceptions=True)
+        if self._handler_error:
+            raise self._handler_error
 
     async def _supervise(self, job: Job, previous: asyncio.Task[None] | None) -> None:
         if previous:
@@ -149,8 +156,8 @@ class AsyncConsumer(BaseConsumer[Callable[[Event], Awaitable[object]]]):
 
     async def _handle(self, job: Job) -> None:
         try:
-            await self._handler(parse_event(job))
+            check_returned(await self._handler(parse_event(job)))
         except (Exception, asyncio.CancelledError) as error:
-            report_failure(job, error)
+            self._report_failure(job, error)
         else:
             job.finish()

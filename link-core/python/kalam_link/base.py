@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Generic, Literal, TypeVar
 
 from ._native import Connection, Feed, Job, TextWriter
+from .callbacks import CallbackTypeError
 from .errors import PermanentError
 from .results import LiveStatus, parse_live_rows
 from .values import Row
@@ -95,23 +96,27 @@ class BaseConsumer(Generic[_Handler]):
     def __init__(self, feed: Feed[Job], handler: _Handler) -> None:
         self._feed = feed
         self._handler = handler
+        self._handler_error: CallbackTypeError | None = None
 
     def stop(self) -> None:
         """Makes `run` return when the running handlers have finished. Any thread or signal handler can call it."""
         self._feed.stop()
+
+    def _report_failure(self, job: Job, error: BaseException) -> None:
+        if isinstance(error, CallbackTypeError):
+            # Every other message would fail too, and use up its attempts.
+            self._handler_error = error
+            self.stop()
+        if not job.is_over():
+            logging.getLogger("kalam_link").error("a handler has failed", exc_info=error)
+            text = str(error) or type(error).__name__
+            job.finish(text.encode(errors="replace").decode(), isinstance(error, PermanentError))
 
 
 def queue_of(job: Job) -> tuple[str, int | None]:
     """Returns the user and the ordering key. A handler waits for the cancelled one of the same queue."""
     message = json.loads(job.event)
     return message["user"], message["ordering_key"]
-
-
-def report_failure(job: Job, error: BaseException) -> None:
-    if not job.is_over():
-        logging.getLogger("kalam_link").error("a handler has failed", exc_info=error)
-        text = str(error) or type(error).__name__
-        job.finish(text.encode(errors="replace").decode(), isinstance(error, PermanentError))
 
 
 def push(writer: TextWriter, chunk: object) -> bool:

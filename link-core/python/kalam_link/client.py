@@ -8,7 +8,8 @@ from contextvars import ContextVar
 from typing import Literal, TypeVar
 
 from ._native import Call, Job
-from .base import BaseClient, BaseConsumer, BaseLiveQuery, RunWhile, push, queue_of, report_failure
+from .base import BaseClient, BaseConsumer, BaseLiveQuery, RunWhile, push, queue_of
+from .callbacks import check_callback, check_returned
 from .errors import KalamError
 from .results import Event, FileInfo, Result, parse_event, parse_file, parse_result
 from .values import Params, Row, encode_key, encode_params
@@ -45,12 +46,15 @@ class Client(BaseClient):
 
         `body` runs again after a conflict, so it should have no effects outside the transaction.
         """
+        check_callback(body, is_awaited=False)
         feed = self._connection.transaction(retries)
         failure: Exception | None = None
         try:
             while job := _wait(feed.next()):
                 try:
-                    result, failure = body(self._with(job.connection)), None
+                    transaction = self._with(job.connection)
+                    result, failure = body(transaction), None
+                    check_returned(result, transaction)
                 except Exception as error:
                     failure = error
                 job.finish(None if failure is None else "rollback")
@@ -79,6 +83,7 @@ class Client(BaseClient):
         Delivery is at least once, and in order per user and ordering key. A handler runs only while the live query
         `run_while` has rows for the message's user.
         """
+        check_callback(handler, is_awaited=False)
         return Consumer(self._consume(topic, group, start, concurrency, run_while), handler)
 
     def stream_into(
@@ -151,6 +156,8 @@ class Consumer(BaseConsumer[Callable[[Event], object]]):
                 threads[queue].start()
         finally:
             self._feed.close()
+        if self._handler_error:
+            raise self._handler_error
 
     def _handle(self, job: Job, previous: threading.Thread | None) -> None:
         if previous:
@@ -158,8 +165,8 @@ class Consumer(BaseConsumer[Callable[[Event], object]]):
         _current_job.set(job)
         try:
             _check_cancellation()
-            self._handler(parse_event(job))
+            check_returned(self._handler(parse_event(job)))
         except BaseException as error:
-            report_failure(job, error)
+            self._report_failure(job, error)
         else:
             job.finish()

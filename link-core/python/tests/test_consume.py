@@ -3,6 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
+import pytest
 from conftest import until
 from kalam_link import KalamError, PermanentError
 
@@ -55,3 +56,34 @@ def test_a_cancelled_handler_stops_at_its_next_call(root):
         ann.query("DELETE FROM notes")
         until(lambda: len(seen) == 2)
     assert seen == [2, "CANCELLED"]
+
+
+def test_a_function_whose_code_would_not_run_is_rejected(root):
+    async def coroutine(argument):
+        pass
+
+    def generator(argument):
+        yield
+
+    async def async_generator(argument):
+        yield
+
+    def check(function, group):
+        with pytest.raises(TypeError):
+            root.consume("news", group, function)
+        with pytest.raises(TypeError):
+            root.transaction(function)
+        with pytest.raises(TypeError):
+            root.consume("news", group, lambda event: function(event)).run()
+        with pytest.raises(TypeError):
+            root.transaction(lambda transaction: transaction.query("DELETE FROM notes") and function(transaction))
+
+    root.query("INSERT INTO notes (id) VALUES (1)")
+    for function, group in [(coroutine, "g"), (generator, "h"), (async_generator, "i")]:
+        check(function, group)
+    ids = root.transaction(lambda transaction: (row["id"] for row in transaction.query("SELECT id FROM notes").rows))
+    assert list(ids) == [1]
+    seen = []
+    consumer = root.consume("news", "g", lambda event: (seen.append(event.row["id"]), consumer.stop()))
+    consumer.run()
+    assert seen == [1]
