@@ -11,6 +11,7 @@ from .base import BaseClient, BaseConsumer, BaseLiveQuery, RunWhile, push, queue
 from .callbacks import check_callback, check_returned
 from .results import Event, FileInfo, Result, parse_event, parse_file, parse_result
 from .values import Params, Row, encode_key, encode_params
+from .waiting import wait_async
 
 _T = TypeVar("_T")
 
@@ -20,7 +21,7 @@ class AsyncClient(BaseClient):
 
     async def query(self, sql: str, params: Params = ()) -> Result:
         """See `Client.query`."""
-        return parse_result(await self._connection.query(sql, encode_params(params)).future())
+        return parse_result(await wait_async(self._connection.query(sql, encode_params(params))))
 
     async def query_one(self, sql: str, params: Params = ()) -> Row | None:
         """See `Client.query_one`."""
@@ -32,7 +33,7 @@ class AsyncClient(BaseClient):
         feed = self._connection.transaction(retries)
         failure: Exception | None = None
         try:
-            while job := await feed.next().future():
+            while job := await wait_async(feed.next()):
                 try:
                     transaction = self._with(job.connection)
                     result, failure = await body(transaction), None
@@ -79,31 +80,31 @@ class AsyncClient(BaseClient):
             async for chunk in chunks:
                 if not push(writer, chunk):
                     break
-            return await writer.finish().future()
+            return await wait_async(writer.finish())
         finally:
             writer.abort()
 
     async def upload_file(self, table: str, name: str, content: bytes) -> FileInfo:
         """See `Client.upload_file`."""
-        return parse_file(await self._connection.upload_file(self._table(table), name, content).future())
+        return parse_file(await wait_async(self._connection.upload_file(self._table(table), name, content)))
 
     async def download_file(self, table: str, file: FileInfo) -> bytes:
         """See `Client.download_file`."""
-        return await self._connection.download_file(self._table(table), file["id"]).future()
+        return await wait_async(self._connection.download_file(self._table(table), file["id"]))
 
     async def copy_file(self, table: str, file: FileInfo, target: str) -> FileInfo:
         """See `Client.copy_file`."""
         return parse_file(
-            await self._connection.copy_file(self._table(table), file["id"], self._table(target)).future()
+            await wait_async(self._connection.copy_file(self._table(table), file["id"], self._table(target)))
         )
 
     async def create_file_link(self, table: str, file: FileInfo, *, expires_in: int = 3600) -> str:
         """See `Client.create_file_link`."""
-        return await self._connection.create_file_link(self._table(table), file["id"], expires_in).future()
+        return await wait_async(self._connection.create_file_link(self._table(table), file["id"], expires_in))
 
     async def close(self) -> None:
         """See `Client.close`."""
-        await self._connection.close().future()
+        await wait_async(self._connection.close())
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -117,7 +118,7 @@ class AsyncLiveQuery(BaseLiveQuery):
 
     async def __aiter__(self) -> AsyncIterator[list[Row]]:
         try:
-            while text := await self._feed.next().future():
+            while text := await wait_async(self._feed.next()):
                 yield self._rows(text)
         finally:
             self.close()
@@ -130,7 +131,7 @@ class AsyncConsumer(BaseConsumer[Callable[[Event], Awaitable[object]]]):
         """See `Consumer.run`. All handlers have finished when it returns or raises."""
         tasks: dict[object, asyncio.Task[None]] = {}
         try:
-            while job := await self._feed.next().future():
+            while job := await wait_async(self._feed.next()):
                 tasks = {queue: task for queue, task in tasks.items() if not task.done()}
                 queue = queue_of(job)
                 tasks[queue] = asyncio.create_task(self._supervise(job, tasks.get(queue)))
@@ -146,13 +147,13 @@ class AsyncConsumer(BaseConsumer[Callable[[Event], Awaitable[object]]]):
             await asyncio.wait([previous])
         if job.is_over():
             return
-        handling, over = asyncio.create_task(self._handle(job)), job.over().future()
+        handling, over = asyncio.create_task(self._handle(job)), asyncio.create_task(wait_async(job.over()))
         try:
             await asyncio.wait([handling, over], return_when=asyncio.FIRST_COMPLETED)
         finally:
             over.cancel()
             handling.cancel()
-            await asyncio.wait([handling])
+            await asyncio.wait([handling, over])
 
     async def _handle(self, job: Job) -> None:
         try:

@@ -38,7 +38,7 @@ impl Call {
         Self(Mutex::new(Some(work.boxed())))
     }
 
-    fn start(&self) -> PyResult<BoxFuture<'static, Outcome>> {
+    pub(crate) fn start(&self) -> PyResult<BoxFuture<'static, Outcome>> {
         take(&self.0).ok_or_else(|| PyRuntimeError::new_err("the call has already run"))
     }
 }
@@ -57,10 +57,8 @@ impl Call {
         }
     }
 
-    fn future<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        runtime()?;
-        let work = self.start()?.map(|outcome| outcome.map_err(exception));
-        pyo3_async_runtimes::tokio::future_into_py(py, work)
+    fn cancel(&self) {
+        drop(take(&self.0));
     }
 }
 
@@ -72,7 +70,9 @@ pub(crate) fn runtime() -> PyResult<&'static Runtime> {
             "kalam_link was used before this process was forked: create the first client after the fork, or use `spawn`",
         ));
     }
-    Ok(pyo3_async_runtimes::tokio::get_runtime())
+    static RUNTIME: OnceLock<std::io::Result<Runtime>> = OnceLock::new();
+    let runtime = RUNTIME.get_or_init(Runtime::new).as_ref();
+    runtime.map_err(|error| PyRuntimeError::new_err(error.to_string()))
 }
 
 pub(crate) fn take<T>(slot: &Mutex<Option<T>>) -> Option<T> {

@@ -5,6 +5,7 @@
 //! application's code: it hands out [`Job`](feed::Job)s instead.
 
 mod call;
+mod completions;
 mod connection;
 mod feed;
 
@@ -13,6 +14,8 @@ mod feed;
 mod _native {
     #[pymodule_export]
     use crate::call::Call;
+    #[pymodule_export]
+    use crate::completions::Completions;
     #[pymodule_export]
     use crate::connection::{Connection, TextWriter};
     #[pymodule_export]

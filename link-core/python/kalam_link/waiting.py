@@ -1,0 +1,52 @@
+"""Waits for the calls of the Rust client without blocking an event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import os
+from typing import TypeVar
+from weakref import WeakValueDictionary
+
+from ._native import Call, Completions
+
+_T = TypeVar("_T")
+
+
+class _Dispatcher:
+    """The calls in flight of one asyncio loop, which share a socket. The loop owns the dispatcher until it closes."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._completions = Completions()
+        self._ids = itertools.count()
+        self._waiting: dict[int, asyncio.Future[None]] = {}
+        loop.add_reader(self._completions.fileno(), self._wake)
+
+    async def run(self, call: Call[_T]) -> _T:
+        call_id = next(self._ids)
+        outcome = self._completions.start(call, call_id)
+        finished = self._waiting[call_id] = self._loop.create_future()
+        try:
+            await finished
+            return outcome.wait()
+        finally:
+            del self._waiting[call_id]
+            outcome.cancel()
+
+    def _wake(self) -> None:
+        for call_id in self._completions.drain():
+            if (finished := self._waiting.get(call_id)) and not finished.done():
+                finished.set_result(None)
+
+
+_dispatchers: WeakValueDictionary[tuple[int, int], _Dispatcher] = WeakValueDictionary()
+
+
+async def wait_async(call: Call[_T]) -> _T:
+    """Suspends the task until a call has finished. Cancelling the task cancels the call."""
+    loop = asyncio.get_running_loop()
+    key = os.getpid(), id(loop)
+    if (dispatcher := _dispatchers.get(key)) is None:
+        dispatcher = _dispatchers[key] = _Dispatcher(loop)
+    return await dispatcher.run(call)
