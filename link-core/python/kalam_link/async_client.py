@@ -104,7 +104,8 @@ class AsyncClient(BaseClient):
 
     async def close(self) -> None:
         """See `Client.close`."""
-        await wait_async(self._connection.close())
+        if self._owns_connection:
+            await wait_async(self._connection.close())
 
     async def __aenter__(self) -> AsyncClient:
         return self

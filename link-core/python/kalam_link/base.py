@@ -5,8 +5,9 @@ from __future__ import annotations
 import copy
 import json
 import logging
+import os
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Generic, Literal, TypeVar
 
 from ._native import Connection, Feed, Job, TextWriter
@@ -45,15 +46,31 @@ class BaseClient:
             raise ValueError("pass either `token`, or both `user` and `password`")
         login = None if user is None or password is None else (user, password)
         urls = [url] if isinstance(url, str) else list(url)
-        self._connection = Connection(urls, token, login, namespace, ca_certificates)
+        self._connect: Callable[[], Connection] | None = lambda: Connection(
+            urls, token, login, namespace, ca_certificates
+        )
+        self._connections = {os.getpid(): self._connect()}
+        self._owns_connection = True
+
+    @property
+    def _connection(self) -> Connection:
+        """The connection of this process. A forked process creates its own, because it cannot share sockets."""
+        pid = os.getpid()
+        if pid not in self._connections:
+            if self._connect is None:
+                raise RuntimeError("the transaction was started before this process was forked")
+            self._connections.setdefault(pid, self._connect())
+        return self._connections[pid]
 
     def as_user(self: _Self, user: str) -> _Self:
         """Returns a client that impersonates `user`. It requires the role `service` or higher, and sends no request."""
-        return self._with(self._connection.as_user(user))
+        return self._with(self._connection.as_user(user), lambda: self._connection.as_user(user))
 
-    def _with(self: _Self, connection: Connection) -> _Self:
+    def _with(self: _Self, connection: Connection, connect: Callable[[], Connection] | None = None) -> _Self:
         other = copy.copy(self)
-        other._connection = connection
+        other._connect = connect
+        other._connections = {os.getpid(): connection}
+        other._owns_connection = False
         return other
 
     def _table(self, table: str) -> tuple[str, str]:

@@ -13,6 +13,7 @@ from .callbacks import check_callback, check_returned
 from .errors import KalamError
 from .results import Event, FileInfo, Result, parse_event, parse_file, parse_result
 from .values import Params, Row, encode_key, encode_params
+from .waiting import wait_blocking
 
 _T = TypeVar("_T")
 
@@ -27,7 +28,7 @@ def _check_cancellation() -> None:
 
 def _wait(call: Call[_T]) -> _T:
     _check_cancellation()
-    return call.wait()
+    return wait_blocking(call)
 
 
 class Client(BaseClient):
@@ -118,8 +119,9 @@ class Client(BaseClient):
         return _wait(self._connection.create_file_link(self._table(table), file["id"], expires_in))
 
     def close(self) -> None:
-        """Closes the WebSocket, with its live queries and consumers."""
-        self._connection.close().wait()
+        """Closes the WebSocket, with its live queries and consumers. It has no effect on a client from `as_user`."""
+        if self._owns_connection:
+            wait_blocking(self._connection.close())
 
     def __enter__(self) -> Client:
         return self
@@ -149,7 +151,7 @@ class Consumer(BaseConsumer[Callable[[Event], object]]):
         """Handles messages until `stop` is called, or raises an error that cannot be retried."""
         threads: dict[object, threading.Thread] = {}
         try:
-            while job := self._feed.next().wait():
+            while job := wait_blocking(self._feed.next()):
                 threads = {queue: thread for queue, thread in threads.items() if thread.is_alive()}
                 queue = queue_of(job)
                 threads[queue] = threading.Thread(target=self._handle, args=(job, threads.get(queue)), daemon=True)

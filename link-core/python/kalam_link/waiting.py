@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import importlib
 import itertools
 import os
+import sys
 from typing import TypeVar
 from weakref import WeakValueDictionary
 
@@ -50,3 +52,26 @@ async def wait_async(call: Call[_T]) -> _T:
     if (dispatcher := _dispatchers.get(key)) is None:
         dispatcher = _dispatchers[key] = _Dispatcher(loop)
     return await dispatcher.run(call)
+
+
+def wait_blocking(call: Call[_T]) -> _T:
+    """Blocks the thread until a call has finished. Under gevent, it blocks only the greenlet."""
+    if not _can_switch_greenlets():
+        return call.wait()
+    completions = Completions()
+    outcome = completions.start(call, 0)
+    try:
+        while not completions.drain():
+            importlib.import_module("gevent.socket").wait_read(completions.fileno())
+        return outcome.wait()
+    finally:
+        outcome.cancel()
+
+
+def _can_switch_greenlets() -> bool:
+    monkey = sys.modules.get("gevent.monkey")
+    if not monkey or not (monkey.is_module_patched("threading") or monkey.is_module_patched("socket")):
+        return False
+    # Signal handlers can run in the hub, which cannot wait for itself.
+    gevent = sys.modules["gevent"]
+    return gevent.getcurrent() is not gevent.get_hub()

@@ -1,18 +1,18 @@
 //! An operation of the Rust client, in a form that both threads and asyncio can wait for.
 
 use std::error::Error as _;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use kalam_link::Error;
-use kalam_link::core::retry::TEMPORARY_CODES;
+use kalam_link::core::retry::{TEMPORARY_CODES, TEMPORARY_STATUSES};
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
-use tokio::runtime::Runtime;
 
 use crate::feed::Job;
+use crate::process::runtime;
 
 /// How often a waiting thread runs Python's signal handlers, such as that of Ctrl-C.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(100);
@@ -62,19 +62,6 @@ impl Call {
     }
 }
 
-/// Returns the runtime, or fails in a forked process, where its threads do not exist and every call would hang.
-pub(crate) fn runtime() -> PyResult<&'static Runtime> {
-    static OWNER: OnceLock<u32> = OnceLock::new();
-    if *OWNER.get_or_init(std::process::id) != std::process::id() {
-        return Err(PyRuntimeError::new_err(
-            "kalam_link was used before this process was forked: create the first client after the fork, or use `spawn`",
-        ));
-    }
-    static RUNTIME: OnceLock<std::io::Result<Runtime>> = OnceLock::new();
-    let runtime = RUNTIME.get_or_init(Runtime::new).as_ref();
-    runtime.map_err(|error| PyRuntimeError::new_err(error.to_string()))
-}
-
 pub(crate) fn take<T>(slot: &Mutex<Option<T>>) -> Option<T> {
     slot.lock().unwrap_or_else(PoisonError::into_inner).take()
 }
@@ -95,6 +82,12 @@ pub(crate) fn exception(error: Error) -> PyErr {
         Error::Disconnected(_) | Error::Query(_) | Error::TransactionLost => ("DISCONNECTED", true),
         Error::Session(_) | Error::Closed => ("DISCONNECTED", false),
         Error::CommitUnknown => ("COMMIT_UNKNOWN", false),
+        Error::SignIn { status, .. } | Error::UnexpectedAnswer { status, .. } => (
+            error.code().unwrap_or("PROTOCOL"),
+            TEMPORARY_STATUSES
+                .iter()
+                .any(|range| range.contains(status)),
+        ),
         other => (other.code().unwrap_or("PROTOCOL"), false),
     };
     let details = match &error {

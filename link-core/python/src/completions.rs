@@ -10,7 +10,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures::FutureExt as _;
 use pyo3::prelude::*;
 
-use crate::call::{Call, runtime};
+use crate::call::Call;
+use crate::process::runtime;
 
 /// A completion queue, whose file descriptor is readable while it has finished calls.
 #[pyclass(frozen)]

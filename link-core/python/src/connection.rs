@@ -17,8 +17,9 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use tokio::task::JoinSet;
 
-use crate::call::{Call, Outcome, Output, exception, runtime, take};
+use crate::call::{Call, Outcome, Output, exception, take};
 use crate::feed::{Feed, Jobs};
+use crate::process::{ProcessLocal, runtime};
 
 /// A namespace and a table.
 type Table = (String, String);
@@ -27,7 +28,7 @@ type Table = (String, String);
 #[pyclass(frozen)]
 #[derive(Clone)]
 pub(crate) struct Connection {
-    client: Client,
+    client: ProcessLocal<Client>,
     #[pyo3(get)]
     namespace: Option<String>,
     user: Option<String>,
@@ -61,7 +62,7 @@ impl Connection {
         }
         let _context = runtime()?.enter();
         Ok(Self {
-            client: builder.build().map_err(exception)?,
+            client: ProcessLocal::new(builder.build().map_err(exception)?),
             namespace,
             user: None,
             transaction: None,
@@ -132,7 +133,7 @@ impl Connection {
         }
         let client = match &self.user {
             Some(user) => self.client.connect_as(user).map_err(exception)?,
-            None => self.client.clone(),
+            None => Client::clone(&self.client),
         };
         let starting = stream::once(async move { client.live(sql, &params).await });
         Feed::new(starting.map_ok(results).try_flatten())
@@ -202,7 +203,10 @@ impl Connection {
         let mut task = JoinSet::new();
         task.spawn_on(target.write(chunks), runtime()?.handle());
         let task = Mutex::new(Some(task));
-        Ok(TextWriter { sender, task })
+        Ok(TextWriter {
+            sender: ProcessLocal::new(sender),
+            task,
+        })
     }
 
     fn upload_file(&self, table: Table, name: String, content: Vec<u8>) -> Call {
@@ -293,7 +297,7 @@ impl Connection {
 /// The task of `stream_into`. Dropping it stops the writes.
 #[pyclass(frozen)]
 pub(crate) struct TextWriter {
-    sender: mpsc::UnboundedSender<String>,
+    sender: ProcessLocal<mpsc::UnboundedSender<String>>,
     task: Mutex<Option<JoinSet<Result<String, Error>>>>,
 }
 
@@ -304,13 +308,14 @@ impl TextWriter {
         self.sender.unbounded_send(chunk).is_ok()
     }
 
-    fn finish(&self) -> Call {
+    fn finish(&self) -> PyResult<Call> {
+        self.sender.check_owner()?;
         self.sender.close_channel();
         let mut task = take(&self.task).unwrap_or_default();
-        Call::new(async move {
+        Ok(Call::new(async move {
             let written = task.join_next().await.and_then(Result::ok);
             Ok(Some(Output::Text(written.unwrap_or(Err(Error::Closed))?)))
-        })
+        }))
     }
 
     fn abort(&self) {

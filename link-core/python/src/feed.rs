@@ -9,18 +9,21 @@ use pyo3::prelude::*;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use crate::call::{Call, Output, runtime, take};
+use crate::call::{Call, Output, take};
 use crate::connection::Connection;
+use crate::process::{ProcessLocal, runtime};
 
 /// The number of jobs that wait for Python. Further jobs wait to be queued.
 const JOBS_MAX: usize = 16;
+
+type Reply = oneshot::Sender<Result<Output, Error>>;
 
 /// A stream that is read by its own task, which stops when the feed is closed or dropped.
 #[pyclass(frozen)]
 pub(crate) struct Feed {
     /// A request for the next item.
-    requests: mpsc::Sender<oneshot::Sender<Result<Output, Error>>>,
-    task: Mutex<Option<JoinSet<()>>>,
+    requests: ProcessLocal<mpsc::Sender<Reply>>,
+    task: Mutex<Option<ProcessLocal<JoinSet<()>>>>,
     /// The signal for a graceful stop.
     stop: Arc<Notify>,
 }
@@ -29,7 +32,7 @@ impl Feed {
     pub(crate) fn new(
         items: impl Stream<Item = Result<Output, Error>> + Send + 'static,
     ) -> PyResult<Self> {
-        let (requests, mut receiver) = mpsc::channel::<oneshot::Sender<_>>(1);
+        let (requests, mut receiver) = mpsc::channel::<Reply>(1);
         let mut items: BoxStream<'_, _> = items.boxed();
         let serving = async move {
             while let Some(mut reply) = receiver.recv().await {
@@ -45,8 +48,8 @@ impl Feed {
         let mut task = JoinSet::new();
         task.spawn_on(serving, runtime()?.handle());
         Ok(Self {
-            requests,
-            task: Mutex::new(Some(task)),
+            requests: ProcessLocal::new(requests),
+            task: Mutex::new(Some(ProcessLocal::new(task))),
             stop: Arc::default(),
         })
     }
@@ -80,12 +83,13 @@ impl Feed {
 #[pymethods]
 impl Feed {
     /// Returns the next item, or `None` at the end.
-    fn next(&self) -> Call {
+    fn next(&self) -> PyResult<Call> {
+        self.requests.check_owner()?;
         let (requests, (reply, item)) = (self.requests.clone(), oneshot::channel());
-        Call::new(async move {
+        Ok(Call::new(async move {
             let _ = requests.send(reply).await;
             item.await.ok().transpose()
-        })
+        }))
     }
 
     fn stop(&self) {

@@ -8,6 +8,7 @@ mod call;
 mod completions;
 mod connection;
 mod feed;
+mod process;
 
 /// The module `kalam_link._native`.
 #[pyo3::pymodule]

@@ -114,11 +114,34 @@ def test_impersonation_covers_rows_streams_live_queries_and_files(root):
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
-def test_a_forked_process_gets_an_error_instead_of_hanging(root):
-    if not (child := os.fork()):
-        try:
-            root.query("SELECT 1")
-        except RuntimeError as error:
-            os._exit(7 if "forked" in str(error) else 1)
-        os._exit(0)
-    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 7
+def test_a_forked_process_reconnects_and_gets_an_error_for_work_in_flight(root):
+    def exit_code(work):
+        if not (child := os.fork()):
+            try:
+                os._exit(0 if work() else 1)
+            except BaseException as error:
+                os._exit(7 if isinstance(error, RuntimeError) and "forked" in str(error) else 1)
+        return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+
+    ann, results = root.as_user("ann"), iter(root.live("SELECT id FROM notes"))
+    assert next(results) == []
+    assert exit_code(lambda: ann.query("INSERT INTO notes (id) VALUES (1)")) == 0
+    assert exit_code(lambda: next(results)) == 7
+    assert root.transaction(lambda transaction: exit_code(lambda: transaction.query("SELECT 1"))) == 7
+    assert ann.query("SELECT id FROM notes").rows == [{"id": 1}]
+    root.query("INSERT INTO notes (id) VALUES (2)")
+    assert next(rows for rows in results if rows) == [{"id": 2}]
+
+
+def test_closing_an_impersonating_client_leaves_its_parent_open(server, root):
+    with root.as_user("ann"):
+        pass
+    assert next(iter(root.live("SELECT id FROM notes"))) == []
+
+    async def main():
+        async with server.async_client() as client:
+            async with client.as_user("ann"):
+                pass
+            return await anext(aiter(client.live("SELECT id FROM notes")))
+
+    assert asyncio.run(main()) == []
