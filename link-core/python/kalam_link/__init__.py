@@ -4,7 +4,7 @@ from .async_client import AsyncClient, AsyncConsumer, AsyncLiveQuery
 from .client import Client, Consumer, LiveQuery
 from .errors import KalamError, PermanentError
 from .results import Event, FileInfo, LiveStatus, Result
-from .values import Row
+from .values import Row, typed_array
 
 __all__ = [
     "AsyncClient",
@@ -20,4 +20,5 @@ __all__ = [
     "PermanentError",
     "Result",
     "Row",
+    "typed_array",
 ]

@@ -9,8 +9,9 @@ from typing import Literal, TypeVar
 from ._native import Job
 from .base import BaseClient, BaseConsumer, BaseLiveQuery, RunWhile, push, queue_of
 from .callbacks import check_callback, check_returned
+from .parameters import bind
 from .results import Event, FileInfo, Result, parse_event, parse_file, parse_result
-from .values import Params, Row, encode_key, encode_params
+from .values import Params, Row, encode_key
 from .waiting import wait_async
 
 _T = TypeVar("_T")
@@ -21,7 +22,7 @@ class AsyncClient(BaseClient):
 
     async def query(self, sql: str, params: Params = ()) -> Result:
         """See `Client.query`."""
-        return parse_result(await wait_async(self._connection.query(sql, encode_params(params))))
+        return parse_result(await wait_async(self._connection.query(*bind(sql, params))))
 
     async def query_one(self, sql: str, params: Params = ()) -> Row | None:
         """See `Client.query_one`."""
@@ -49,7 +50,7 @@ class AsyncClient(BaseClient):
 
     def live(self, sql: str, params: Params = ()) -> AsyncLiveQuery:
         """See `Client.live`."""
-        return AsyncLiveQuery(self._connection.live(sql, encode_params(params)))
+        return AsyncLiveQuery(self._connection.live(*bind(sql, params)))
 
     def consume(
         self,

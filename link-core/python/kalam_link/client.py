@@ -11,8 +11,9 @@ from ._native import Call, Job
 from .base import BaseClient, BaseConsumer, BaseLiveQuery, RunWhile, push, queue_of
 from .callbacks import check_callback, check_returned
 from .errors import KalamError
+from .parameters import bind
 from .results import Event, FileInfo, Result, parse_event, parse_file, parse_result
-from .values import Params, Row, encode_key, encode_params
+from .values import Params, Row, encode_key
 from .waiting import wait_blocking
 
 _T = TypeVar("_T")
@@ -36,7 +37,7 @@ class Client(BaseClient):
 
     def query(self, sql: str, params: Params = ()) -> Result:
         """Runs one or more statements, with `params` as the values of `$1`, `$2`, …"""
-        return parse_result(_wait(self._connection.query(sql, encode_params(params))))
+        return parse_result(_wait(self._connection.query(*bind(sql, params))))
 
     def query_one(self, sql: str, params: Params = ()) -> Row | None:
         """Returns the first row of a query, or `None` if it has no rows."""
@@ -67,7 +68,7 @@ class Client(BaseClient):
 
     def live(self, sql: str, params: Params = ()) -> LiveQuery:
         """Returns a live query, which starts when it is iterated."""
-        return LiveQuery(self._connection.live(sql, encode_params(params)))
+        return LiveQuery(self._connection.live(*bind(sql, params)))
 
     def consume(
         self,

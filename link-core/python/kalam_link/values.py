@@ -5,7 +5,7 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
-from typing import Any
+from typing import Any, Literal
 from uuid import UUID
 
 Row = dict[str, Any]
@@ -38,6 +38,20 @@ _READERS: dict[str, Callable[[Any], object]] = {
     "Uuid": UUID,
     "Embedding": lambda cells: [float(cell) for cell in cells],
 }
+
+
+ElementType = Literal[
+    "BIGINT", "FLOAT", "DOUBLE", "DECIMAL", "TIMESTAMP", "TIMESTAMPTZ", "DATE", "TIME", "UUID", "BYTES"
+]
+
+_ELEMENT_READERS = {name.upper(): read for name, read in _READERS.items()} | {"TIMESTAMPTZ": _READERS["DateTime"]}
+
+
+def typed_array(array: Sequence[object] | None, element_type: ElementType) -> list[Any] | None:
+    """Converts an array's elements from their JSON encoding. A result does not say which type they have."""
+    if not (read := _ELEMENT_READERS.get(element_type)):
+        raise ValueError(f"`{element_type}` is not an element type that needs a conversion")
+    return None if array is None else [None if cell is None else read(cell) for cell in array]
 
 
 class RowReader:

@@ -8,6 +8,7 @@ mod call;
 mod completions;
 mod connection;
 mod feed;
+mod lexer;
 mod process;
 
 /// The module `kalam_link._native`.
@@ -21,4 +22,6 @@ mod _native {
     use crate::connection::{Connection, TextWriter};
     #[pymodule_export]
     use crate::feed::{Feed, Job};
+    #[pymodule_export]
+    use crate::lexer::sql_pieces;
 }

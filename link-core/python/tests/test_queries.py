@@ -1,6 +1,7 @@
 """Values, errors, transactions, impersonation and files."""
 
 import asyncio
+import hashlib
 import math
 import os
 import urllib.request
@@ -10,7 +11,8 @@ from decimal import Decimal
 from uuid import uuid4
 
 import pytest
-from kalam_link import Client, KalamError
+from kalam_link import Client, KalamError, typed_array
+from kalam_link.parameters import bind
 
 VALUES = {
     "BOOLEAN": True,
@@ -43,6 +45,38 @@ def test_every_type_is_the_same_in_a_query_a_live_query_and_a_message(root):
     consumer = root.consume("news", "g", lambda event: (events.append(event), consumer.stop()))
     consumer.run()
     assert {name: events[0].row[name] for name in expected} == expected
+
+
+def test_parameters_keep_their_types_without_a_column(root):
+    decimals, early = [Decimal("9.50"), Decimal("100")], VALUES["TIMESTAMPTZ"]
+    for expression, params, expected in [
+        ("least($1, $2)", decimals, Decimal("9.50")),
+        ("$1 < $2", decimals, True),
+        ("$1 + $2", decimals, Decimal("109.50")),
+        ("greatest($1, $2)", [9 * 10**19, 10**20], 10**20),
+        ("$1 < $2", [early, datetime(2025, 12, 31, 23, tzinfo=timezone.utc)], True),
+        ("SHA256( /* ü */ $1)", [b"ab"], hashlib.sha256(b"ab").digest()),
+        ("octet_length($1)", [b"\x00\xff"], 2),
+    ]:
+        assert root.query_one(f"SELECT {expression} AS v", params) == {"v": expected}, expression
+
+
+def test_a_parameter_gets_no_cast_next_to_a_column_or_in_quoted_text():
+    for sql in [
+        "INSERT INTO t VALUES ($1, $2)",
+        "UPDATE t SET a = least(a, $1) WHERE b = $2",
+        "SELECT ' abs ( $1 ) ', app.md5($2), $1 = $1::TEXT -- md5($2)",
+    ]:
+        assert bind(sql, [Decimal("1.5"), b"a"]) == (sql, '["1.5",[97]]')
+
+
+def test_array_elements_are_typed_on_request(root):
+    root.query("CREATE TABLE t (id INT PRIMARY KEY, ids BIGINT[], days DATE[])")
+    root.query("INSERT INTO t VALUES (1, $1, $2)", [[7, None], [date(1970, 1, 3)]])
+    row = root.query_one("SELECT ids, days FROM t")
+    assert row == {"ids": ["7", None], "days": [2]}
+    assert typed_array(row["ids"], "BIGINT") == [7, None]
+    assert typed_array(row["days"], "DATE") == [date(1970, 1, 3)]
 
 
 def test_a_bad_value_raises_a_clear_exception(root):
