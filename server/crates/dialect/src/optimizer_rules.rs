@@ -6,6 +6,7 @@ use datafusion::common::Result;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::LogicalPlan;
+use datafusion::optimizer::decorrelate_lateral_join::DecorrelateLateralJoin;
 use datafusion::optimizer::decorrelate_predicate_subquery::DecorrelatePredicateSubquery;
 use datafusion::optimizer::eliminate_cross_join::EliminateCrossJoin;
 use datafusion::optimizer::eliminate_duplicated_expr::EliminateDuplicatedExpr;
@@ -29,7 +30,9 @@ use crate::limits::plan_size::bound_plan;
 use crate::workarounds::functional_dependencies::with_correct_dependencies;
 use crate::workarounds::hide_outer_join_constants::hide_outer_join_constants;
 use crate::workarounds::keep_sort_above_offset::keep_sort_above_offset;
-use crate::workarounds::subqueries::{exists_and_in_as_values, non_equi_scalar_to_join};
+use crate::workarounds::subqueries::{
+    exists_and_in_as_values, lateral_joins, non_equi_scalar_to_join,
+};
 use crate::workarounds::{keep_filter_above_aggregate, keep_nulls_in_simplifier};
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
@@ -62,6 +65,11 @@ pub fn optimizer_rules() -> Vec<Rule> {
         &mut rules,
         ReplaceDistinctWithAggregate::new(),
         with_correct_dependencies,
+    );
+    wrap_rule(
+        &mut rules,
+        DecorrelateLateralJoin::new(),
+        lateral_joins::decorrelate,
     );
     wrap_rule(&mut rules, EliminateCrossJoin::new(), reorder_joins);
     wrap_rule(&mut rules, EliminateJoin::new(), with_correct_dependencies);

@@ -30,7 +30,7 @@ use datafusion::logical_expr::{
 use super::exists_and_in_as_values::is_subquery;
 use crate::error::Error;
 
-const AFTER_FROM: &str = "WITH or a subquery in FROM";
+pub(super) const AFTER_FROM: &str = "WITH or a subquery in FROM";
 
 /// Returns whether the plan refers to columns of an outer query. A LATERAL subquery does not count, because it refers
 /// to its own FROM clause.
@@ -169,7 +169,7 @@ fn check(plan: &LogicalPlan) -> Result<()> {
     Ok(())
 }
 
-fn unsupported_step(step: &str) -> DataFusionError {
+pub(super) fn unsupported_step(step: &str) -> DataFusionError {
     let what = format!("{step} in a correlated subquery");
     Error::unsupported(what).external()
 }
@@ -208,7 +208,7 @@ fn blocking_operation(node: &LogicalPlan) -> Option<&'static str> {
 
 /// Returns whether the compared columns are still available above the alias, and cannot be mistaken for outer columns
 /// there.
-fn keeps_columns(alias: &SubqueryAlias) -> bool {
+pub(super) fn keeps_columns(alias: &SubqueryAlias) -> bool {
     let outer = alias.input.all_out_ref_exprs();
     let is_outer = outer.iter().any(|outer| {
         matches!(outer, Expr::OuterReferenceColumn(_, column)
@@ -220,7 +220,7 @@ fn keeps_columns(alias: &SubqueryAlias) -> bool {
 }
 
 /// Returns all correlated conditions of the plan.
-fn conditions(plan: &LogicalPlan) -> Vec<Expr> {
+pub(super) fn conditions(plan: &LogicalPlan) -> Vec<Expr> {
     let mut all = match plan {
         LogicalPlan::Subquery(_) => return Vec::new(),
         LogicalPlan::Filter(filter) => split(filter.predicate.clone()).0,

@@ -176,3 +176,40 @@ async fn i13_a_long_run_uses_the_query_memory() {
     );
     assert_eq!(db.executor.resource_usage().memory_bytes, 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lateral_subquery_is_planned_only_if_a_join_keeps_its_result() {
+    let db = Db::planning();
+    let setup = "CREATE TABLE rooms (id INT PRIMARY KEY); CREATE TABLE posts (id INT PRIMARY KEY, room INT);
+        INSERT INTO rooms VALUES (1), (2), (3); INSERT INTO posts VALUES (1, 1), (2, 1), (3, 2)";
+    db.run(&root(), setup).await;
+    let own = "posts p WHERE p.room = r.id";
+    let having = format!("{own} HAVING count(*) > 1");
+    let pairs = "posts p JOIN posts q ON q.room = p.room WHERE p.id = r.id AND q.id > 1";
+    for (list, source, count, sum, is_planned) in [
+        ("row_number() OVER (ORDER BY p.id)", own, 3, 4, false),
+        ("count(*) OVER (PARTITION BY p.room)", own, 3, 5, true),
+        ("DISTINCT p.room", "posts p WHERE p.id >= r.id", 5, 8, false),
+        ("DISTINCT p.room + 1", own, 2, 5, true),
+        ("count(*)", own, 3, 3, true),
+        ("count(*) AS total, 7", own, 3, 21, false),
+        ("count(*)", having.as_str(), 1, 2, false),
+        ("q.id, q.id + 1", pairs, 3, 10, false),
+    ] {
+        let from = format!("FROM rooms r, LATERAL (SELECT {list} AS n FROM {source}) l");
+        let sql = format!("SELECT count(*) AS found, sum(l.n) AS total {from}");
+        let rows = db.rows(&root(), &sql).await;
+        assert_eq!(rows, format!(r#"[["{count}","{sum}"]]"#), "{sql}");
+        if is_planned {
+            // Only the planner has this aggregate.
+            db.run(&root(), &format!("SELECT stddev(l.n) {from}")).await;
+        }
+    }
+    let delete = "DELETE FROM posts WHERE id NOT IN (SELECT l.id FROM rooms r, LATERAL
+        (SELECT p.id, row_number() OVER (ORDER BY p.id DESC) n FROM posts p WHERE p.room = r.id) l WHERE n = 1)";
+    db.run(&root(), delete).await;
+    assert_eq!(
+        db.rows(&root(), "SELECT id FROM posts ORDER BY id").await,
+        "[[2],[3]]"
+    );
+}
