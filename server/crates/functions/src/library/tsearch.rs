@@ -1,9 +1,11 @@
 //! PostgreSQL's text search functions. A `tsvector` and a `tsquery` are TEXT values in PostgreSQL's output format.
 
+mod passage;
 mod query;
 mod rank;
 mod vector;
 
+use self::passage::Passage;
 use self::query::Query;
 use self::vector::Vector;
 use super::call::Call;
@@ -63,7 +65,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         })
     }),
     Function::new("tsqueryin", &[Text], TEXT, |call| {
-        Ok(text(&Query::parse(call.text(0)?)?))
+        Ok(text(&query(call, 0)?))
     })
     .since_level_17(),
     Function::new("tsquery_and", &[Text, Text], TEXT, |call| {
@@ -84,9 +86,9 @@ pub(super) const FUNCTIONS: &[Function] = &[
     .since_level_17(),
     Function::new(MATCH, &[Text, Text], BOOLEAN, |call| {
         let (vector, query) = operands(call)?;
-        Ok(Datum::Boolean(
-            query.matches(&|term| vector.positions(term)),
-        ))
+        let spend = |work: usize| call.spend(work);
+        let passage = Passage::whole(&vector, &spend);
+        query.matches(&passage).map(Datum::Boolean)
     })
     .since_level_17(),
     Function::new("ts_rank", &[Text, Text, Integer], FLOAT, |call| {
@@ -161,10 +163,7 @@ fn analyze<'a>(
 }
 
 fn combine<'a>(call: &Call<'a>, operator: fn(Query, Query) -> Query) -> Result<Datum<'a>, Error> {
-    Ok(text(&operator(
-        Query::parse(call.text(0)?)?,
-        Query::parse(call.text(1)?)?,
-    )))
+    Ok(text(&operator(query(call, 0)?, query(call, 1)?)))
 }
 
 fn score<'a>(call: &Call<'a>, ranking: Ranking) -> Result<Datum<'a>, Error> {
@@ -176,17 +175,12 @@ fn score<'a>(call: &Call<'a>, ranking: Ranking) -> Result<Datum<'a>, Error> {
 }
 
 fn operands(call: &Call<'_>) -> Result<(Vector, Query), Error> {
-    let (vector, query) = (vector(call, 0)?, Query::parse(call.text(1)?)?);
-    // A prefix can match every position of the vector.
-    call.spend(
-        query
-            .terms()
-            .iter()
-            .filter(|term| term.is_prefix)
-            .count()
-            .saturating_mul(vector.length()),
-    )?;
-    Ok((vector, query))
+    Ok((vector(call, 0)?, query(call, 1)?))
+}
+
+fn query(call: &Call<'_>, index: usize) -> Result<Query, Error> {
+    call.spend(call.text(index)?.len().saturating_mul(ANALYSIS_COST))?;
+    Query::parse(call.text(index)?)
 }
 
 fn vector(call: &Call<'_>, index: usize) -> Result<Vector, Error> {
@@ -196,4 +190,36 @@ fn vector(call: &Call<'_>, index: usize) -> Result<Vector, Error> {
 
 fn text(value: &impl ToString) -> Datum<'static> {
     Datum::Text(value.to_string().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::library::{PatternCache, Resources, named};
+    use crate::scan_budget::ScanBudget;
+
+    #[test]
+    fn work_that_grows_with_both_operands_exhausts_the_budget() {
+        let document = Vector::of(Configuration::Simple, &"cat dog ".repeat(250)).to_string();
+        for (function, part, budget) in [
+            ("ts_rank_cd", "cat & dog", 4 << 20),
+            ("ts_rank_cd", "cat <-> dog", 4 << 20),
+            (MATCH, "cat <-> cat", 1 << 20),
+        ] {
+            let run = |repeats: usize| {
+                let query = vec![part; repeats].join(" | ");
+                let arguments = [text(&document), text(&query)];
+                let (budget, patterns) = (ScanBudget::new(budget), PatternCache::default());
+                let resources = Resources::new(&budget, &patterns);
+                named(function)
+                    .evaluate(&arguments, Type::Unknown, resources)
+                    .err()
+            };
+            assert!(run(1).is_none(), "{function}: {part}");
+            assert!(
+                matches!(run(100), Some(Error::TooMuchText)),
+                "{function}: {part}"
+            );
+        }
+    }
 }

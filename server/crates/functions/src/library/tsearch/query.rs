@@ -5,7 +5,9 @@ mod parse;
 use std::collections::BTreeSet;
 use std::fmt;
 
-use super::vector::{WEIGHTS, quoted};
+use super::passage::{POSITION_COST, Passage};
+use super::vector::{Occurrence, WEIGHTS, quoted};
+use crate::error::Error;
 
 /// A lexeme in a query.
 #[derive(Clone, Default)]
@@ -92,46 +94,48 @@ impl Query {
             Self::Binary(operator, operands) => {
                 let [mut left, mut right] = operands.each_ref().map(Self::required_terms);
                 match operator {
-                    Operator::Or => Vec::from_iter(
-                        left.pop()
-                            .zip(right.pop())
-                            .map(|(left, right)| [left, right].concat()),
-                    ),
+                    Operator::Or => {
+                        Vec::from_iter(left.pop().zip(right.pop()).map(|(mut left, right)| {
+                            left.extend(right);
+                            left
+                        }))
+                    }
                     Operator::And | Operator::Phrase(_) => left.into_iter().chain(right).collect(),
                 }
             }
         }
     }
 
-    /// Returns whether a document matches. `positions` returns where it has a term.
-    pub fn matches(&self, positions: &dyn Fn(&Term) -> Vec<u16>) -> bool {
-        match self {
-            Self::Not(operand) => !operand.matches(positions),
+    pub fn matches(&self, passage: &Passage<'_>) -> Result<bool, Error> {
+        (passage.spend)(POSITION_COST)?;
+        Ok(match self {
+            Self::Term(term) => !passage.occurrences(term, 1)?.is_empty(),
+            Self::Not(operand) => !operand.matches(passage)?,
             Self::Binary(Operator::And, operands) => {
-                operands.iter().all(|operand| operand.matches(positions))
+                operands[0].matches(passage)? && operands[1].matches(passage)?
             }
             Self::Binary(Operator::Or, operands) => {
-                operands.iter().any(|operand| operand.matches(positions))
+                operands[0].matches(passage)? || operands[1].matches(passage)?
             }
-            _ => self.ends(positions).is_some(),
+            _ => self.ends(passage)?.is_some(),
+        })
+    }
+
+    fn ends(&self, passage: &Passage<'_>) -> Result<Ends, Error> {
+        (passage.spend)(POSITION_COST)?;
+        match self {
+            Self::Empty => Ok(Ends::of(Vec::new())),
+            Self::Term(term) => passage.occurrences(term, usize::MAX).map(Ends::of),
+            Self::Not(operand) => operand.ends(passage).map(Ends::negated),
+            Self::Binary(operator, operands) => {
+                let (left, right) = (operands[0].ends(passage)?, operands[1].ends(passage)?);
+                (passage.spend)((left.positions.len() + right.positions.len()) * POSITION_COST)?;
+                Ok(Self::combine(*operator, left, right))
+            }
         }
     }
 
-    fn ends(&self, positions: &dyn Fn(&Term) -> Vec<u16>) -> Ends {
-        let plain = |found: Vec<u16>| Ends {
-            positions: found.into_iter().map(i32::from).collect(),
-            is_negated: false,
-            width: 0,
-        };
-        let (operator, [left, right]) = match self {
-            Self::Empty => return plain(Vec::new()),
-            Self::Term(term) => return plain(positions(term)),
-            Self::Not(operand) => return operand.ends(positions).negated(),
-            Self::Binary(operator, operands) => (
-                *operator,
-                operands.each_ref().map(|operand| operand.ends(positions)),
-            ),
-        };
+    fn combine(operator: Operator, left: Ends, right: Ends) -> Ends {
         let widest = left.width.max(right.width);
         let ends = match operator {
             Operator::Phrase(distance) => {
@@ -148,7 +152,7 @@ impl Query {
         if ends.is_some() {
             ends
         } else {
-            plain(Vec::new())
+            Ends::of(Vec::new())
         }
     }
 
@@ -198,6 +202,14 @@ impl fmt::Display for Query {
 }
 
 impl Ends {
+    fn of(found: Vec<Occurrence>) -> Self {
+        Self {
+            positions: found.into_iter().map(|own| i32::from(own.0)).collect(),
+            is_negated: false,
+            width: 0,
+        }
+    }
+
     fn is_some(&self) -> bool {
         self.is_negated || !self.positions.is_empty()
     }

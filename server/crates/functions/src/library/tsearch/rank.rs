@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::passage::{Charge, POSITION_COST, Passage};
 use super::query::{Operator, Query, Term};
 use super::vector::{Occurrence, Vector};
 use crate::error::Error;
@@ -9,8 +10,6 @@ use crate::error::Error;
 const WEIGHT_VALUES: [f32; 4] = [0.1, 0.2, 0.4, 1.0];
 /// The sum of 1/n², to which repetitions of a lexeme converge.
 const FREQUENCY_LIMIT: f64 = 1.644_934_066_85;
-
-type Charge<'a> = &'a dyn Fn(usize) -> Result<(), Error>;
 
 pub(super) fn by_frequency(
     vector: &Vector,
@@ -23,6 +22,9 @@ pub(super) fn by_frequency(
     terms.dedup_by_key(|term| &term.lexeme);
     if terms.is_empty() || vector.lexeme_count() == 0 {
         return Ok(0.0);
+    }
+    for entry in terms.iter().flat_map(|term| vector.entries(term)) {
+        spend(entry.len() * POSITION_COST)?;
     }
     let rank = match query {
         Query::Binary(Operator::And | Operator::Phrase(_), _) if terms.len() > 1 => {
@@ -56,20 +58,17 @@ pub(super) fn by_cover_density(
     normalization: i64,
     spend: Charge<'_>,
 ) -> Result<f32, Error> {
-    let terms = query.terms();
-    let found = Vec::from_iter(BTreeSet::from_iter(
-        terms.iter().flat_map(|term| vector.occurrences(term)),
-    ));
+    let mut found = BTreeSet::<Occurrence>::new();
+    for term in query.terms() {
+        found.extend(Passage::whole(vector, spend).occurrences(term, usize::MAX)?);
+    }
+    let found = Vec::from_iter(found);
     let matches = |first: usize, last: usize| {
-        spend(found.len() + terms.len())?;
-        let is_within = |position: &u16| (found[first].0..=found[last].0).contains(position);
-        Ok::<_, Error>(query.matches(&|term| {
-            vector
-                .positions(term)
-                .into_iter()
-                .filter(is_within)
-                .collect()
-        }))
+        query.matches(&Passage {
+            vector,
+            positions: found[first].0..=found[last].0,
+            spend,
+        })
     };
     let (mut rank, mut middles, mut start) = (0.0, Vec::<f64>::new(), 0);
     while let Some(last) = first_match(start..found.len(), |last| matches(start, last))? {
@@ -161,7 +160,8 @@ fn proximity(vector: &Vector, terms: &[&Term], spend: Charge<'_>) -> Result<f32,
     let (mut rank, mut earlier) = (None, Vec::<&[Occurrence]>::new());
     for term in terms {
         for entry in vector.entries(term) {
-            spend(entry.len() * earlier.iter().map(|other| other.len()).sum::<usize>())?;
+            let others: usize = earlier.iter().map(|other| other.len()).sum();
+            spend(entry.len() * others * POSITION_COST)?;
             let pairs = earlier.iter().flat_map(|other| {
                 entry
                     .iter()

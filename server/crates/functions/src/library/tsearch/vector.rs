@@ -97,19 +97,6 @@ impl Vector {
         matching.map(|(_, occurrences)| occurrences.as_slice())
     }
 
-    pub fn occurrences<'a>(&'a self, term: &'a Term) -> impl Iterator<Item = Occurrence> {
-        self.entries(term)
-            .flatten()
-            .copied()
-            .filter(|(_, weight)| term.weights == 0 || term.weights & 1 << weight != 0)
-    }
-
-    pub fn positions(&self, term: &Term) -> Vec<u16> {
-        self.occurrences(term)
-            .map(|(position, _)| position)
-            .collect()
-    }
-
     pub fn lexeme_count(&self) -> usize {
         self.0.len()
     }
