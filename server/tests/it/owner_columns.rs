@@ -489,9 +489,17 @@ async fn on_purge_takes_precedence_over_foreign_keys_in_any_order_of_tables() {
             WITH (OWNER_COLUMN = 'who', ON_PURGE = 'DELETE');
         INSERT INTO names VALUES ('ann', 'ann');
         INSERT INTO names SELECT 'n' || value, 'ann' FROM generate_series(1, 1100);
+        CREATE EXTENSION citext;
+        CREATE SHARED TABLE spellings (id INT PRIMARY KEY, who citext) WITH (OWNER_COLUMN = 'who', ON_PURGE = 'DELETE');
+        INSERT INTO spellings VALUES (1, 'ann'), (2, 'Ann');
         DROP USER 'ann' PURGE";
     run(&root, chain).await;
     wait_for_erasure(&root, 1).await;
+    // `Ann` is another user, even in a column that ignores case.
+    assert_eq!(
+        run(&root, "SELECT who FROM spellings").await,
+        json!([["Ann"]])
+    );
     assert_eq!(run(&root, "SELECT name FROM names").await, json!([]));
     for namespace in ["hot", "cold"] {
         for (table, expected) in [

@@ -235,9 +235,14 @@ fn statement_for(table: &TableDef, user: &UserId) -> Option<String> {
     let column = &table.columns[table.owner_position()?];
     user_column::value_of(user, column.data_type)?;
     let owner = quote::identifier(&column.name);
+    // User names are case-sensitive, unlike citext, and need not be labels of an enum.
+    let filter = match column.enum_type() {
+        Some(_) => format!("CAST({owner} AS TEXT) = $1"),
+        None => format!("{owner} = $1"),
+    };
     Some(match table.options.on_purge? {
-        OnPurge::SetNull => format!("UPDATE {name} SET {owner} = NULL WHERE {owner} = $1"),
-        OnPurge::Delete => format!("DELETE FROM {name} WHERE {owner} = $1"),
+        OnPurge::SetNull => format!("UPDATE {name} SET {owner} = NULL WHERE {filter}"),
+        OnPurge::Delete => format!("DELETE FROM {name} WHERE {filter}"),
     })
 }
 
