@@ -31,6 +31,7 @@ pub(crate) mod columns;
 pub(crate) mod compile;
 pub(crate) mod concat;
 pub(crate) mod conditions;
+pub(crate) mod conversion;
 pub(crate) mod enums;
 pub(crate) mod inputs;
 mod interval;

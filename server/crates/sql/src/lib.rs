@@ -49,6 +49,7 @@ pub use check_constraint::CheckCondition;
 pub use column_defaults::{compile_default, compile_generated, default_calls, generation_text};
 pub use decimal_arithmetic::unconstrained_decimal;
 pub use error::{Error, local_time_hint};
+pub use expr::conversion::compile_conversion;
 pub use expr::inputs::{InputType, compile_with_inputs, row_to_json};
 pub use expr::literal::{DecimalRecovery, recover_decimal};
 pub use expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};

@@ -8,7 +8,7 @@ use super::Kind::{Any, Bytes, Text, Timestamp};
 use super::signature::{BYTES, DATE, INTERVAL, Returns, TEXT};
 use super::{Argument, Call, Datum, Function, Interval, Type};
 use crate::bytea;
-use crate::cast::{OnFailure, cast, invalid, to_text_with_point};
+use crate::cast::{OnFailure, cast, invalid, to_text, to_text_with_point};
 use crate::coerce::time::{DAY_MICROS, parse_date_time};
 use crate::decimal_arithmetic::{
     PrecisionScale, round, unconstrained_decimal, with_exponent, without_trailing_zeros,
@@ -53,6 +53,15 @@ pub static NUMERIC_TO_TEXT: Function = Function::new("numeric_to_text", &[Any], 
     Ok(Datum::text(
         without_trailing_zeros(call.decimal(0)?).to_string(),
     ))
+});
+
+/// The digits of a number as a string, which an assignment never rounds. As in PostgreSQL, a DOUBLE has 15 of them.
+pub static EXACT_DIGITS: Function = Function::new("exact_digits", &[Any], TEXT, |call| {
+    Ok(Datum::text(match &call.arguments[0] {
+        Datum::Double(number) => format!("{number:.14e}"),
+        Datum::Text(text) | Datum::Json(text) => text.trim().to_owned(),
+        other => to_text(&other.clone().into_value(Type::Unknown)?)?,
+    }))
 });
 
 /// The step before a cast of JSON to an integer, which rounds a number. The cast rejects any other value.

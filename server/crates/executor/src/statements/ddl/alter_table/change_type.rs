@@ -65,12 +65,13 @@ pub(super) fn convert(
         Some(using) => without_final_cast(&using.expr, &new_type).clone(),
         None => implied_conversion(old, &new_type)?,
     };
-    let conversion = kalam_sql::compile(
+    let conversion = kalam_sql::compile_conversion(
         &conversion,
         &ColumnScope::Table {
             table: stored,
             alias: None,
         },
+        &new_type,
     )
     .map_err(|error| match error {
         kalam_sql::Error::NeedsPlanner(what) => Error::Unsupported {
@@ -134,9 +135,12 @@ fn implied_conversion(column: &ColumnDef, new_type: &ColumnType) -> Result<ast::
     let name = quote::identifier(&column.name);
     let sql = match (column.data_type, new_type.data_type) {
         (from, to) if from == to && has_related_elements(column, new_type) || to == Text => name,
+        (SmallInt | Int | BigInt | Float | Double | Decimal { .. }, Decimal { .. }) => {
+            format!("CAST({name} AS NUMERIC)")
+        }
         (
             SmallInt | Int | BigInt | Float | Double | Decimal { .. },
-            to @ (SmallInt | Int | BigInt | Float | Double | Decimal { .. }),
+            to @ (SmallInt | Int | BigInt | Float | Double),
         )
         | (Date | Timestamp | DateTime, to @ (Date | Timestamp | DateTime)) => {
             format!("CAST({name} AS {to})")
