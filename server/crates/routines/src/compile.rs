@@ -19,7 +19,8 @@ use kalam_link_core::DataType;
 use kalam_model::object_name::DEFAULT_NAMESPACE;
 use kalam_model::routine::{ArgumentMode, Language, ResultRow, ReturnType, ValueType};
 use kalam_model::{ColumnType, DeclaredType, Namespace, RoutineDef, TableDef, TableId, TriggerDef};
-use kalam_sql::parse::call::{Call, CallForm};
+use kalam_sql::ast::ObjectName;
+use kalam_sql::parse::call::{Call, CallForm, routine_name};
 use kalam_sql::{PUBLIC_SCHEMA, PublicSchema};
 use kalam_statement::Error;
 
@@ -408,6 +409,14 @@ impl<'a> Compiler<'a> {
             .ok(),
             _ => None,
         }
+    }
+
+    /// Returns whether a function name denotes a routine. An existing routine takes precedence over a built-in function.
+    fn is_routine(&self, name: &ObjectName) -> bool {
+        routine_name(name).is_some()
+            || self
+                .object_id(&column_scopes::parts_of(name))
+                .is_some_and(|id| self.catalog.routine(&id).is_some())
     }
 
     fn columns_of(&self, table: &TableId) -> Result<Columns, Error> {

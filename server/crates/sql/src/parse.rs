@@ -33,10 +33,10 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use kalam_link_core::statements::{line_and_column, split};
-use kalam_model::TableKind;
 use kalam_model::connector::Direction;
 use kalam_model::routine::RoutineKind;
 use kalam_model::topic::ExpressionRules;
+use kalam_model::{TableId, TableKind};
 use serde_json::Value as Json;
 use sqlparser::ast::{self, Expr, Query, UnaryOperator, Value, VisitorMut};
 use sqlparser::keywords::Keyword;
@@ -48,7 +48,7 @@ use crate::expr::literal;
 use crate::namespace_alias::PublicSchema;
 use crate::parser_dialect::KalamDialect;
 use crate::query_allowlist::check_query;
-use crate::statement::{ImpersonatedUser, Statement};
+use crate::statement::{ImpersonatedUser, Statement, TableRef};
 use crate::subscribe;
 use crate::token_reader::TokenReader;
 use crate::tokenize::Tokens;
@@ -97,11 +97,20 @@ pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
 
 /// Like [`parse`], but substitutes `params` into statements about users, API keys, saved queries, connectors and messages,
 /// which have no expressions. Those statements must not be cached. `public` is the meaning of that name in the first statement.
-pub fn parse_with(
+pub fn parse_with(text: &str, params: &[Json], public: PublicSchema) -> Result<Vec<Parsed>, Error> {
+    parse_in_namespace(text, params, public, "", &[])
+}
+
+/// Like [`parse_with`], for a request that starts in `namespace`. The `overriding` routines take precedence over the built-in
+/// functions with their names.
+pub fn parse_in_namespace(
     text: &str,
     params: &[Json],
     mut public: PublicSchema,
+    namespace: &str,
+    overriding: &[TableId],
 ) -> Result<Vec<Parsed>, Error> {
+    let mut names = call::names_in(namespace, overriding);
     let pieces: Vec<_> = split(text).take(STATEMENTS_MAX + 1).collect();
     if pieces.is_empty() {
         return Err(Error::Empty);
@@ -114,13 +123,16 @@ pub fn parse_with(
                 max: CODE_BYTES_MAX,
             })
         } else {
-            parse_piece(piece.text, params, public)
+            parse_piece(piece.text, params, public, &names)
         };
         let mut one = one.map_err(|error| {
             let start = line_and_column(text, piece.start);
             in_batch(offset_position(error, start), index, pieces.len())
         })?;
         public = public.after(&one.statement);
+        if let Statement::UseNamespace { name } = &one.statement {
+            names = call::names_in(name, overriding);
+        }
         one.range = piece.start..piece.start + piece.text.len();
         parsed.push(one);
     }
@@ -149,12 +161,18 @@ pub(crate) fn offset_position(mut error: Error, (start_line, start_column): (u64
     error
 }
 
-fn parse_piece(text: &str, params: &[Json], public: PublicSchema) -> Result<Parsed, Error> {
+fn parse_piece(
+    text: &str,
+    params: &[Json],
+    public: PublicSchema,
+    overriding: &[TableRef],
+) -> Result<Parsed, Error> {
     let dialect = KalamDialect::default();
     let mut tokens = Tokens::read(&dialect, text)?;
     text_params::bind_text_params(&mut tokens.list, params)?;
     reject_inline_user(&tokens.list)?;
     let mut input = TokenReader::resolving(&dialect, tokens.list, public);
+    input.overriding = overriding.to_vec();
     let statement = statement(&mut input)?;
     input.expect_end()?;
     // In a definition, `$1` is an argument of the routine, or a tick of the schedule.
@@ -283,7 +301,7 @@ pub(crate) fn checked_query(input: &mut TokenReader<'_>) -> Result<Box<Query>, E
 fn select(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     let mut query = input.query()?;
     if input.summary.has_parenthesis
-        && let Some(call) = call::of_query(&query)
+        && let Some(call) = call::of_query(&query, &input.overriding)
     {
         return Ok(call);
     }

@@ -26,6 +26,8 @@ pub(crate) struct TokenReader<'a> {
     /// The FOR UPDATE or FOR SHARE that was removed from the statement.
     pub locking_clause: Option<sqlparser::ast::LockType>,
     pub alias: AliasResolver,
+    /// The names of built-in functions that denote a routine in this statement.
+    pub overriding: Vec<TableRef>,
     /// The notices for the result of the statement.
     pub notices: Vec<String>,
     pub summary: TokenSummary,
@@ -101,6 +103,7 @@ impl<'a> TokenReader<'a> {
             locking_clause: None,
             alias: AliasResolver::new(PublicSchema::Literal),
             notices: Vec::new(),
+            overriding: Vec::new(),
             summary,
         }
     }

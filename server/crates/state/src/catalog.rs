@@ -173,6 +173,7 @@ pub struct Catalog {
     /// The number of views that call stored functions.
     calling_views: usize,
     routines: BTreeMap<TableId, Arc<RoutineDef>>,
+    overriding_routines: Vec<TableId>,
     topics: Arc<TopicCatalog>,
     /// For each staging table, the table that it will replace.
     rewrites: BTreeMap<TableNumber, TableNumber>,
@@ -284,6 +285,12 @@ impl Catalog {
     #[must_use]
     pub fn routine(&self, id: &TableId) -> Option<&Arc<RoutineDef>> {
         self.routines.get(id)
+    }
+
+    /// Returns the routines whose names a later release has given to built-in functions. They keep their callers.
+    #[must_use]
+    pub fn overriding_routines(&self) -> &[TableId] {
+        &self.overriding_routines
     }
 
     /// Returns all functions and procedures, ordered by namespace and name.
@@ -489,6 +496,11 @@ impl Catalog {
     }
 
     pub(crate) fn put_routine(&mut self, routine: RoutineDef) {
+        if kalam_sql::functions::is_built_in(&routine.id.name)
+            && !self.routines.contains_key(&routine.id)
+        {
+            self.overriding_routines.push(routine.id.clone());
+        }
         self.routines.insert(routine.id.clone(), Arc::new(routine));
     }
 

@@ -34,7 +34,9 @@ use kalam_statement::{Error, QueryStream};
 use super::dml::{self, PendingResult, Step};
 use super::transaction::Transaction;
 use super::users;
-pub(crate) use definition_checks::{check_definition, check_split, check_trigger};
+pub(crate) use definition_checks::{
+    check_definition, check_new_version, check_split, check_trigger,
+};
 pub(crate) use host::RunStatement;
 use host::{Host, Writes};
 use interpreter::Interpreter;

@@ -13,6 +13,7 @@ use kalam_model::{Namespace, TableId};
 use kalam_routines::cache::{CompiledCall, RoutineCache};
 use kalam_routines::fragment::Binding;
 use kalam_sql::parse::call::Call;
+use kalam_sql::parse::parse_in_namespace;
 use kalam_sql::query_shape::QueryShape;
 use kalam_sql::statement::{Statement, StatementKind, TableRef};
 use kalam_sql::{Parsed, PublicSchema, ast};
@@ -50,7 +51,7 @@ impl Script {
         let key = self.key.as_ref()?;
         (key.namespace.as_str() == namespace
             && key.public == public
-            && key.views == views_version(catalog)
+            && key.version == catalog_version(catalog)
             && *key.text == *text)
             .then_some(&key.namespace)
     }
@@ -295,8 +296,8 @@ impl Prepared {
 struct Key {
     namespace: Namespace,
     public: PublicSchema,
-    /// See [`views_version`].
-    views: Option<u64>,
+    /// See [`catalog_version`].
+    version: Option<u64>,
     text: Arc<str>,
 }
 
@@ -305,7 +306,7 @@ impl Hash for Key {
         KeyRef {
             namespace: &self.namespace,
             public: self.public,
-            views: self.views,
+            version: self.version,
             text: &self.text,
         }
         .hash(state);
@@ -317,7 +318,7 @@ impl Hash for Key {
 struct KeyRef<'a> {
     namespace: &'a Namespace,
     public: PublicSchema,
-    views: Option<u64>,
+    version: Option<u64>,
     text: &'a str,
 }
 
@@ -325,7 +326,7 @@ impl Equivalent<Key> for KeyRef<'_> {
     fn equivalent(&self, key: &Key) -> bool {
         *self.namespace == key.namespace
             && self.public == key.public
-            && self.views == key.views
+            && self.version == key.version
             && *self.text == *key.text
     }
 }
@@ -367,17 +368,18 @@ impl StatementCache {
         text: &str,
         params: &[Json],
     ) -> Result<Arc<Script>, Error> {
-        let views = views_version(catalog);
+        let version = catalog_version(catalog);
         if let Some(script) = self.scripts.get(&KeyRef {
             namespace,
             public,
-            views,
+            version,
             text,
         }) {
             return Ok(script);
         }
-        let mut parsed = kalam_sql::parse_with(text, params, public)?;
-        if views.is_some() {
+        let overriding = catalog.overriding_routines();
+        let mut parsed = parse_in_namespace(text, params, public, namespace.as_str(), overriding)?;
+        if catalog.has_calling_views() {
             convert_to_calls(&mut parsed, catalog, namespace);
         }
         let statements = Vec::from_iter(parsed.into_iter().map(Prepared::new));
@@ -388,7 +390,7 @@ impl StatementCache {
         let key = keep.then(|| Key {
             namespace: namespace.clone(),
             public,
-            views,
+            version,
             text: text.into(),
         });
         let script = Arc::new(Script { statements, key });
@@ -399,9 +401,11 @@ impl StatementCache {
     }
 }
 
-/// Returns the catalog's version if a script depends on it, which it does only while a view calls a stored function.
-fn views_version(catalog: &Catalog) -> Option<u64> {
-    catalog.has_calling_views().then(|| catalog.version())
+/// Returns the catalog's version if a script depends on it, which it does only while a view calls a stored function, or a
+/// routine overrides a built-in function.
+fn catalog_version(catalog: &Catalog) -> Option<u64> {
+    (catalog.has_calling_views() || !catalog.overriding_routines().is_empty())
+        .then(|| catalog.version())
 }
 
 /// Turns each SELECT that calls stored functions through a view into a call. The parser finds only the calls in the text.

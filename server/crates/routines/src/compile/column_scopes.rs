@@ -14,7 +14,7 @@ use kalam_model::{TableId, TriggerEvent, ViewDef};
 use kalam_sql::ast::{
     self, Expr, Ident, ObjectName, Query, Select, SelectItem, SetExpr, Visit, Visitor,
 };
-use kalam_sql::parse::call::{is_plain, routine_name};
+use kalam_sql::parse::call::is_plain;
 use kalam_sql::{fold, walk};
 
 use super::cursor::Cursor;
@@ -305,7 +305,7 @@ impl<'a> Finder<'a> {
                 // In a subquery, an item gets no alias if that could repeat a name, which the planner rejects.
                 SelectItem::UnnamedExpr(expr)
                     if has_all_names
-                        && kept_name(expr).is_some_and(|name| {
+                        && self.kept_name(expr).is_some_and(|name| {
                             self.open_queries == 1 || results.count_exact(&name) == 1
                         }) =>
                 {
@@ -331,7 +331,7 @@ impl<'a> Finder<'a> {
                     _ => self.columns_of(&Vec::from_iter(names_of(expr).iter().map(fold))),
                 }
             }
-            SelectItem::UnnamedExpr(expr) => match kept_name(expr) {
+            SelectItem::UnnamedExpr(expr) => match self.kept_name(expr) {
                 Some(name) => ColumnList::named([name]),
                 None => ColumnList::implicit(self.implicit_name(expr)),
             },
@@ -444,7 +444,7 @@ impl<'a> Finder<'a> {
                 let kind = ReferenceKind::Name(Meaning::default());
                 self.add([&Ident::with_span(*span, name)], kind, false);
             }
-            Expr::Function(call) if is_routine_call(call) => {
+            Expr::Function(call) if self.is_routine_call(call) => {
                 let (site, alias) = (CallSite::Expression, alias.flatten());
                 let kind = ReferenceKind::Call { site, alias };
                 self.add(identifiers(&call.name), kind, needs_alias);
@@ -458,6 +458,18 @@ impl<'a> Finder<'a> {
             }
             _ => {}
         }
+    }
+
+    /// Returns the name of a result column without an alias, if the statement that runs has that name too.
+    fn kept_name(&self, expr: &Expr) -> Option<String> {
+        match expr {
+            Expr::Function(call) if self.is_routine_call(call) => parts_of(&call.name).pop(),
+            _ => names_of(expr).last().map(fold),
+        }
+    }
+
+    fn is_routine_call(&self, call: &ast::Function) -> bool {
+        is_plain(call) && self.compiler.is_routine(&call.name)
     }
 
     fn note_write(&mut self, table: &ObjectName, event: TriggerEvent) {
@@ -526,18 +538,6 @@ fn grouping_keys(key: &Expr) -> Vec<&Expr> {
     }
 }
 
-/// Returns the name of a result column without an alias, if the statement that runs has that name too.
-fn kept_name(expr: &Expr) -> Option<String> {
-    match expr {
-        Expr::Function(call) if is_routine_call(call) => parts_of(&call.name).pop(),
-        _ => names_of(expr).last().map(fold),
-    }
-}
-
-fn is_routine_call(call: &ast::Function) -> bool {
-    is_plain(call) && routine_name(&call.name).is_some()
-}
-
 /// Returns the parts of an expression that is a name.
 fn names_of(expr: &Expr) -> &[Ident] {
     match expr {
@@ -555,6 +555,6 @@ fn identifiers(name: &ObjectName) -> impl Iterator<Item = &Ident> {
     name.0.iter().filter_map(|part| part.as_ident())
 }
 
-fn parts_of(name: &ObjectName) -> Vec<String> {
+pub(super) fn parts_of(name: &ObjectName) -> Vec<String> {
     identifiers(name).map(fold).collect()
 }

@@ -19,11 +19,12 @@ use kalam_sql::ast::{
 use kalam_sql::column_names::{contains_subquery, postgres_name, select_list, written_name};
 use kalam_sql::from_items::{self, NamedItem};
 use kalam_sql::functions::routine_arguments;
-use kalam_sql::parse::call::{is_plain, parse_unchecked_query, routine_name};
+use kalam_sql::parse::call::{is_plain, parse_unchecked_query};
 use kalam_sql::routine_results::LOOKUP;
 use kalam_sql::{PublicSchema, canonical, fold, walk};
 use kalam_statement::Error;
 
+use super::column_scopes::parts_of;
 use super::cursor::Cursor;
 use super::holes::{CALLS_MAX, calls_volatile_function};
 use super::{Compiler, Origin};
@@ -92,8 +93,7 @@ impl CallBinder<'_, '_> {
     /// Returns the function that a name denotes, and its result.
     fn function(&self, name: &ObjectName) -> Result<Option<(TableId, ResultShape)>, Error> {
         let compiler = &*self.compiler;
-        let parts = routine_name(name)
-            .map(|name| Vec::from_iter(name.namespace.into_iter().chain([name.name])));
+        let parts = compiler.is_routine(name).then(|| parts_of(name));
         let Some(id) = parts
             .filter(|parts| {
                 !["email", "role", "jwt"]
@@ -245,7 +245,7 @@ impl VisitorMut for CallBinder<'_, '_> {
 
     /// Names the result columns that would otherwise be named after a lookup.
     fn pre_visit_select(&mut self, select: &mut ast::Select) -> ControlFlow<Error> {
-        let is_call = |part: &Expr| matches!(part, Expr::Function(call) if routine_name(&call.name).is_some());
+        let is_call = |part: &Expr| matches!(part, Expr::Function(call) if self.compiler.is_routine(&call.name));
         for item in &mut select.projection {
             let SelectItem::UnnamedExpr(expr) = &*item else {
                 continue;

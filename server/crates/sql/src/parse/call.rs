@@ -3,7 +3,7 @@
 
 use std::ops::ControlFlow;
 
-use kalam_model::RoutineDef;
+use kalam_model::{RoutineDef, TableId};
 use sqlparser::ast::{self, Expr, ObjectName, Query, TableFactor, Visitor};
 
 use super::{canonical, canonical_query};
@@ -85,9 +85,34 @@ pub fn parse_type(text: &str, public: PublicSchema) -> Result<ast::DataType, Err
 /// Returns the routine that a function name denotes, or `None` for a built-in function.
 #[must_use]
 pub fn routine_name(name: &ObjectName) -> Option<TableRef> {
+    function_name(name).filter(|own| !functions::is_built_in(&own.name))
+}
+
+fn function_name(name: &ObjectName) -> Option<TableRef> {
     let mut parts = folded_parts(name).ok()?;
     let (name, namespace) = (parts.pop()?, parts.pop());
-    (parts.is_empty() && !functions::is_built_in(&name)).then_some(TableRef { namespace, name })
+    parts.is_empty().then_some(TableRef { namespace, name })
+}
+
+fn is_routine(name: &ObjectName, overriding: &[TableRef]) -> bool {
+    function_name(name)
+        .is_some_and(|own| !functions::is_built_in(&own.name) || overriding.contains(&own))
+}
+
+/// Returns the names by which a statement in `namespace` can call the routines.
+pub(super) fn names_in(namespace: &str, routines: &[TableId]) -> Vec<TableRef> {
+    let mut names = Vec::new();
+    for id in routines {
+        let named = |namespace| TableRef {
+            namespace,
+            name: id.name.to_string(),
+        };
+        names.push(named(Some(id.namespace.as_str().to_owned())));
+        if id.namespace.as_str() == namespace {
+            names.push(named(None));
+        }
+    }
+    names
 }
 
 /// Returns whether the statement that begins with these [pieces](code_pieces) is DDL.
@@ -107,7 +132,7 @@ pub(super) fn call(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     input.expect("CALL")?;
     let error = input.expected("a stored function or procedure, with its arguments in parentheses");
     match &input.expr()? {
-        call @ Expr::Function(function) if routine_name(&function.name).is_some() => {
+        call @ Expr::Function(function) if is_routine(&function.name, &input.overriding) => {
             Ok(Statement::Call(Call {
                 form: CallForm::Call,
                 text: format!("CALL {}", canonical(call)),
@@ -150,22 +175,24 @@ fn language(input: &mut TokenReader<'_>) -> Result<(), Error> {
     }
 }
 
-/// Returns the query as a [`Call`] if it calls a function that is not built in.
-pub(super) fn of_query(query: &Query) -> Option<Statement> {
-    walk::visit(query, &mut CallFinder)
+/// Returns the query as a [`Call`] if it calls a routine.
+pub(super) fn of_query(query: &Query, overriding: &[TableRef]) -> Option<Statement> {
+    walk::visit(query, &mut CallFinder { overriding })
         .is_break()
         .then(|| Statement::Call(Call::select(query)))
 }
 
 /// A visitor that stops at the first call of a routine.
-struct CallFinder;
+struct CallFinder<'a> {
+    overriding: &'a [TableRef],
+}
 
-impl Visitor for CallFinder {
+impl Visitor for CallFinder<'_> {
     type Break = ();
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
         match expr {
-            Expr::Function(call) if is_plain(call) && routine_name(&call.name).is_some() => {
+            Expr::Function(call) if is_plain(call) && is_routine(&call.name, self.overriding) => {
                 ControlFlow::Break(())
             }
             _ => ControlFlow::Continue(()),
@@ -180,7 +207,7 @@ impl Visitor for CallFinder {
                 ..
             }
             | TableFactor::Function { name, .. }
-                if routine_name(name).is_some() =>
+                if is_routine(name, self.overriding) =>
             {
                 ControlFlow::Break(())
             }

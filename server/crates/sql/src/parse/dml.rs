@@ -55,7 +55,7 @@ pub(crate) fn with(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         read_returning_after_limit(input, write)?;
         input.alias.tree(write);
     } else if !has_cte_writes(&query) {
-        if let Some(call) = super::call::of_query(&query) {
+        if let Some(call) = super::call::of_query(&query, &input.overriding) {
             return Ok(call);
         }
         input.locking_clause = super::transaction::take_locking_clauses(&mut query)?;

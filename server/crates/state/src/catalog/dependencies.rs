@@ -17,6 +17,8 @@ impl Catalog {
         }
         next.routines
             .retain(|id, _| !change.dropped_routines.contains(id));
+        next.overriding_routines
+            .retain(|id| !change.dropped_routines.contains(id));
         for routine in &change.routines {
             next.put_routine(routine.clone());
         }

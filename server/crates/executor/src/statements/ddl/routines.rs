@@ -19,7 +19,7 @@ use kalam_statement::output::result::StatementResult;
 
 use super::definition_change::{self, ChangeBuilder};
 use super::{enum_types, tables, triggers};
-use crate::statements::routines::check_definition;
+use crate::statements::routines::check_new_version;
 use crate::statements::routines::describe;
 
 pub(crate) async fn run(
@@ -187,7 +187,7 @@ fn create(
         check_replacement(&old, &def)?;
         (def.grantees, def.created_at, verb) = (old.grantees, old.created_at, "replaced");
     }
-    def.is_extended = check_definition(env, &def)?;
+    def.is_extended = check_new_version(env, &def)?;
     builder.put_routine(def);
     Ok(env.message(format!("Routine '{id}' {verb} successfully")))
 }
@@ -202,7 +202,7 @@ fn alter(
         def.security = change.security.unwrap_or(def.security);
         def.is_strict = change.is_strict.unwrap_or(def.is_strict);
         def.search_path = change.search_path.clone().unwrap_or(def.search_path);
-        def.is_extended = check_definition(env, &def)?;
+        def.is_extended = check_new_version(env, &def)?;
         builder.put_routine(def);
     }
     Ok(env.message(format!(

@@ -28,13 +28,25 @@ enum Change<'a> {
 
 /// Checks a routine, and returns whether it is [extended](RoutineDef::is_extended).
 pub(crate) fn check_definition(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<bool, Error> {
-    role_comparisons::check(&def.body)?;
     if kalam_sql::functions::is_built_in(&def.id.name) {
         return Err(Error::definition(
             &def.id,
             "the name belongs to a built-in function or a keyword",
         ));
     }
+    check_body(env, def)
+}
+
+/// Like [`check_definition`], but an existing routine may keep a name that has since become built in.
+pub(crate) fn check_new_version(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<bool, Error> {
+    match env.catalog().routine(&def.id) {
+        Some(_) => check_body(env, def),
+        None => check_definition(env, def),
+    }
+}
+
+fn check_body(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<bool, Error> {
+    role_comparisons::check(&def.body)?;
     let program = match compile::routine(&env.catalog(), def) {
         Err(Error::Routine { error, .. })
             if env.meta.allows_missing_tables && error.code == ErrorCode::TableNotFound =>

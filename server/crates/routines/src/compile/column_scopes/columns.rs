@@ -7,7 +7,7 @@ use kalam_model::TableId;
 use kalam_sql::ast::{self, Expr};
 use kalam_sql::fold;
 
-use super::{Finder, kept_name, parts_of};
+use super::{Finder, parts_of};
 
 /// The number of columns that a list tracks. Nested wildcards can double it at each level.
 const COLUMNS_MAX: usize = 16_384;
@@ -239,7 +239,7 @@ impl Finder<'_> {
                     Some(ast::TrimWhereField::Trailing) => break "rtrim",
                     _ => break "btrim",
                 },
-                _ => return kept_name(expr),
+                _ => return self.kept_name(expr),
             };
         };
         Some(keyword.to_owned())

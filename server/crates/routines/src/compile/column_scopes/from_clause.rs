@@ -7,7 +7,6 @@ use kalam_sql::ast::{self, ObjectName, TableFactor, TableWithJoins};
 use kalam_sql::fold;
 use kalam_sql::from_items::{NamedItem, join_constraint};
 use kalam_sql::parse::all_users::called_table;
-use kalam_sql::parse::call::routine_name;
 use kalam_sql::set_function::SetFunctionCall;
 use kalam_sql::text_search_call::{SCORE_COLUMN, TEXT_SEARCH, TextSearchCall};
 
@@ -196,7 +195,8 @@ impl<'a> Finder<'a> {
         let alias = alias.map(|alias| fold(&alias.name));
         let scalar = ColumnList::named([alias.as_ref().unwrap_or(&own_name)]);
         let mut relation = Relation::new(own_name, scalar);
-        if let Some(call) = SetFunctionCall::of(factor) {
+        let is_routine = self.compiler.is_routine(name);
+        if !is_routine && let Some(call) = SetFunctionCall::of(factor) {
             relation.columns = ColumnList::named(call.column_names());
         } else if let Some(call) = TextSearchCall::of(factor) {
             let table = parts_of(&call.relation());
@@ -210,7 +210,7 @@ impl<'a> Finder<'a> {
             relation.system_columns = stored.system_columns;
             relation.columns = ColumnList::named(["_user"]);
             relation.columns.append(&stored.columns);
-        } else if routine_name(name).is_some() {
+        } else if is_routine {
             if let Some(columns) = self.returned_columns(&parts) {
                 relation.columns = columns;
             }

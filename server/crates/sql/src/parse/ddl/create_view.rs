@@ -29,7 +29,7 @@ pub(crate) fn create_view(input: &mut TokenReader<'_>, replace: bool) -> Result<
     let mut query = input.query()?;
     check_stored(&query)?;
     // The executor checks a query with calls after it has replaced them.
-    if call::of_query(&query).is_none() {
+    if call::of_query(&query, &input.overriding).is_none() {
         check_query(&mut query)?;
         check_query_round_trip(&query)?;
     }
