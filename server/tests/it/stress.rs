@@ -1,0 +1,263 @@
+//! The stress test: users write, read and subscribe on real server processes, while the schema changes and nodes fail.
+//!
+//! Each list of [`Operation`]s runs concurrently with the others, in an order that the seed determines. To test a new feature, add
+//! one function to one list. Writes are retried with their request id, so the model knows the outcome of each.
+
+mod coverage;
+mod database;
+mod faults;
+mod maintenance;
+mod schema_changes;
+mod traffic;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+use std::time::{Duration, Instant};
+
+use futures::future::{LocalBoxFuture, join_all};
+use kalam_testkit::{is_long, short_or_long};
+use tokio::sync::{Mutex, MutexGuard};
+
+use self::database::{Database, Topology};
+use self::traffic::User;
+use crate::text_generator::SeededRng;
+
+const USERS: usize = 8;
+
+/// The number of violations that are reported for each operation.
+const VIOLATIONS_MAX: usize = 3;
+
+const SCHEMA: &str = "
+    CREATE USER TABLE folders (id INT PRIMARY KEY);
+    CREATE USER TABLE notes (id BIGINT PRIMARY KEY, body TEXT, folder INT DEFAULT 0 REFERENCES folders, price INT);
+    CREATE INDEX ON notes (body);
+    CREATE USER TABLE docs (id INT PRIMARY KEY, f FILE);
+    CREATE USER TABLE events (id BIGINT PRIMARY KEY, body TEXT);
+    CREATE TOPIC news; ALTER TOPIC news ADD SOURCE events ON INSERT;
+    CREATE SHARED TABLE posts (id BIGINT PRIMARY KEY, body TEXT, author TEXT DEFAULT CURRENT_USER(), price INT)
+        WITH (OWNER_COLUMN = 'author', ON_PURGE = 'DELETE');
+    CREATE POLICY own ON posts USING (author = CURRENT_USER());
+    CREATE SHARED TABLE likes (id BIGINT PRIMARY KEY REFERENCES posts ON DELETE CASCADE, body TEXT, price INT)
+        WITH (ACCESS_LEVEL = 'PUBLIC', WRITE_LEVEL = 'PUBLIC');
+    CREATE SHARED TABLE bans (id BIGINT PRIMARY KEY, name TEXT UNIQUE, body TEXT, price INT);
+    CREATE SHARED TABLE secrets (id INT PRIMARY KEY);
+    CREATE POLICY unbanned ON secrets USING (NOT EXISTS (SELECT 1 FROM bans WHERE name = CURRENT_USER())) WITH (security_invoker = false);
+    CREATE PROCEDURE add_note(new_id BIGINT, new_body TEXT) LANGUAGE sql AS 'INSERT INTO notes (id, body) VALUES (new_id, new_body)';
+    INSERT INTO posts VALUES (0, 'stable', 'root', 0); INSERT INTO likes VALUES (0, 'stable', 0);
+    INSERT INTO bans VALUES (0, 'banned', 'stable', 0); INSERT INTO secrets VALUES (0)";
+
+/// A value, or the description of a violation.
+type Checked<T = ()> = Result<T, String>;
+
+/// A named step that checks its own results.
+type Operation = (
+    &'static str,
+    for<'a> fn(&'a Stress) -> LocalBoxFuture<'a, Checked>,
+);
+
+macro_rules! operations {
+    ($($name:ident),+ $(,)?) => {
+        &[$((stringify!($name), |stress| Box::pin($name(stress)))),+]
+    };
+}
+use operations;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn one_node_keeps_its_guarantees_under_stress() {
+    let stress = Stress::run(Topology::Single).await;
+    coverage::check(&stress.database.statement_kinds.borrow());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow"]
+async fn a_cluster_keeps_its_guarantees_under_stress() {
+    Stress::run(Topology::Replicated).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "slow"]
+async fn a_split_cluster_keeps_its_guarantees_under_stress() {
+    Stress::run(Topology::Split).await;
+}
+
+/// The database under test, and the model of its contents. Lock `jobs`, `prices`, the nodes and the users in this order.
+struct Stress {
+    database: Database,
+    users: Vec<Mutex<User>>,
+    banned: User,
+    /// Each maintenance operation holds this lock.
+    jobs: Mutex<()>,
+    /// The price of the stable rows in each table, which every conversion raises by one. A schema change holds the lock.
+    prices: Mutex<BTreeMap<&'static str, u64>>,
+    /// The ids of the acknowledged events that no consumer has received yet.
+    unconsumed: RefCell<BTreeSet<u64>>,
+    /// The values of purged users.
+    purged: RefCell<Vec<String>>,
+    random: RefCell<SeededRng>,
+    last_id: Cell<u64>,
+    /// The number of successes and the violations of each operation.
+    outcomes: RefCell<BTreeMap<&'static str, (u64, Vec<String>)>>,
+}
+
+impl Stress {
+    async fn run(topology: Topology) -> Self {
+        let stress = Self::start(topology).await;
+        let seconds = setting("KALAMDB_STRESS_SECONDS").unwrap_or(short_or_long(8, 900));
+        let (end, is_done) = (
+            Instant::now() + Duration::from_secs(seconds),
+            Cell::new(false),
+        );
+        // A single node runs every operation even in the short form.
+        let is_over = |rounds| Instant::now() > end && (rounds > 0 || topology != Topology::Single);
+        let background = async {
+            tokio::join!(
+                stress.repeat(schema_changes::OPERATIONS, 20, is_over),
+                stress.repeat(maintenance::OPERATIONS, short_or_long(200, 2_000), is_over),
+                stress.repeat(faults::of(topology), short_or_long(6_000, 40_000), is_over),
+            );
+            is_done.set(true);
+        };
+        let clients =
+            (0..USERS).map(|_| stress.repeat(traffic::OPERATIONS, 200, |_| is_done.get()));
+        let reader = stress.repeat(traffic::STABLE_READS, 20, |_| is_done.get());
+        tokio::join!(background, join_all(clients), reader);
+        for operation in maintenance::FINAL_CHECKS {
+            stress.perform(operation).await;
+        }
+        stress.report();
+        stress
+    }
+
+    async fn start(topology: Topology) -> Self {
+        let size = match topology {
+            Topology::Single => 1,
+            // The recovery of a group needs five nodes.
+            Topology::Split if is_long() => 5,
+            _ => 3,
+        };
+        let database = Database::start(size).await;
+        database.administer(SCHEMA).await.unwrap();
+        let mut users = Vec::new();
+        for number in 0..USERS {
+            users.push(Mutex::new(
+                User::create(&database, &format!("user{number}")).await,
+            ));
+        }
+        let stress = Self {
+            banned: User::create(&database, "banned").await,
+            database,
+            users,
+            jobs: Mutex::default(),
+            prices: Mutex::new(schema_changes::TABLES.map(|table| (table, 0)).into()),
+            unconsumed: RefCell::default(),
+            purged: RefCell::default(),
+            random: SeededRng::seeded(setting("KALAMDB_STRESS_SEED").unwrap_or(1)).into(),
+            last_id: Cell::new(0),
+            outcomes: RefCell::default(),
+        };
+        if topology == Topology::Split {
+            let writes = join_all(traffic::OPERATIONS.iter().map(|one| stress.perform(one)));
+            tokio::join!(
+                stress.database.administer("CLUSTER SPLIT INTO 4 GROUPS"),
+                writes
+            )
+            .0
+            .unwrap();
+        }
+        stress
+    }
+
+    /// Runs rounds of all operations in random order, each after a random pause. `is_over` gets the number of finished rounds.
+    async fn repeat(
+        &self,
+        operations: &[Operation],
+        pause_ms_max: u64,
+        is_over: impl Fn(u32) -> bool,
+    ) {
+        let skipped = std::env::var("KALAMDB_STRESS_SKIP").unwrap_or_default();
+        for round in 0.. {
+            let mut order = Vec::from_iter(operations);
+            order.sort_by_cached_key(|_| self.below(u64::MAX));
+            for operation in order {
+                tokio::time::sleep(Duration::from_millis(self.below(pause_ms_max))).await;
+                if is_over(round) {
+                    return;
+                }
+                if !skipped.split(',').any(|name| name == operation.0) {
+                    self.perform(operation).await;
+                }
+            }
+        }
+    }
+
+    async fn perform(&self, (name, run): &Operation) {
+        let is_job = maintenance::OPERATIONS.iter().any(|(job, _)| job == name);
+        let _jobs = if is_job {
+            Some(self.jobs.lock().await)
+        } else {
+            None
+        };
+        let outcome = run(self).await;
+        let mut outcomes = self.outcomes.borrow_mut();
+        let (successes, violations) = outcomes.entry(name).or_default();
+        match outcome {
+            Ok(()) => *successes += 1,
+            Err(violation) => {
+                if violations.len() < VIOLATIONS_MAX {
+                    eprintln!(
+                        "{} violation in {name}: {violation}",
+                        chrono::Utc::now().time()
+                    );
+                }
+                violations.push(violation);
+            }
+        }
+    }
+
+    fn report(&self) {
+        let outcomes = self.outcomes.borrow();
+        for (name, (successes, violations)) in &*outcomes {
+            eprintln!(
+                "{name:32} {successes:6} succeeded {:4} failed",
+                violations.len()
+            );
+        }
+        eprintln!("retried errors: {:?}", self.database.retries.borrow());
+        let failed = outcomes
+            .iter()
+            .filter_map(|(name, (_, violations))| Some((name, violations.first()?)));
+        assert_eq!(Vec::from_iter(failed), []);
+    }
+
+    fn below(&self, end: u64) -> u64 {
+        self.random.borrow_mut().below(end)
+    }
+
+    fn pick<T: Copy>(&self, from: &[T]) -> T {
+        self.random.borrow_mut().pick(from)
+    }
+
+    fn next_id(&self) -> u64 {
+        self.last_id.set(self.last_id.get() + 1);
+        self.last_id.get()
+    }
+
+    /// Locks a random user, whose rows only the caller then changes.
+    async fn user(&self) -> MutexGuard<'_, User> {
+        self.users[self.below(USERS as u64) as usize].lock().await
+    }
+}
+
+fn setting(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|value| value.parse().unwrap())
+}
+
+fn expect_equal<T: PartialEq + Debug>(what: &str, actual: T, expected: T) -> Checked {
+    if actual == expected {
+        return Ok(());
+    }
+    Err(format!(
+        "{what}: expected {expected:?}, but found {actual:?}"
+    ))
+}

@@ -1,0 +1,210 @@
+//! The server processes of the stress test, and a client that sends each request to the next node until it has a definite outcome.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use reqwest::{Client, RequestBuilder};
+use serde_json::{Value, json};
+use tokio::sync::Mutex;
+
+use super::{Checked, coverage};
+use crate::harness::{ClusterProcess, USER_PASSWORD, client, unused_address};
+
+/// The errors after which a statement may or may not have taken effect.
+const UNCERTAIN: [&str; 4] = [
+    "NO_RESPONSE",
+    "CLUSTER_UNAVAILABLE",
+    "LEADER_NOT_AVAILABLE",
+    "SHUTTING_DOWN",
+];
+
+/// The errors that concurrent work can cause.
+const CONTENDED: [&str; 4] = [
+    "CONFLICT",
+    "RATE_LIMIT_EXCEEDED",
+    "STATEMENT_TIMEOUT",
+    "STORAGE_UNAVAILABLE",
+];
+
+/// The time after which a condition that still does not hold is a violation.
+const WAIT_MAX: Duration = Duration::from_secs(180);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Topology {
+    Single,
+    Replicated,
+    Split,
+}
+
+pub struct Database {
+    /// A fault holds the lock until the nodes are running again.
+    pub nodes: Mutex<Vec<ClusterProcess>>,
+    pub urls: Vec<String>,
+    /// The access token of root.
+    pub root: String,
+    pub statement_kinds: RefCell<BTreeSet<String>>,
+    /// The number of retries for each error code.
+    pub retries: RefCell<BTreeMap<String, u64>>,
+    client: Client,
+    requests: Cell<usize>,
+}
+
+impl Database {
+    pub async fn start(size: usize) -> Self {
+        let peers = Vec::from_iter((0..size).map(|_| unused_address()));
+        let settings = [
+            ("FAILPOINT_PAUSE_MS_MAX", "30"),
+            ("KALAMDB_JWT_ACCESS_SECONDS", "86400"),
+        ];
+        let mut nodes = Vec::from_iter(
+            peers
+                .iter()
+                .map(|own| ClusterProcess::new(own, &peers, &settings)),
+        );
+        if size == 1 {
+            nodes[0]
+                .settings
+                .retain(|name, _| !name.starts_with("KALAMDB_CLUSTER"));
+        }
+        join_all(nodes.iter_mut().map(ClusterProcess::start)).await;
+        Self {
+            urls: nodes.iter().map(ClusterProcess::url).collect(),
+            root: nodes[0].session().token,
+            nodes: Mutex::new(nodes),
+            statement_kinds: RefCell::default(),
+            retries: RefCell::default(),
+            client: client(),
+            requests: Cell::new(0),
+        }
+    }
+
+    /// Creates an account, and returns its access token.
+    pub async fn create_user(&self, name: &str) -> Checked<String> {
+        self.administer(&format!(
+            "CREATE USER '{name}' WITH PASSWORD '{USER_PASSWORD}'"
+        ))
+        .await?;
+        let body = json!({"user": name, "password": USER_PASSWORD});
+        let response = self
+            .retry(name, || self.post("/v1/api/auth/login").json(&body))
+            .await?;
+        Ok(response["access_token"].as_str().unwrap().to_owned())
+    }
+
+    /// Runs an idempotent statement, and returns its rows.
+    pub async fn rows(&self, token: &str, sql: &str) -> Checked<Value> {
+        let body = json!({"sql": sql});
+        Ok(self.retry(sql, || self.request(token, &body)).await?["results"][0]["rows"].take())
+    }
+
+    /// Commits a write exactly once, and returns its number of rows.
+    pub async fn write(&self, token: &str, sql: &str) -> Checked<u64> {
+        let body = json!({"sql": sql, "request_id": self.next_number().to_string()});
+        let response = self.retry(sql, || self.request(token, &body)).await?;
+        Ok(response["results"][0]["row_count"].as_u64().unwrap_or(0))
+    }
+
+    /// Runs the statements of a script as root. After an uncertain outcome, a statement may find that its work is done.
+    pub async fn administer(&self, script: &str) -> Checked {
+        for piece in kalam_link_core::statements::split(script) {
+            let (sql, mut may_be_done) = (piece.text, false);
+            let response = until(async || {
+                let response = self.attempt(sql).await;
+                may_be_done |= is_uncertain(&response);
+                self.if_definite(sql, response)
+            })
+            .await?;
+            if !may_be_done || response["error"]["code"] == "INTERNAL_ERROR" {
+                if_successful(sql, response)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a statement once as root, and returns the response.
+    pub async fn attempt(&self, sql: &str) -> Value {
+        send(self.request(&self.root, &json!({"sql": sql}))).await
+    }
+
+    /// Repeats a request until it has a definite outcome, which must be a success.
+    pub async fn retry(&self, what: &str, request: impl Fn() -> RequestBuilder) -> Checked<Value> {
+        if_successful(
+            what,
+            until(async || self.if_definite(what, send(request()).await)).await?,
+        )
+    }
+
+    pub fn post(&self, path: &str) -> RequestBuilder {
+        self.client.post(self.next_url(path))
+    }
+
+    pub fn get(&self, path: &str) -> RequestBuilder {
+        self.client.get(self.next_url(path))
+    }
+
+    /// Returns the response unless its request should be retried.
+    pub fn if_definite(&self, what: &str, response: Value) -> Checked<Value> {
+        let code = response["error"]["code"].as_str().unwrap_or_default();
+        if !is_uncertain(&response) && !CONTENDED.contains(&code) {
+            return Ok(response);
+        }
+        *self
+            .retries
+            .borrow_mut()
+            .entry(code.to_owned())
+            .or_default() += 1;
+        Err(format!("{what}: {response}"))
+    }
+
+    fn request(&self, token: &str, body: &Value) -> RequestBuilder {
+        self.statement_kinds
+            .borrow_mut()
+            .extend(coverage::kinds_of(body["sql"].as_str().unwrap()));
+        self.post("/v1/api/sql").bearer_auth(token).json(body)
+    }
+
+    fn next_url(&self, path: &str) -> String {
+        format!("{}{path}", self.urls[self.next_number() % self.urls.len()])
+    }
+
+    fn next_number(&self) -> usize {
+        self.requests.replace(self.requests.get() + 1)
+    }
+}
+
+pub fn is_uncertain(response: &Value) -> bool {
+    UNCERTAIN
+        .iter()
+        .any(|code| response["error"]["code"] == *code)
+}
+
+/// Repeats a check until it passes. Returns its last violation if that takes too long.
+pub async fn until<T>(mut check: impl AsyncFnMut() -> Checked<T>) -> Checked<T> {
+    let start = Instant::now();
+    loop {
+        match check().await {
+            Err(_) if start.elapsed() < WAIT_MAX => {}
+            outcome => return outcome,
+        }
+        tokio::time::sleep(
+            (start.elapsed() / 4).clamp(Duration::from_millis(10), Duration::from_secs(1)),
+        )
+        .await;
+    }
+}
+
+async fn send(request: RequestBuilder) -> Value {
+    let response = async { request.timeout(WAIT_MAX).send().await?.json().await };
+    response.await.unwrap_or_else(
+        |error| json!({"error": {"code": "NO_RESPONSE", "message": error.to_string()}}),
+    )
+}
+
+fn if_successful(what: &str, response: Value) -> Checked<Value> {
+    match &response["error"] {
+        Value::Null => Ok(response),
+        error => Err(format!("{what}: {error}")),
+    }
+}

@@ -1,0 +1,199 @@
+//! The DDL of the stress test. A *conversion* raises the prices of a table by one, which shows whether it was lost or repeated.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+
+use super::database::{is_uncertain, until};
+use super::{Checked, Operation, Stress, USERS, expect_equal, operations};
+
+pub const OPERATIONS: &[Operation] = operations![
+    convert_every_table,
+    alter_with_failure,
+    change_columns,
+    change_key,
+    change_indexes,
+    change_constraints,
+    change_policies,
+    change_triggers,
+    change_other_objects,
+];
+
+/// The tables whose stable rows have a price.
+pub const TABLES: [&str; 4] = ["notes", "posts", "likes", "bans"];
+
+const CONVERSION: &str = "ALTER price TYPE INT USING price + 1";
+
+/// Checks the price of every stable row.
+pub async fn verify_prices(stress: &Stress, prices: &BTreeMap<&str, u64>, table: &str) -> Checked {
+    let (source, rows) = match table {
+        "notes" => ("all_users('notes')", USERS + 1),
+        _ => (table, 1),
+    };
+    let sql = format!("SELECT price FROM {source} WHERE id = 0");
+    expect_equal(
+        &sql,
+        stress.database.rows(&stress.database.root, &sql).await?,
+        json!(vec![[prices[table]]; rows]),
+    )
+}
+
+/// Cancels the rewrites that a fault has interrupted, as an administrator would.
+async fn drop_staging_tables(stress: &Stress) -> Checked {
+    let (database, sql) = (
+        &stress.database,
+        "SELECT table_name FROM system.tables WHERE table_name LIKE '%_rewrite'",
+    );
+    for row in database
+        .rows(&database.root, sql)
+        .await?
+        .as_array()
+        .unwrap()
+    {
+        database
+            .administer(&format!("DROP TABLE IF EXISTS {}", row[0]))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Converts a table together with other changes, and returns whether the statement took effect.
+pub async fn convert(
+    stress: &Stress,
+    prices: &mut BTreeMap<&str, u64>,
+    table: &str,
+    others: &str,
+) -> Checked<bool> {
+    let (database, sql) = (
+        &stress.database,
+        format!("ALTER TABLE {table} {CONVERSION}{others}"),
+    );
+    let response = until(async || {
+        let response = database.attempt(&sql).await;
+        if is_uncertain(&response) {
+            drop_staging_tables(stress).await?;
+            if verify_prices(stress, prices, table).await.is_err() {
+                return Ok(json!({"status": "success"}));
+            }
+        }
+        database.if_definite(&sql, response)
+    })
+    .await?;
+    let is_converted = response["status"] == "success";
+    *prices.get_mut(table).unwrap() += u64::from(is_converted);
+    if let Err(violation) = verify_prices(stress, prices, table).await {
+        reset_prices(stress, prices, table).await?;
+        return Err(format!("after {sql}: {violation}"));
+    }
+    if !is_converted && (others.is_empty() || response["error"]["code"] == "INTERNAL_ERROR") {
+        return Err(format!("{sql}: {response}"));
+    }
+    Ok(is_converted)
+}
+
+/// Gives the stable rows the prices of the model, so that a wrong price is reported once.
+pub async fn reset_prices(stress: &Stress, prices: &BTreeMap<&str, u64>, table: &str) -> Checked {
+    let mut sql = format!("UPDATE {table} SET price = {} WHERE id = 0", prices[table]);
+    if table == "notes" {
+        sql = format!("EXECUTE FOR ALL USERS ({sql})");
+    }
+    stress.database.administer(&sql).await
+}
+
+/// Runs a script that must keep the rows. `{t}` is one of the tables, and `{n}` is an unused name.
+async fn change(stress: &Stress, tables: &[&str], script: &str) -> Checked {
+    let (prices, table) = (stress.prices.lock().await, stress.pick(tables));
+    let script = script
+        .replace("{t}", table)
+        .replace("{n}", &format!("n{}", stress.next_id()));
+    stress.database.administer(&script).await?;
+    verify_prices(stress, &prices, table).await
+}
+
+async fn convert_every_table(stress: &Stress) -> Checked {
+    for table in TABLES {
+        convert(stress, &mut *stress.prices.lock().await, table, "").await?;
+    }
+    Ok(())
+}
+
+async fn alter_with_failure(stress: &Stress) -> Checked {
+    let (mut prices, database, table) = (
+        stress.prices.lock().await,
+        &stress.database,
+        stress.pick(&TABLES),
+    );
+    let failure = stress.pick(&[
+        ", ALTER body TYPE INT USING body::int",
+        ", ADD CHECK (id > 0)",
+        ", ADD COLUMN required INT NOT NULL",
+        ", DROP COLUMN missing",
+    ]);
+    let show = format!("SHOW CREATE TABLE {table}");
+    let before = database.rows(&database.root, &show).await?;
+    expect_equal(
+        failure,
+        convert(stress, &mut prices, table, failure).await?,
+        false,
+    )?;
+    expect_equal(failure, database.rows(&database.root, &show).await?, before)
+}
+
+async fn change_columns(stress: &Stress) -> Checked {
+    let script = "ALTER TABLE {t} ADD COLUMN {n} INT DEFAULT 1; ALTER TABLE {t} ALTER {n} SET NOT NULL;
+        ALTER TABLE {t} ALTER {n} TYPE BIGINT; ALTER TABLE {t} RENAME COLUMN {n} TO {n}_old;
+        ALTER TABLE {t} ADD COLUMN {n} BIGINT GENERATED ALWAYS AS (id * 2) STORED; ALTER TABLE {t} DROP COLUMN {n}, DROP COLUMN {n}_old";
+    change(stress, &TABLES, script).await
+}
+
+async fn change_key(stress: &Stress) -> Checked {
+    change(
+        stress,
+        &["likes", "bans"],
+        "ALTER TABLE {t} DROP CONSTRAINT {t}_pkey; ALTER TABLE {t} ADD PRIMARY KEY (id)",
+    )
+    .await
+}
+
+async fn change_indexes(stress: &Stress) -> Checked {
+    change(
+        stress,
+        &TABLES,
+        "CREATE INDEX {n} ON {t} (price); ALTER INDEX {n} RENAME TO {n}_old; DROP INDEX {n}_old",
+    )
+    .await
+}
+
+async fn change_constraints(stress: &Stress) -> Checked {
+    let rule = stress.pick(&["CHECK (price >= 0)", "UNIQUE (price, id)"]);
+    change(
+        stress,
+        &TABLES,
+        &format!(
+            "ALTER TABLE {{t}} ADD CONSTRAINT {{n}} {rule}; ALTER TABLE {{t}} DROP CONSTRAINT {{n}}"
+        ),
+    )
+    .await
+}
+
+async fn change_policies(stress: &Stress) -> Checked {
+    change(
+        stress,
+        &["posts"],
+        "CREATE POLICY {n} ON {t} AS RESTRICTIVE USING (id >= 0); DROP POLICY {n} ON {t}",
+    )
+    .await
+}
+
+async fn change_triggers(stress: &Stress) -> Checked {
+    let script = "CREATE FUNCTION {n}() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+        CREATE TRIGGER {n} BEFORE INSERT OR UPDATE ON {t} FOR EACH ROW EXECUTE FUNCTION {n}(); DROP TRIGGER {n} ON {t}; DROP FUNCTION {n}";
+    change(stress, &TABLES, script).await
+}
+
+async fn change_other_objects(stress: &Stress) -> Checked {
+    let script = "CREATE NAMESPACE {n}; CREATE TYPE {n}.mood AS ENUM ('calm'); CREATE VIEW {n}.prices AS SELECT id, price FROM default.{t};
+        CREATE SHARED TABLE {n}.copy AS SELECT * FROM {n}.prices; ALTER TABLE {n}.copy RENAME TO renamed;
+        DROP VIEW {n}.prices; DROP TABLE {n}.renamed; DROP NAMESPACE {n} CASCADE";
+    change(stress, &TABLES, script).await
+}
