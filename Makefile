@@ -3,9 +3,6 @@
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/kalamdb/target
 export PATH := $(HOME)/.cache/kalamdb/node/node_modules/.bin:$(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH)
 
-# Use this clone's snapshot files, even if the target directory holds tests that were compiled in another clone.
-export INSTA_WORKSPACE_ROOT := $(CURDIR)
-
 # One test more than there are cores, because many tests mostly wait for a timer or a child process.
 export NEXTEST_TEST_THREADS ?= $(shell expr $$(getconf _NPROCESSORS_ONLN) + 1)
 
@@ -16,7 +13,7 @@ SETUP := setup-rust setup-tests setup-postgres setup-clients setup-js setup-ui s
 # the compiled crates.
 BUILD := cargo build --locked --workspace --examples --bin kalamdb-server --bin kalam
 
-.PHONY: setup $(SETUP) setup-image test-image ui build run cluster shell assistant chat notes editor sensors test test-long build-tests test-rust test-wasm python-module test-python test-js check check-rust lint-rust check-js docs measure release dist
+.PHONY: setup $(SETUP) setup-image test-image ui build run cluster shell assistant chat notes editor sensors test test-slow test-long test-one build-tests test-rust test-wasm python-module test-python test-js check check-rust lint-rust check-js docs measure release dist
 
 setup: $(SETUP)
 
@@ -74,27 +71,42 @@ shell: setup-rust
 assistant chat notes editor sensors: setup-js build
 	@cd docs/examples/$@ && exec "$(CARGO_TARGET_DIR)/debug/kalam" dev $(ARGS)
 
+# The tests that test-rust and test-js run: fast, slow or all.
+TIER := fast
+
+# Only a development build reads this variable.
+test-one test-rust test-python test-js: export INSECURE_TEST_PASSWORD_HASHES := 1
+
 test: setup-js test-rust test-wasm test-python test-js
 
-# Runs the long form of each test, and the tests that `make test` skips.
+test-slow:
+	$(MAKE) TIER=slow test-rust test-js
+
+# Runs the long form of each test, and the tests that both tiers skip.
 test-long:
-	KALAMDB_LONG_TESTS=1 $(MAKE) test test-image
+	KALAMDB_LONG_TESTS=1 $(MAKE) TIER=all test test-image
+
+# Runs the Rust tests whose names contain NAME. `--package` would recompile the dependencies with other features.
+test-one: IN ?= --test it
+test-one: setup-rust setup-tests setup-postgres ui
+	cargo nextest run --workspace --locked --run-ignored all $(IN) $(or $(NAME),$(error usage: make test-one NAME=part_of_a_name))
 
 # Tests the container image with a development build.
 test-image: setup-image build
 	$(BUILD) --quiet --bin kalam-bench
 	$(if $(filter 0,$(shell id -u)),,sudo env "HOME=$$HOME" "PATH=$$PATH") packaging/test-image.sh $(CARGO_TARGET_DIR)/debug
 
-# Tests that need privileges are marked as ignored. The full-disk tests run if this user can create a mount namespace.
-SHORT_FORM = $(if $(shell unshare -Urm echo yes 2>/dev/null),--run-ignored all --filterset 'not test(isolated_nodes::)')
-LONG_FORM := --run-ignored all --profile long
+# A slow Rust test is marked as ignored. The partition test needs root, and the full-disk tests need a mount namespace.
+UNAVAILABLE = --skip isolated_nodes:: $(if $(shell unshare -Urm echo yes 2>/dev/null),,--skip disk_space::)
+RUST_TESTS_slow = --run-ignored only --profile slow -- $(UNAVAILABLE)
+RUST_TESTS_all := --run-ignored all --profile long
 
 # The same build that nextest starts with. CI runs it first, to time the compilation separately.
 build-tests: setup-rust ui
 	cargo test --workspace --locked --no-run
 
 test-rust: setup-rust setup-tests setup-postgres ui
-	cargo nextest run --workspace --locked --no-fail-fast $(if $(filter-out 0,$(KALAMDB_LONG_TESTS)),$(LONG_FORM),$(SHORT_FORM))
+	cargo nextest run --workspace --locked --no-fail-fast $(RUST_TESTS_$(TIER))
 
 # The client core must compile to WebAssembly without depending on a runtime, and must pass its tests there.
 # The runner's default of 20 seconds is too short for a busy machine.
@@ -122,6 +134,7 @@ test-python: python-module
 
 # Tests the npm package and the Admin UI in Node and Chromium, and PostgreSQL clients, against a development build of
 # the server.
+test-js: export TEST_TIER := $(TIER)
 test-js: setup-js python-module
 	npm run --silent --workspace kalam-link test
 	npm run --silent --workspace ui test
@@ -139,13 +152,14 @@ $(PYTHON_LINT)/bin/mypy:
 	$(PYTHON_LINT)/bin/pip install --quiet --disable-pip-version-check ruff==$(RUFF) mypy==$(MYPY)
 
 .PHONY: check-python
-check-python: OTHERS := --config link-core/python/pyproject.toml link-core/python docs/examples/assistant scripts/convert-model.py
+check-python: OTHERS := --config link-core/python/pyproject.toml link-core/python docs/examples/assistant scripts/convert-model.py scripts/compare-sources.py
 check-python: $(PYTHON_LINT)/bin/mypy setup-clients
 	$(PYTHON_LINT)/bin/ruff format --no-cache --check bench/scripts
 	$(PYTHON_LINT)/bin/ruff format --no-cache --check $(OTHERS)
 	$(PYTHON_LINT)/bin/ruff check --no-cache bench/scripts
 	$(PYTHON_LINT)/bin/ruff check --no-cache $(OTHERS)
 	cd bench/scripts && $(PYTHON_LINT)/bin/mypy --cache-dir $(PYTHON_LINT)/cache
+	$(PYTHON_LINT)/bin/mypy --cache-dir $(PYTHON_LINT)/cache --strict scripts/compare-sources.py
 	cd link-core/python && $(PYTHON_LINT)/bin/mypy --cache-dir $(PYTHON_LINT)/cache --python-executable $(PYTHON)
 
 check-rust: lint-rust

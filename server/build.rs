@@ -6,6 +6,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed=SOURCE_DATE_EPOCH");
+    // Relocating a development build takes about 20 ms, and the tests start thousands of processes.
+    let is = |name, expected| std::env::var(name).is_ok_and(|value| value == expected);
+    if is("PROFILE", "debug") && is("TARGET", "x86_64-unknown-linux-gnu") {
+        println!("cargo::rustc-link-arg=-no-pie");
+    }
     // A path that is missing would count as changed every time.
     if let Some(folder) = ["../ui/dist", "../ui"]
         .into_iter()

@@ -3,6 +3,7 @@ import { join } from "node:path";
 import { gzipSync } from "node:zlib";
 import react from "@vitejs/plugin-react";
 import { defineConfig, type Plugin } from "vitest/config";
+import { vitestOptions } from "../link-ts/test/support/vitest-options.js";
 
 /** Keeps only the gzipped files, so that the server embeds each file once, in the encoding that browsers request. */
 const gzipOnly: Plugin = {
@@ -29,16 +30,11 @@ export default defineConfig({
     license: { fileName: "assets/licenses.txt" },
   },
   server: { proxy: { "/v1": { target: "http://127.0.0.1:8080", ws: true } } },
-  // The timeouts are generous because they only exist to catch hangs.
   test: {
+    ...vitestOptions("ui", "test"),
     testTimeout: 300_000,
-    hookTimeout: 120_000,
-    // The default leaves one core free, which runs the files one by one on a machine with two cores.
-    maxWorkers: "100%",
     // Each file has its own server and browser, so the files can share the slow import of Playwright.
     isolate: false,
-    reporters: ["default", "junit"],
-    outputFile: "../target/vitest/ui.xml",
     expect: { poll: { timeout: 60_000 } },
   },
 });

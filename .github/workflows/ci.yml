@@ -30,7 +30,7 @@ jobs:
           restore-keys: rust-${{ runner.os }}-
       # The tests of full disks mount a small file system in a user namespace, which Ubuntu restricts by default.
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0 && unshare -Urm true
-      - run: make check-rust test-rust
+      - run: make check-rust test-rust && make test-rust TIER=slow
 
   wasm:
     runs-on: ubuntu-latest
@@ -51,4 +51,4 @@ jobs:
             target
           key: rust-${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
           restore-keys: rust-${{ runner.os }}-
-      - run: make check-js check-python test-python test-js docs
+      - run: make check-js check-python test-python test-js docs TIER=all

@@ -1,13 +1,4 @@
 import { defineConfig } from "vitest/config";
+import { vitestOptions } from "../../../link-ts/test/support/vitest-options.js";
 
-export default defineConfig({
-  test: {
-    // The timeouts only catch hangs. They are not performance limits.
-    testTimeout: 120_000,
-    hookTimeout: 120_000,
-    // The default leaves one core free, which runs the files one by one on a machine with two cores.
-    maxWorkers: "100%",
-    reporters: ["default", "junit"],
-    outputFile: "../../../target/vitest/postgres-clients.xml",
-  },
-});
+export default defineConfig({ test: vitestOptions("postgres-clients", ".") });
