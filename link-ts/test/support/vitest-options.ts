@@ -10,11 +10,18 @@ const SLOW = /^\/\/ @tier slow$/m;
 /** Returns the options for the test files under a directory. `TEST_TIER` is fast, slow or all. */
 export function vitestOptions(name: string, directory: string) {
   const tier = process.env.TEST_TIER ?? "all";
-  const tierOf = (file: string): string => SLOW.test(readFileSync(file, "utf8")) ? "slow" : "fast";
-  const report = new URL(`../../../target/vitest/${name}-${tier}.xml`, import.meta.url);
+  const tierOf = (file: string): string =>
+    SLOW.test(readFileSync(file, "utf8")) ? "slow" : "fast";
+  const report = new URL(
+    `../../../target/vitest/${name}-${tier}.xml`,
+    import.meta.url,
+  );
   return {
-    include: readdirSync(directory, { recursive: true, encoding: "utf8" }).map((file) => join(directory, file))
-      .filter((file) => /\.test\.tsx?$/.test(file) && !file.includes("node_modules"))
+    include: readdirSync(directory, { recursive: true, encoding: "utf8" })
+      .map((file) => join(directory, file))
+      .filter(
+        (file) => /\.test\.tsx?$/.test(file) && !file.includes("node_modules"),
+      )
       .filter((file) => tier === "all" || tier === tierOf(file)),
     // The timeouts only catch hangs. They are not performance limits.
     testTimeout: 120_000,

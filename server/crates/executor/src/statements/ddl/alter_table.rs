@@ -259,6 +259,13 @@ pub(super) fn next_version(env: &StatementEnv<'_>, table: &Table) -> TableDef {
     def
 }
 
+/// Returns a table without the expressions that were compiled for the earlier definition.
+fn redefined(table: Table, def: TableDef) -> Table {
+    let mut new = Table::of(def);
+    new.indexes = table.indexes;
+    new
+}
+
 fn plan_change(
     env: &StatementEnv<'_>,
     table: &Table,

@@ -86,6 +86,9 @@ pub(super) async fn run(
     let old = &table.def;
     check_references(env, old, &new, conversions)?;
     let indexes = Vec::from_iter(indexes.into_iter().map(|index| index.with_case_rules(&new)));
+    let target = Table::of(new.clone());
+    let rewrite =
+        TableRewrite::begin(&env.state.engine, table, new, indexes, RowSource::Original).await?;
     let (snapshot, mut cold) = (
         env.state.engine.snapshot(),
         SliceLister::new(old.number, SlicesWith::Segments),
@@ -93,9 +96,6 @@ pub(super) async fn run(
     let has_cold_rows = env
         .blocking(move || Ok(!cold.next_page(&snapshot)?.is_empty()))
         .await?;
-    let target = Table::of(new.clone());
-    let rewrite =
-        TableRewrite::begin(&env.state.engine, table, new, indexes, RowSource::Original).await?;
     let filling = async {
         let convert = |row| new_row(env, (old, row), &target, rewrite.staging(), conversions);
         match env.with_deadline(rewrite.copy_rows(convert)).await?? {

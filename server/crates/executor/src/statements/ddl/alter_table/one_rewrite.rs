@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use kalam_engine::Table;
-use kalam_model::TableDef;
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::TYPE_CHANGE_HINT;
@@ -11,7 +10,9 @@ use kalam_sql::parse::constraint::ConstraintChange;
 use kalam_sql::statement::AlterTable;
 use kalam_statement::Error;
 
-use super::{KEY_CHANGE_HINT, Outcome, PlannedChange, backfill, change_type, plan_change};
+use super::{
+    KEY_CHANGE_HINT, Outcome, PlannedChange, backfill, change_type, plan_change, redefined,
+};
 use crate::statements::ddl::rewrite::{self, Conversions};
 use crate::statements::ddl::{column_definition, constraints};
 
@@ -100,11 +101,4 @@ pub(super) async fn alter(
     rewrite::run(env, table, new, &conversions, description)
         .await
         .map(Outcome::Altered)
-}
-
-/// Returns a table without the expressions that were compiled for the earlier definition.
-fn redefined(table: Table, def: TableDef) -> Table {
-    let mut new = Table::of(def);
-    new.indexes = table.indexes;
-    new
 }

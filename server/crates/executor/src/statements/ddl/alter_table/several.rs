@@ -5,7 +5,6 @@
 //! one at a time. If a change needs a rewrite, that rewrite also makes the others.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use kalam_engine::Error::Conflict;
 use kalam_engine::Table;
@@ -143,7 +142,7 @@ async fn dry_run(
             is_atomic = false;
         }
         def.schema_version = table.def.schema_version;
-        copy.def = Arc::from(def);
+        copy = super::redefined(copy, *def);
     }
     Ok(is_atomic.then_some(copy))
 }

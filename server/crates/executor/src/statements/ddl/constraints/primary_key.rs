@@ -20,7 +20,6 @@ use kalam_sql::statement::{AlterTable, IfExists, TableRef};
 use kalam_statement::Error;
 use kalam_store::rekey;
 
-use super::add;
 use super::add::add_unique;
 use super::remove;
 use crate::statements::ddl::alter_table::{self, KEY_CHANGE_HINT, next_version};
