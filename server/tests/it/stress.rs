@@ -44,7 +44,7 @@ const SCHEMA: &str = "
     CREATE SHARED TABLE secrets (id INT PRIMARY KEY);
     CREATE POLICY unbanned ON secrets USING (NOT EXISTS (SELECT 1 FROM bans WHERE name = CURRENT_USER())) WITH (security_invoker = false);
     CREATE PROCEDURE add_note(new_id BIGINT, new_body TEXT) LANGUAGE sql AS 'INSERT INTO notes (id, body) VALUES (new_id, new_body)';
-    GRANT EXECUTE ON PROCEDURE add_note TO PUBLIC;
+    GRANT EXECUTE ON PROCEDURE add_note TO user;
     INSERT INTO posts VALUES (0, 'stable', 'root', 0); INSERT INTO likes VALUES (0, 'stable', 0);
     INSERT INTO bans VALUES (0, 'banned', 'stable', 0); INSERT INTO secrets VALUES (0)";
 
