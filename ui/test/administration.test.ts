@@ -1,3 +1,5 @@
+// @tier slow
+
 import { Auth, createClient } from "kalam-link";
 import { expect, test } from "vitest";
 import { CHAT } from "./support/chat";

@@ -1,4 +1,5 @@
 // The Cluster screen against three real nodes.
+// @tier slow
 import type { Browser } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { TestCluster } from "../../link-ts/test/support/cluster";

@@ -1,4 +1,5 @@
 // The Connectors, Schedules and Routines screens.
+// @tier slow
 import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";

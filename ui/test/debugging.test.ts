@@ -1,4 +1,5 @@
 // Follows a user with a generated name from their email address to their rows and failures.
+// @tier slow
 import { expect, test } from "vitest";
 import { Fixture, PASSWORD } from "./support/fixture";
 

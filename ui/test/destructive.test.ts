@@ -1,3 +1,5 @@
+// @tier slow
+
 import { createClient } from "kalam-link";
 import { expect, test } from "vitest";
 import { destructiveStatements } from "../src/features/studio/find-destructive-statements";

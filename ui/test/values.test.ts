@@ -1,4 +1,5 @@
 // Values that are easy to lose or misread: empty strings, large values and times.
+// @tier slow
 import { expect, test } from "vitest";
 import { Fixture } from "./support/fixture";
 

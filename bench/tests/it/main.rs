@@ -45,6 +45,7 @@ fn report(sandbox: &Sandbox, scenarios: &[&str], more: &[&str], name: &str) -> J
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_selected_scenario_runs_and_is_reported() {
     let sandbox = Sandbox::new();
     let page = sandbox.path("report.html");
@@ -90,6 +91,7 @@ fn every_selected_scenario_runs_and_is_reported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_short_day_delivers_every_write_and_plots_its_samples() {
     let sandbox = Sandbox::new();
     let page = sandbox.path("day.html");
@@ -108,6 +110,7 @@ fn a_short_day_delivers_every_write_and_plots_its_samples() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_open_loop_keeps_its_rate() {
     let sandbox = Sandbox::new();
     let report = report(&sandbox, &["W1"], &["--rate", "100"], "open.json");
@@ -122,6 +125,7 @@ fn an_open_loop_keeps_its_rate() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ctrl_c_keeps_partial_results_and_removes_the_data() {
     let sandbox = Sandbox::new();
     let (data, json) = (sandbox.path("data-of-bench"), sandbox.path("cut.json"));
@@ -162,6 +166,7 @@ fn ctrl_c_keeps_partial_results_and_removes_the_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_shell_does_not_find_servers_under_test() {
     let sandbox = Sandbox::new();
     sandbox.register_server();

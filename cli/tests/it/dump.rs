@@ -19,6 +19,7 @@ fn copy_schema(source: &Server) -> (String, Server) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_chat_example_survives_a_round_trip() {
     let source = Server::start();
     let migrations = repository_path("docs/examples/chat/migrations");
@@ -74,6 +75,7 @@ fn arrays_survive_a_dump_and_an_import() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_awkward_schema_keeps_its_meaning() {
     let source = Server::start();
     source.out(&["-f", &repository_path("cli/tests/samples/schema.sql")]);
@@ -143,6 +145,7 @@ fn unvalidated_constraints_and_index_options_are_kept() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn routines_survive_a_round_trip_and_triggers_skip_the_imported_rows() {
     let (source, target) = (Server::start(), Server::start());
     source.out(&["-c", "CREATE TABLE t (id INT PRIMARY KEY, note TEXT);

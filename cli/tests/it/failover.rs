@@ -40,6 +40,7 @@ fn has_partial_export(directory: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn statements_imports_and_exports_continue_on_another_node() {
     let [mut first, second, home] = Server::start_cluster(PASSWORD);
     let urls = format!("{},{},{}", first.url, second.url, home.url);

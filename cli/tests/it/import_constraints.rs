@@ -7,6 +7,7 @@ use crate::import_export_harness::Node;
 const TREE: &str = "CREATE TABLE t (id BIGSERIAL PRIMARY KEY, parent BIGINT REFERENCES t, twin BIGINT REFERENCES t, note TEXT DEFAULT 'new')";
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_export_with_late_parents_and_cycles_is_imported_whole() {
     let node = Node::start();
     node.rows(&format!("{TREE}; INSERT INTO t (id, parent) SELECT value, nullif(value / 2, 0) FROM range(1, 301);

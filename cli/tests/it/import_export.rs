@@ -267,6 +267,7 @@ async fn ndjson_may_begin_with_a_byte_order_mark() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn first_valid_ndjson_row_determines_the_columns() {
     let node = Node::start();
     node.rows(

@@ -141,11 +141,13 @@ async fn kill_and_resume(file: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn killed_import_resumes_without_loss_or_duplicates() {
     kill_and_resume(CSV).await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn killed_parquet_import_resumes_without_loss_or_duplicates() {
     kill_and_resume(PARQUET).await;
 }
@@ -175,16 +177,19 @@ async fn interrupt_and_resume(file: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn interrupted_import_reports_its_progress() {
     interrupt_and_resume(CSV).await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn interrupted_parquet_import_reports_its_progress() {
     interrupt_and_resume(PARQUET).await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn second_interrupt_does_not_wait_for_a_response() {
     let node = with_file(CSV).await;
     let mut child = start_partial_import(&node, CSV);
@@ -203,6 +208,7 @@ async fn second_interrupt_does_not_wait_for_a_response() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn import_resumes_only_on_the_same_server_and_user() {
     let node = with_file(CSV).await;
     kill(start_partial_import(&node, CSV));

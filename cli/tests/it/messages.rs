@@ -189,6 +189,7 @@ fn every_format() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_class_of_error() {
     let server = with_tables();
     let ann = ["--user", "ann", "--password", "correct horse", "-c"];

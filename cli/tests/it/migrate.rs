@@ -76,6 +76,7 @@ fn a_backfill_reaches_other_users_only_with_execute_for_all_users() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_corrected_file_resumes_where_it_failed() {
     let project = Project::start();
     project.check(

@@ -20,6 +20,7 @@ fn with_tables() -> Server {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tables_are_listed_by_pattern_and_described() {
     let server = with_tables();
     for (command, expected) in [

@@ -58,6 +58,7 @@ fn back_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restore() {
     check("restore");
 }
@@ -68,16 +69,19 @@ fn restore_drill() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn full_disk() {
     check("full-disk");
 }
 
 #[test]
+#[ignore = "slow"]
 fn lost_node() {
     check("lost-node");
 }
 
 #[test]
+#[ignore = "slow"]
 fn lost_group_of_a_cluster() {
     check("lost-group");
 }

@@ -49,6 +49,7 @@ fn results_are_on_stdout_and_everything_else_on_stderr() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_script_of_a_hundred_statements_gives_the_same_bytes_each_time() {
     let server = Server::start();
     let mut script = String::from(

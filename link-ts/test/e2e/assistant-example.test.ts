@@ -1,4 +1,5 @@
 // Runs docs/examples/assistant in Chromium, with each of its workers.
+// @tier slow
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";

@@ -4,6 +4,7 @@
 // the server cannot fill causes exactly one resync.
 //
 // The soak form runs for ten minutes, with 500 dropped connections and 3 restarts.
+// @tier slow
 import { afterAll, beforeAll, expect, test } from "vitest";
 import {
   Auth,

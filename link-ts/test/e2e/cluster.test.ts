@@ -1,4 +1,5 @@
 // A client with the URLs of three real nodes, which are restarted, killed and paused while it works.
+// @tier slow
 import { setTimeout as sleep } from "node:timers/promises";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 import { Auth } from "../../dist/node.js";

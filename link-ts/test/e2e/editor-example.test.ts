@@ -1,4 +1,5 @@
 // Runs docs/examples/editor, which uses `kalam-link/yjs` with an offline client.
+// @tier slow
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";

@@ -1,3 +1,5 @@
+// @tier slow
+
 import { afterAll, beforeAll, test } from "vitest";
 import { Auth, createClient, type KalamClient } from "../../dist/node.js";
 import { FaultyProxy } from "../support/proxy.js";

@@ -1,4 +1,5 @@
 // Follows docs/getting-started/first-project.md with each template, in an empty directory outside the repository.
+// @tier slow
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Browser, Page } from "playwright-core";

@@ -1,4 +1,5 @@
 // The types from `kalam gen ts` make tsc reject wrong writes.
+// @tier slow
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";

@@ -1,4 +1,5 @@
 // Runs each guide's SQL, then its TypeScript as one program, and compares the output with the code's comments.
+// @tier slow
 import { expect, onTestFinished, test } from "vitest";
 import { blocksOf, runProgram } from "../support/doc-examples.js";
 import { TestServer } from "../support/server.js";

@@ -1,4 +1,5 @@
 // docs/examples/rust-browser in Chromium. Its build takes minutes, so only the long form runs it.
+// @tier slow
 import { execFileSync } from "node:child_process";
 import { copyFileSync } from "node:fs";
 import { dirname, join } from "node:path";

@@ -1,4 +1,5 @@
 // Runs the code of each page in docs/use-cases on its template's schema, and compares the output with the code's comments.
+// @tier slow
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";

@@ -1,4 +1,5 @@
 // Runs the code blocks of docs/guides/users.md.
+// @tier slow
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";

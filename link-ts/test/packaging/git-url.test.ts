@@ -1,4 +1,5 @@
 // For a git URL, npm installs the repository root and ignores `#path:`.
+// @tier slow
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 

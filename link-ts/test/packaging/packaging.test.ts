@@ -1,4 +1,5 @@
 // Checks that the tarball, installed in an empty directory, works in every supported runtime without configuration.
+// @tier slow
 import { execFileSync, spawn } from "node:child_process";
 import {
   mkdirSync,

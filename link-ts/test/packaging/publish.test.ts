@@ -1,4 +1,5 @@
 // `packaging/publish.sh` with stand-ins for docker, gh, npm and cargo, so nothing is published.
+// @tier slow
 import { execFileSync, spawnSync } from "node:child_process";
 import {
   mkdirSync,

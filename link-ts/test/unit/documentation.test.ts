@@ -1,4 +1,5 @@
 // Checks that every export has an example that compiles, and that the API reference lists every export.
+// @tier slow
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import ts from "typescript";

@@ -123,6 +123,7 @@ async fn an_interval_policy_flushes_a_shared_table_even_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i10_writers_lose_no_update_to_flushes() {
     let node = TestNode::start().await;
     run(&node, &[TABLE, &insert(1, 40)]).await;

@@ -25,6 +25,7 @@ async fn skipped_by(server: &ServerProcess, sql: &str) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn reading_either_end_of_a_queue_stops_skipping_deleted_rows() {
     let server = ServerProcess::start(&[]).await;
     let create = "CREATE TABLE jobs (id INT PRIMARY KEY);
@@ -47,6 +48,7 @@ async fn reading_either_end_of_a_queue_stops_skipping_deleted_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn reusing_a_unique_value_stops_skipping_its_earlier_rows() {
     const USES: u64 = 50;
     let server = ServerProcess::start(&[("KALAMDB_DURABILITY", "relaxed")]).await;
@@ -70,6 +72,7 @@ async fn reusing_a_unique_value_stops_skipping_its_earlier_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_tombstone_purge_resumes_where_it_stopped() {
     // Each slice has too few tombstones for a range delete, so the purge leaves one marker per tombstone.
     const SLICES: u64 = 40;
@@ -119,6 +122,7 @@ async fn a_tombstone_purge_resumes_where_it_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn reads_stop_skipping_a_deleted_range_that_is_too_small_to_be_reclaimed() {
     let store = Store::open_in_memory().unwrap();
     let _reclaimer = Reclaimer::start(store.clone()).unwrap();
@@ -152,6 +156,7 @@ async fn wait_until_compacted(store: &Store) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn frequent_flushes_do_not_pile_up_small_files() {
     const FLUSHES: u64 = 20;
     const ROWS: u64 = 1_000;

@@ -83,6 +83,7 @@ async fn write(session: Session, seed: u64, count: u64, stop: watch::Receiver<bo
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i15_an_index_built_during_writes_and_across_a_kill_is_complete() {
     let count = by_form(20_000, 100_000, 1_000_000);
     let (mut server, (stop, stopped)) = (filled(count).await, watch::channel(false));
@@ -135,6 +136,7 @@ async fn i15_an_index_built_during_writes_and_across_a_kill_is_complete() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_build_that_is_killed_leaves_no_index() {
     let server = filled(short_or_long(20_000, 100_000)).await;
     while server

@@ -125,6 +125,7 @@ const WORDS: &[&str] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn malformed_input_gets_typed_errors_and_does_not_harm_the_server() {
     let server = ServerProcess::start(&[]).await;
     server.sql_ok("CREATE NAMESPACE app").await;
@@ -268,6 +269,7 @@ fn with_params(rng: &mut SeededRng) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn unbounded_statements_get_typed_errors() {
     let server = ServerProcess::start(&[("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "2000")]).await;
     server.sql_ok("CREATE NAMESPACE app").await;

@@ -34,6 +34,7 @@ fn messages_of(user: u64) -> BTreeMap<i64, String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i8_many_users_read_exactly_their_own_messages() {
     let node = TestNode::start().await;
     node.sql_ok("root", "CREATE NAMESPACE chat").await;

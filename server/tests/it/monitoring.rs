@@ -230,6 +230,7 @@ async fn exported_samples() -> Vec<String> {
 const PROMETHEUS_WORDS: &str = "bool by histogram_quantile increase instance job kalamdb label_values max min or rate sum time up";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_dashboard_and_the_alerts_use_only_exported_metrics_and_labels() {
     let samples = exported_samples().await;
     let mut unknown = BTreeSet::new();

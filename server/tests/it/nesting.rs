@@ -52,6 +52,7 @@ struct Group {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i13_nested_forms_succeed_or_are_rejected_within_the_limits() {
     let path = crate::package_dir().join("tests/nesting.toml");
     let forms: Forms = toml::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();

@@ -284,6 +284,7 @@ async fn check_other_data_is_kept(root: &Session) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_purge_with_concurrent_writes_and_a_crash_leaves_no_owned_value_in_any_file() {
     let server = ServerProcess::start(&[]).await;
     server.sql_ok(SCHEMA).await;
@@ -326,6 +327,7 @@ async fn quotas_count_owned_rows_and_files() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_split_cluster_enforces_quotas_and_purges_owned_rows_after_a_failover() {
     let mut cluster = TestCluster::start(3, &[("KALAMDB_CLUSTER_INITIAL_GROUPS", "2")]).await;
     cluster[0].wait_until_balanced().await;

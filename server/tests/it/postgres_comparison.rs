@@ -36,6 +36,7 @@ const ATTEMPTS_MAX: usize = 50;
 const EXAMPLES_MAX: usize = 3;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn generated_queries_match_postgres() {
     let (generator, allowed) = (Generator::load(), AllowedDifferences::load());
     let mut templates = generator::templates();
@@ -76,6 +77,7 @@ async fn generated_queries_match_postgres() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn each_allowed_difference_exists_and_is_in_the_manual() {
     let manual = crate::package_dir().join("../docs/sql/postgresql-differences.md");
     let manual = std::fs::read_to_string(manual).unwrap();

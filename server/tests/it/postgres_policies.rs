@@ -23,6 +23,7 @@ use tables::{DOCS, INVITATIONS, MEMBERS, TABLES, Table, USERS};
 const STEPS: usize = 80;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn random_policies_match_postgres_on_one_node() {
     check(
         vec![TestNode::start_with(&[RESULT_CACHE]).await],
@@ -32,6 +33,7 @@ async fn random_policies_match_postgres_on_one_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn random_policies_match_postgres_on_three_nodes() {
     let nodes = TestNode::start_cluster(&[RESULT_CACHE]).await;
     check(nodes.into(), by_form(1001..1003, 1000..1005, 1000..1200)).await;

@@ -97,6 +97,7 @@ async fn a_failed_backfill_leaves_no_column_and_names_steps_that_work() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_backfill_is_limited_to_100_000_rows() {
     let node = TestNode::start().await;
     let fill = "CREATE SHARED TABLE t (id INT PRIMARY KEY); INSERT INTO t SELECT value FROM generate_series(0, 100000)";

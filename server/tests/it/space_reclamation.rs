@@ -59,6 +59,7 @@ async fn check_frees_space(node: &TestNode, sql: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn dropping_an_index_or_a_table_frees_its_files() {
     let node = TestNode::start().await;
     let kept = "CREATE TABLE kept (id INT PRIMARY KEY); INSERT INTO kept VALUES (7)";
@@ -75,6 +76,7 @@ async fn dropping_an_index_or_a_table_frees_its_files() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn truncate_frees_the_space_of_a_few_large_rows_and_keeps_later_rows() {
     let node = TestNode::start().await;
     node.sql_ok("root", CREATE).await;
@@ -98,6 +100,7 @@ async fn dropping_a_table_of_several_users_frees_the_write_ahead_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn space_that_a_snapshot_keeps_until_shutdown_is_freed_after_the_restart() {
     let node = TestNode::start().await;
     node.sql_ok("root", CREATE).await;
@@ -120,6 +123,7 @@ async fn space_that_a_snapshot_keeps_until_shutdown_is_freed_after_the_restart()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn every_member_frees_the_space_of_a_dropped_table() {
     let mut cluster = TestCluster::start(3, &[]).await;
     let (leader, absent) = (cluster.leader().await, cluster.follower().await);

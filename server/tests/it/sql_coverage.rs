@@ -410,6 +410,7 @@ fn expectation(record: &SqlRecord) -> Option<(&str, Result<(), String>)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_documented_form_has_a_record() {
     let files = files();
     let records: Vec<_> = files

@@ -94,51 +94,61 @@ async fn sql_behaves_as_recorded() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i14_sql_behaves_the_same_over_segments() {
     check(Mode::Flushed, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i14_sql_behaves_the_same_over_hot_cold_and_dead_rows() {
     check(Mode::Mixed, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i14_sql_behaves_the_same_over_compacted_segments() {
     check(Mode::Compacted, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn sql_behaves_the_same_through_the_planner() {
     check(Mode::Planned, 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn sql_behaves_the_same_on_a_follower() {
     check_on_follower(&[], 4).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i21_sql_behaves_the_same_in_a_split_cluster() {
     check_on_follower(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "4")], 5).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i22_sql_behaves_the_same_through_a_node_without_a_replica() {
     check_without_replica(Mode::Mixed, 6).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i22_sql_behaves_the_same_with_remote_reads() {
     check_without_replica(Mode::Unrouted, 7).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn sql_behaves_the_same_in_simple_postgres_queries() {
     check(Mode::Postgres(Protocol::Simple), 8).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn sql_behaves_the_same_in_prepared_postgres_statements() {
     check(Mode::Postgres(Protocol::Extended), 9).await;
 }

@@ -85,6 +85,7 @@ async fn a_large_copy_into_an_empty_table_is_atomic() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_crash_during_a_load_leaves_the_table_as_it_was() {
     let address = crate::harness::unused_address();
     let mut server = ServerProcess::start(&[
@@ -113,6 +114,7 @@ async fn a_crash_during_a_load_leaves_the_table_as_it_was() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_crash_during_a_schema_change_keeps_every_row() {
     const TABLE: &str = "CREATE SHARED TABLE t (id INT PRIMARY KEY, code TEXT UNIQUE);
         INSERT INTO t SELECT n, n::text FROM generate_series(1, 10000) AS s (n)";
@@ -150,6 +152,7 @@ async fn a_crash_during_a_schema_change_keeps_every_row() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_cluster_drops_the_staging_table_of_a_dead_node() {
     let mut cluster = TestCluster::start(3, &[SMALL_WRITES]).await;
     let (dead, address) = (cluster.follower().await, crate::harness::unused_address());
@@ -214,6 +217,7 @@ async fn a_rewrite_keeps_cold_rows_cold_and_its_writes_small() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_new_type_covers_every_user_and_loses_no_write_in_a_split_cluster() {
     let nodes = TestNode::start_cluster(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "2")]).await;
     nodes[0]

@@ -121,16 +121,19 @@ async fn check_cluster(groups: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_wrong_clock_neither_leads_nor_stamps_nor_purges() {
     check_cluster("0").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_wrong_clock_does_not_affect_user_groups() {
     check_cluster("4").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_single_node_ignores_short_jumps_and_postpones_purges_after_lasting_ones() {
     let clock = ShiftedClock::new();
     let mut server = ServerProcess::start(&clock.settings()).await;

@@ -1,4 +1,5 @@
 // Runs each program in frameworks/ on its own server. The .out file has the program's output on PostgreSQL with pgvector.
+// @tier slow
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import pg from "pg";

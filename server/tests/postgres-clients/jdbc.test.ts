@@ -1,4 +1,5 @@
 // Runs JdbcTest.java. It needs a JDK and PgBouncer, so only the long form runs it.
+// @tier slow
 import { once } from "node:events";
 import { chmod, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { type AddressInfo, createServer } from "node:net";

@@ -1,4 +1,5 @@
 // Runs the LangGraph guide with two users, each in a browser.
+// @tier slow
 import { readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";

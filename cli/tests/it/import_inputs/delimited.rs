@@ -13,6 +13,7 @@ fn with_delimiter(delimiter: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_layout_gives_the_same_rows() {
     let table = Table::with(INVOICE_COLUMNS);
     let rows = without_header(INVOICES);
@@ -80,6 +81,7 @@ async fn utf_16_and_windows_1252_are_detected() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn other_encodings_must_be_specified() {
     let table = Table::with("id INT PRIMARY KEY, v TEXT");
     for (encoding, word) in [
@@ -107,6 +109,7 @@ async fn other_encodings_must_be_specified() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn compressed_files_are_read_and_a_truncated_one_stores_nothing() {
     let table = Table::with(INVOICE_COLUMNS);
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
@@ -133,6 +136,7 @@ async fn compressed_files_are_read_and_a_truncated_one_stores_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn skipped_or_shifted_data_is_always_reported() {
     let table = Table::with("id INT PRIMARY KEY, name TEXT, note TEXT");
     table

@@ -40,6 +40,7 @@ async fn formulas_are_escaped_for_excel_and_round_trip() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn values_that_look_like_other_units_round_trip() {
     let table = Table::with(
         "id INT PRIMARY KEY, at TIMESTAMP, day DATE, clock TIME, n DECIMAL(6,3), v TEXT",

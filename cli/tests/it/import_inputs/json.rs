@@ -3,6 +3,7 @@
 use super::{READINGS, RECIPES, Table};
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn ndjson_and_arrays_import_equally_with_either_extension() {
     let table = Table::with(
         "id INT PRIMARY KEY, station TEXT, at DATETIME, level DECIMAL(8,3), samples INT",

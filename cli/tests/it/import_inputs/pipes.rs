@@ -77,6 +77,7 @@ async fn unambiguous_rows_are_stored_while_the_pipe_is_open() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn ctrl_c_interrupts_the_wait_for_a_deciding_row() {
     let table = Table::with(COLUMNS);
     // This exceeds the pipe's buffer, so the import must be reading by the time it is all written.

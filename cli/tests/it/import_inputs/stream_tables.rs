@@ -44,6 +44,7 @@ async fn an_invalid_row_is_rejected_alone() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_batch_with_a_default_is_sent_as_sql() {
     let rows = "{\"id\": 1}\n{\"id\": 2, \"n\": 1}\n";
     assert_eq!(

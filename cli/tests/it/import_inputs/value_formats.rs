@@ -28,6 +28,7 @@ fn column(
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn decimal_mark_is_inferred_or_reported_as_ambiguous() {
     let table = Table::with("id INT PRIMARY KEY, a DOUBLE, b INT");
     table
@@ -63,6 +64,7 @@ async fn decimal_mark_is_inferred_or_reported_as_ambiguous() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn date_order_is_inferred_or_reported_as_ambiguous() {
     let table = Table::with("id INT PRIMARY KEY, a DATE, b DATE");
     table
@@ -86,6 +88,7 @@ async fn date_order_is_inferred_or_reported_as_ambiguous() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn time_unit_is_inferred_or_reported_as_ambiguous() {
     let table = Table::with("id INT PRIMARY KEY");
     let check = |data_type, options, values| column(&table, data_type, options, ',', values);

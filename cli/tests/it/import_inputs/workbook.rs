@@ -73,6 +73,7 @@ fn cell(text: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn first_or_named_sheet_is_imported_as_excel_displays_it() {
     let table = Table::with(COLUMNS);
     let first = "Sales\n\n|ID|Name|At|Total\n|1|Zoé|@45823.6296296296|0.30000000000000004\n\n|2|42|@45823.99999999999";

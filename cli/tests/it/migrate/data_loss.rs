@@ -33,6 +33,7 @@ fn a_later_run_stops_until_the_copy_is_repeated_for_all_users() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_a_drop_of_partly_copied_data_needs_the_flag() {
     let project = start();
     let cases = [
@@ -115,6 +116,7 @@ fn check_cases(project: &Project, cases: &[(bool, impl std::fmt::Display)]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn copies_are_followed_into_routines() {
     const COPY: &str = "PROCEDURE fill() LANGUAGE sql AS 'UPDATE u SET n = a::int'";
     let project = start();

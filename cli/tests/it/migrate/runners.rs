@@ -46,6 +46,7 @@ fn finish(runner: Child) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn concurrent_runners_on_a_cluster_apply_each_file_once_despite_elections() {
     let [first, second, third] = Server::start_cluster("Root-secret-123");
     let urls = [&first, &second, &third].map(|node| node.url.clone());
@@ -80,6 +81,7 @@ fn concurrent_runners_on_a_cluster_apply_each_file_once_despite_elections() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_killed_or_suspended_runner_is_taken_over() {
     let project = Project::start();
     project.write("1_counter.sql", COUNTER);

@@ -55,6 +55,7 @@ async fn assert_completes(session: &Session, id: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_job_continues_after_a_crash_and_stops_at_kill_job() {
     let server = ServerProcess::start(&SETTINGS).await;
     prepare(&server.session()).await;
@@ -102,6 +103,7 @@ async fn a_job_continues_after_a_crash_and_stops_at_kill_job() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_job_continues_on_the_next_leader() {
     let cluster = TestCluster::start(3, &SETTINGS).await;
     prepare(&cluster[cluster.leader().await].session()).await;

@@ -15,6 +15,7 @@ const ROW_BYTES: usize = 10_000;
 const GROWTH_KIB_MAX: u64 = 250_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn all_users_needs_bounded_memory_and_linear_time() {
     let users = short_or_long(600, 100_000);
     let server = ServerProcess::start(&[("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "3600000")]).await;

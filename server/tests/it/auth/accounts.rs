@@ -182,6 +182,7 @@ async fn users_manage_their_own_accounts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn users_manage_their_own_accounts_in_a_split_cluster() {
     let mail = Mailbox::new();
     let settings = mail.settings(&[HOOKS[0], HOOKS[1], ("KALAMDB_CLUSTER_INITIAL_GROUPS", "2")]);

@@ -94,6 +94,7 @@ async fn changing_an_account_revokes_its_keys() {
 
 /// This includes the sockets of clients that do not support token renewal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn key_expiry_also_expires_its_tokens_and_sockets() {
     let node = TestNode::start().await;
     node.create_user("ann", "user").await;

@@ -152,6 +152,7 @@ async fn check_backup(server: &ServerProcess, backups: &Path, expected: &Content
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_flip_in_a_running_database_reaches_no_full_or_incremental_backup() {
     let mut original = filled_server().await;
     original.kill();
@@ -175,6 +176,7 @@ async fn a_flip_in_a_running_database_reaches_no_full_or_incremental_backup() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_flip_before_a_restart_reaches_no_backup() {
     let mut original = filled_server().await;
     let expected = contents(&original).await;
@@ -195,6 +197,7 @@ async fn a_flip_before_a_restart_reaches_no_backup() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_flip_in_a_backup_is_never_restored() {
     let (server, dir) = (filled_server().await, tempdir().unwrap());
     back_up(&server.session(), &quoted(dir.path())).await;
@@ -218,6 +221,7 @@ async fn a_flip_in_a_backup_is_never_restored() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_corrupt_file_fails_the_backup_and_a_corrupt_log_is_replaced() {
     for kind in [".log", "MANIFEST-", ".sst"] {
         let (server, dir) = (filled_server().await, tempdir().unwrap());
@@ -264,6 +268,7 @@ fn accept_damage(backups: &Path, id: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_unverified_backup_of_a_corrupt_database_is_not_restored() {
     let (server, dir) = (filled_server().await, tempdir().unwrap());
     let (session, expected) = (server.session(), contents(&server).await);
@@ -296,6 +301,7 @@ async fn an_unverified_backup_of_a_corrupt_database_is_not_restored() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_start_does_not_mistake_a_corrupt_length_for_the_end_of_the_manifest() {
     let dir = tempdir().unwrap();
     let open = || Store::open(dir.path(), &StoreOptions::default());

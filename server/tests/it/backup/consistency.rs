@@ -111,6 +111,7 @@ async fn i3_backups_to_s3_are_consistent_and_a_restored_server_never_uses_the_bu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i3_a_backup_of_a_cluster_becomes_a_new_cluster() {
     let (dir, s3) = (tempfile::tempdir().unwrap(), S3Server::start().await);
     let (manual, scheduled) = (dir.path().join("manual"), dir.path().join("scheduled"));

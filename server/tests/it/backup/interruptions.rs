@@ -31,6 +31,7 @@ async fn server_with_bucket(s3: &S3Server) -> ServerProcess {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_crash_during_a_backup_leaves_earlier_backups_valid() {
     let (s3, dir) = (S3Server::start().await, tempfile::tempdir().unwrap());
     let (mut server, destination) = (server_with_bucket(&s3).await, quoted(dir.path()));
@@ -84,6 +85,7 @@ async fn a_crash_during_a_backup_leaves_earlier_backups_valid() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_backup_reports_progress_and_a_cancelled_one_leaves_nothing() {
     let (s3, dir) = (S3Server::start().await, tempfile::tempdir().unwrap());
     let server = server_with_bucket(&s3).await;
@@ -114,6 +116,7 @@ async fn a_backup_reports_progress_and_a_cancelled_one_leaves_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn segments_that_are_replaced_during_a_backup_stay_until_it_ends() {
     const TABLES: usize = 8;
     let s3 = S3Server::start().await;
@@ -156,6 +159,7 @@ async fn segments_that_are_replaced_during_a_backup_stay_until_it_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_backup_that_is_deleted_during_verify_is_not_damaged() {
     let s3 = S3Server::start().await;
     let server = server_with_bucket(&s3).await;

@@ -91,6 +91,7 @@ async fn i6_a_restore_takes_effect_at_the_next_start_and_subscribers_resync() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_swap_that_a_crash_has_interrupted_is_completed() {
     let entries = ["db", "storage", "jwt-secret", "storage-key"];
     let mut steps = Vec::from_iter(

@@ -47,6 +47,7 @@ async fn wait_until_stable(cluster: &TestCluster, users: &[(String, String)], ro
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn elections_end_at_a_round_trip_of_100_ms() {
     let (mut cluster, _network) = Network::start_cluster(3, Duration::from_millis(100), "2").await;
     let users = cluster.create_user_per_group(2).await;
@@ -58,6 +59,7 @@ async fn elections_end_at_a_round_trip_of_100_ms() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn five_nodes_on_one_core_split_into_32_groups_and_restart() {
     use_one_core();
     let (mut cluster, network) = Network::start_cluster(5, Duration::ZERO, "0").await;
@@ -89,6 +91,7 @@ fn use_one_core() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn all_nodes_serve_all_users_while_any_one_link_is_cut() {
     let (cluster, network) = Network::start_cluster(5, Duration::ZERO, "4").await;
     let users = cluster.create_user_per_group(4).await;
@@ -136,6 +139,7 @@ async fn all_nodes_serve_all_users_while_any_one_link_is_cut() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_election_fails_no_administrative_statement() {
     let (cluster, dir) = (
         TestCluster::start(3, &[]).await,

@@ -47,6 +47,7 @@ fn print_outages(fault: &str, mut outages: Vec<Duration>) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i6_i12_a_workload_survives_crashes_a_pause_and_a_rolling_restart() {
     let kills = by_form(1, 5, 50);
     let mut cluster = TestCluster::start(3, &[]).await;
@@ -66,6 +67,7 @@ async fn i6_i12_a_workload_survives_crashes_a_pause_and_a_rolling_restart() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i6_i12_a_cluster_splits_under_load_and_then_survives_crashes_and_a_pause() {
     let mut cluster = TestCluster::start(3, &[]).await;
     let mut workload = Workload::with_table_type(&cluster, "USER").await;

@@ -40,6 +40,7 @@ async fn rows(node: &TestNode, user: &str, sql: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i10_a_counter_that_all_nodes_update_loses_no_write_and_never_conflicts() {
     let nodes = TestNode::start_cluster(&[]).await;
     nodes[1].create_user("ann", "user").await;

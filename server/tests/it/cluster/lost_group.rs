@@ -43,6 +43,7 @@ async fn rows_as(node: &ClusterProcess, token: &str, sql: &str) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_lost_group_affects_only_its_users_and_is_recovered_from_an_outdated_replica() {
     let mut cluster = TestCluster::start(
         5,

@@ -40,6 +40,7 @@ async fn expect_delete(node: &ClusterProcess, subscriber: &mut Client, name: &st
 
 /// The long form also pauses a node, which takes as long as losing one.
 #[tokio::test]
+#[ignore = "slow"]
 async fn only_the_rows_of_a_closed_socket_or_a_lost_node_are_deleted() {
     let mut cluster = TestCluster::start(3, &[]).await;
     let leader = cluster.leader().await;

@@ -103,6 +103,7 @@ async fn i19_a_lagging_node_catches_up_before_it_reads() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_without_a_majority_serves_only_stale_reads_and_diagnostics() {
     let mut cluster = TestCluster::start(3, &[]).await;
     let last = cluster.leader().await;

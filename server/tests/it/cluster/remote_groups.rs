@@ -26,6 +26,7 @@ async fn wait_for_rows(node: &ClusterProcess, sql: &str, count: u64) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_relayed_socket_has_live_joins_transactions_and_presence() {
     let mut cluster = TestCluster::with_gateway(&[]).await;
     let node = &cluster[4];
@@ -62,6 +63,7 @@ async fn a_relayed_socket_has_live_joins_transactions_and_presence() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i20_files_backups_and_exports_include_the_groups_of_other_nodes() {
     let mut cluster = TestCluster::with_gateway(&[]).await;
     let (node, dir) = (&cluster[3], tempfile::tempdir().unwrap());
@@ -117,6 +119,7 @@ async fn i20_files_backups_and_exports_include_the_groups_of_other_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_leader_without_a_replica_maintains_buckets_and_erases_users() {
     let settings = [("KALAMDB_RETENTION_USER_DAYS", "0")];
     let (bucket, cluster) = (
@@ -179,6 +182,7 @@ async fn a_leader_without_a_replica_maintains_buckets_and_erases_users() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_group_without_a_majority_affects_only_its_own_rows() {
     let mut cluster = TestCluster::with_gateway(&[]).await;
     run(
@@ -228,6 +232,7 @@ async fn a_group_without_a_majority_affects_only_its_own_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i21_a_backup_under_load_has_one_topic_message_for_each_row() {
     let cluster = TestCluster::with_gateway(&[]).await;
     let topic = "CREATE TOPIC inserts; ALTER TOPIC inserts ADD SOURCE notes ON INSERT";

@@ -19,6 +19,7 @@ async fn wait_for_rows(node: &ClusterProcess, count: u64) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i12_writes_survive_the_loss_of_the_leader_and_a_restart_of_all_nodes() {
     let mut cluster = TestCluster::start(3, &[]).await;
     cluster[2].sql_ok(CREATE).await;
@@ -64,6 +65,7 @@ async fn a_member_releases_its_data_directory_when_it_stops() {
 
 /// A slow machine only lowers the rate of attempts, so it cannot fail this test.
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_leader_backs_off_from_a_node_that_is_down() {
     let mut cluster = TestCluster::start(3, &[]).await;
     let (leader, lost) = (cluster.leader().await, cluster.follower().await);

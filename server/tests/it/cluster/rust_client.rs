@@ -75,6 +75,7 @@ async fn restarts_and_a_killed_leader_fail_no_call_and_leave_no_gap() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_client_follows_the_hint_to_the_leader_of_its_group() {
     let cluster = TestCluster::start(3, &[("KALAMDB_CLUSTER_INITIAL_GROUPS", "2")]).await;
     let users = cluster.create_user_per_group(2).await;

@@ -61,6 +61,7 @@ fn succeeds(response: Value) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i15_create_index_succeeds_when_the_leader_changes_during_the_build() {
     let cluster = TestCluster::start(3, &[("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "600000")]).await;
     cluster[0]

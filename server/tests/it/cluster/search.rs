@@ -41,6 +41,7 @@ async fn i2_every_node_has_the_same_entries_and_results() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i16_hidden_rows_change_no_result_on_any_node_or_in_a_restored_backup() {
     let cluster = TestCluster::start(3, &[]).await;
     cluster[0]

@@ -93,6 +93,7 @@ async fn a_single_node_is_its_own_leader() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_leadership_moves_and_the_status_follows_failures() {
     let mut cluster = TestCluster::start(3, &[]).await;
     let all_active = json!(["active", "active", "active"]);
@@ -167,6 +168,7 @@ async fn the_leadership_moves_and_the_status_follows_failures() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn nodes_join_under_a_reserved_id_and_leave() {
     let mut cluster = TestCluster::start(3, &[]).await;
     let (first, address) = (

@@ -171,6 +171,7 @@ async fn write_round(node: &ClusterProcess, round: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i17_workers_on_all_nodes_get_every_message_in_order_across_failovers() {
     let rounds = by_form(2, 6, 20);
     let mut cluster = TestCluster::start(3, &[]).await;

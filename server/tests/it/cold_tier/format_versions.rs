@@ -68,6 +68,7 @@ fn format_of(data: &Path) -> (u32, bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i11_each_format_opens_and_is_upgraded_only_by_the_first_flush() {
     let fresh = TestNode::start().await;
     fresh

@@ -49,6 +49,7 @@ async fn check_copy(root: &Session, processed: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i23_a_recreated_topic_stops_the_source_until_it_is_replayed() {
     let (server, root, kafka) = start().await;
     insert(&root, 1, 10).await;
@@ -103,6 +104,7 @@ async fn i23_a_truncated_log_stops_the_source_but_a_new_leader_does_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_unavailable_partition_delays_only_its_own_records() {
     const RESUME: &str = "ALTER SINK export RESUME; ALTER SOURCE feed RESUME";
     let (_server, root, kafka) = start().await;
@@ -140,6 +142,7 @@ async fn an_unavailable_partition_delays_only_its_own_records() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_batch_is_split_until_the_topic_accepts_it() {
     let (_server, root, _kafka) = start().await;
     insert(&root, 1, 100).await;

@@ -72,6 +72,7 @@ async fn i23_a_source_survives_kills_without_a_duplicate_or_a_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i23_a_source_survives_a_killed_and_a_suspended_leader() {
     let (mut cluster, kafka) = (
         TestCluster::start(3, CLUSTER).await,
@@ -100,6 +101,7 @@ async fn i23_a_source_survives_a_killed_and_a_suspended_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn records_upsert_and_delete_cold_rows_of_a_renamed_table() {
     let (server, kafka) = (ServerProcess::start(&[]).await, MockKafka::start(1).await);
     let root = server.session();

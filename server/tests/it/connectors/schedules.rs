@@ -45,6 +45,7 @@ async fn i23_schedules_are_exact_after_a_crash_and_a_restore() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i23_schedules_are_exact_while_the_leaders_of_a_split_cluster_are_killed() {
     let mut cluster = TestCluster::start(3, super::CLUSTER).await;
     let root = cluster[0].session();

@@ -52,6 +52,7 @@ async fn check(root: &Session, receiver: &Receiver, rounds: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i17_a_sink_survives_crashes() {
     let rounds = short_or_long(2, 8);
     let mut server = ServerProcess::start(&[]).await;
@@ -66,6 +67,7 @@ async fn i17_a_sink_survives_crashes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i17_a_sink_survives_failovers_in_a_split_cluster() {
     let rounds = short_or_long(1, 2);
     let mut cluster = TestCluster::start(3, CLUSTER).await;

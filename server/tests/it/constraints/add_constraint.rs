@@ -19,6 +19,7 @@ const IS_VALIDATING: &str =
 const STATE: &str = "SELECT is_validated FROM system.constraints WHERE constraint_name = 'added'";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_write_from_another_node_and_the_constraint_that_forbids_it_never_both_succeed() {
     let nodes = TestNode::start_cluster(&[]).await;
     for node in &nodes {
@@ -61,6 +62,7 @@ async fn a_write_from_another_node_and_the_constraint_that_forbids_it_never_both
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn add_constraint_continues_after_a_crash_at_each_step() {
     let mut server =
         ServerProcess::start(&[("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "600000")]).await;

@@ -65,6 +65,7 @@ async fn an_added_key_survives_a_crash_and_a_rebuild_from_segments() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i15_a_split_cluster_misses_no_row_while_a_key_is_added() {
     let nodes = TestNode::start_cluster(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "2")]).await;
     let table = "CREATE TABLE t (id INT, n INT UNIQUE); INSERT INTO t SELECT value, value FROM range(500); STORAGE FLUSH TABLE t";

@@ -23,6 +23,7 @@ async fn races_leave_no_orphan() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn races_between_three_nodes_leave_no_orphan() {
     let nodes = TestNode::start_cluster(&[]).await;
     check_races(&nodes).await;

@@ -69,6 +69,7 @@ async fn a_backup_fails_on_a_corrupt_file() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_restore_of_a_user_copies_only_the_files_that_differ() {
     let ((node, ann, _), dir) = (
         start(USER_TABLE, &[KEEP_NOTHING]).await,

@@ -43,6 +43,7 @@ async fn wait_for_three_voters(node: &ClusterProcess) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i20_any_volume_can_be_wiped_after_an_acknowledged_upload() {
     let (mut cluster, mut files) = (TestCluster::start(3, &[]).await, Vec::new());
     cluster[0].sql_ok(USER_TABLE).await;
@@ -92,6 +93,7 @@ async fn an_upload_fails_unless_a_majority_can_store_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_node_that_returns_through_a_snapshot_copies_new_files_and_erases_purged_ones() {
     let mut cluster = TestCluster::start(3, &[("KALAMDB_RETENTION_USER_DAYS", "0")]).await;
     let (present, absent) = (0, 2);

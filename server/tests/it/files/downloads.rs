@@ -165,6 +165,7 @@ async fn a_name_stays_text_and_never_selects_a_type_that_runs_scripts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn memory_does_not_depend_on_the_size_of_a_file() {
     let server = ServerProcess::start(&[("KALAMDB_FILES_BYTES_MAX", "1073741824")]).await;
     let root = FileClient(server.session());

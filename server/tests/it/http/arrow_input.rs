@@ -484,6 +484,7 @@ async fn i6_packed_rows_reach_subscribers_and_topics_and_resume_inside_a_pack() 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_node_of_a_split_cluster_inserts_and_deletes_packed_rows() {
     let cluster = TestCluster::with_gateway(&[]).await;
     cluster[4].sql_ok(EVENTS).await;

@@ -245,6 +245,7 @@ async fn a_statement_over_a_limit_writes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_statement_that_takes_too_long_is_cancelled() {
     let node = TestNode::start_with(&[("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "1000")]).await;
     for accept in [

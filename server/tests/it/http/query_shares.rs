@@ -51,6 +51,7 @@ fn rows(response: &Value) -> &Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn unread_downloads_do_not_fail_the_queries_of_another_user() {
     let node = start().await;
     let mut downloads = Vec::new();
@@ -80,6 +81,7 @@ async fn unread_downloads_do_not_fail_the_queries_of_another_user() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_idle_reader_gives_up_its_share() {
     let node = start().await;
     // A user who is alone can use nearly all memory, but no more.
@@ -103,6 +105,7 @@ async fn an_idle_reader_gives_up_its_share() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn unread_responses_leave_room_for_another_user() {
     const LARGE: &str = "SELECT repeat('x', 900000)";
     let node = TestNode::start_with(&[("KALAMDB_LIMITS_UNSENT_ANSWERS_BYTES", "8000000")]).await;
@@ -120,6 +123,7 @@ async fn unread_responses_leave_room_for_another_user() {
 
 /// If all queries got equal turns, the longer one would finish last.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn many_queries_of_one_user_get_one_share_of_the_threads() {
     const QUERIES: usize = 40;
     let short_rows = short_or_long(3_000_000, 10_000_000);

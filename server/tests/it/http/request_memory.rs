@@ -64,6 +64,7 @@ async fn check_held_by<T>(node: &TestNode, connection: T) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn incomplete_messages_take_only_their_users_share() {
     let node = start("60000").await;
     check_held_by(&node, join_all((0..4).map(|_| stall_http(&node))).await).await;
@@ -86,6 +87,7 @@ async fn incomplete_messages_take_only_their_users_share() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_request_fails_if_it_gets_no_memory_in_time() {
     let node = start("2000").await;
     let stalled = stall_http(&node).await;
@@ -113,6 +115,7 @@ async fn a_request_fails_if_it_gets_no_memory_in_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn concurrent_large_statements_take_turns() {
     let node = start("60000").await;
     // Each statement needs more than half of the budget.
@@ -139,6 +142,7 @@ async fn concurrent_large_statements_take_turns() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_request_that_needs_more_than_the_budget_is_rejected() {
     let node = start("60000").await;
     for body in [

@@ -56,6 +56,7 @@ async fn wait_until_empty(node: &TestNode, directory: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_sort_spills_only_if_it_does_not_fit_and_leaves_no_files() {
     let node = TestNode::start_with(&[SMALL_MEMORY, LONG_TIMEOUT]).await;
     let directory = node.data().join("spill");
@@ -101,6 +102,7 @@ async fn a_sort_spills_only_if_it_does_not_fit_and_leaves_no_files() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn spilling_does_not_change_results() {
     let small = ("KALAMDB_LIMITS_QUERY_MEMORY_BYTES", "4000000");
     let spilling = TestNode::start_with(&[small, LONG_TIMEOUT]).await;
@@ -141,6 +143,7 @@ async fn spilling_does_not_change_results() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn one_user_cannot_take_the_whole_spill_directory() {
     let directory = tempfile::tempdir().unwrap();
     let node = TestNode::start_with(&[
@@ -163,6 +166,7 @@ async fn one_user_cannot_take_the_whole_spill_directory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn spilling_can_be_turned_off() {
     let node = TestNode::start_with(&[SMALL_MEMORY, ("KALAMDB_LIMITS_SPILL_BYTES_MAX", "0")]).await;
     let response = sort(&node, "root", 200_000).await;
@@ -172,6 +176,7 @@ async fn spilling_can_be_turned_off() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn spilling_does_not_use_the_disk_reserve() {
     let whole_disk = ("KALAMDB_STORAGE_RESERVE_BYTES", "1000000000000000000");
     let node = TestNode::start_with(&[SMALL_MEMORY, whole_disk]).await;

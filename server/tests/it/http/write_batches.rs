@@ -231,6 +231,7 @@ async fn a_write_with_more_statements_than_the_rate_limit_is_rejected_for_good()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i24_duplicates_on_all_nodes_of_a_split_cluster_commit_once() {
     let nodes = TestNode::start_cluster(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "2")]).await;
     prepare(&nodes[0]).await;

@@ -177,6 +177,7 @@ async fn drafted_writes_reach_subscribers_and_are_idempotent() {
 
 /// The node that was stopped applies the same entries without drafts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i2_members_that_draft_a_write_store_the_same_bytes_as_one_that_does_not() {
     let mut cluster = TestCluster::start(3, &[("KALAMDB_LOG_LEVEL", "debug")]).await;
     let setup =

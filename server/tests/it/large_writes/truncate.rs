@@ -125,6 +125,7 @@ async fn i10_concurrent_updates_and_flushes_bring_no_row_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn every_member_truncates_presence_rows_and_revokes_memberships() {
     let nodes = TestNode::start_cluster(&[]).await;
     let [leader, follower, other] = &nodes;

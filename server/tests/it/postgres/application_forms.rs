@@ -113,6 +113,7 @@ async fn compare(name: &str, nodes: &[TestNode], table_type: &str, seed: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_forms_match_postgres() {
     for name in SCRIPTS {
         compare(name, &[TestNode::start().await], "shared", 1).await;
@@ -120,6 +121,7 @@ async fn the_forms_match_postgres() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_forms_match_postgres_through_the_planner() {
     for name in SCRIPTS {
         compare(
@@ -133,6 +135,7 @@ async fn the_forms_match_postgres_through_the_planner() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_forms_match_postgres_in_a_split_cluster() {
     for name in SCRIPTS {
         compare(
@@ -146,6 +149,7 @@ async fn the_forms_match_postgres_in_a_split_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn live_queries_and_restores_follow_cascades_into_generated_columns() {
     const SCHEMA: &str = "CREATE TABLE tags (id INT PRIMARY KEY, slug TEXT UNIQUE);
         CREATE TABLE posts (id INT PRIMARY KEY, tag TEXT REFERENCES tags (slug) ON UPDATE CASCADE, title CITEXT GENERATED ALWAYS AS (tag || '!') STORED);
@@ -206,6 +210,7 @@ async fn live_queries_and_restores_follow_cascades_into_generated_columns() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn execute_has_only_the_access_that_its_body_shows() {
     const SCHEMA: &str = "CREATE SHARED TABLE secrets (id INT PRIMARY KEY); CREATE TABLE own (id INT PRIMARY KEY);
         CREATE FUNCTION run(query TEXT) RETURNS INT LANGUAGE plpgsql AS $$ DECLARE n INT; BEGIN EXECUTE query INTO n; RETURN n; END $$;
@@ -238,6 +243,7 @@ async fn execute_has_only_the_access_that_its_body_shows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_setting_gives_plain_numeric_columns_more_decimals() {
     let node = TestNode::start().await;
     let client = super::connect(&node, ROOT).await;

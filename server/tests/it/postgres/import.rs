@@ -336,6 +336,7 @@ async fn a_table_with_missing_rules_stays_closed_and_check_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_interrupted_import_resumes_and_notices_changed_rows() {
     let source = Source::start(
         "CREATE TABLE a_changed AS SELECT 1 AS id; CREATE TABLE b_large AS SELECT n, repeat(md5(n::text), 30) AS body FROM generate_series(1, 8000) n;

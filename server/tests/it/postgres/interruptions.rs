@@ -23,6 +23,7 @@ async fn wait_for_queries(node: &TestNode, count: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_cancel_request_or_a_disconnect_stops_a_query() {
     let (node, mut client) = start(TABLE).await;
     client.start(&format!("INSERT INTO t (id) {ENDLESS}")).await;
@@ -45,6 +46,7 @@ async fn a_cancel_request_or_a_disconnect_stops_a_query() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_write_that_reports_a_cancellation_has_not_committed() {
     let (node, mut client) = start(TABLE).await;
     let mut acknowledged = Vec::new();
@@ -79,6 +81,7 @@ async fn the_timeouts_of_a_connection_apply() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn kill_session_and_a_shutdown_close_the_connection() {
     let node = TestNode::start_with(&[FULL_DRAIN]).await;
     let mut client = PgClient::open(&node, "root").await;

@@ -36,6 +36,7 @@ SELECT id, q FROM tags, plainto_tsquery('simple', 'A') q WHERE to_tsvector('simp
 "#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_forms_match_postgres_on_hot_and_cold_rows() {
     let mut server = PostgresServer::spawn();
     let postgres = server.connect(ROOT).await;

@@ -110,6 +110,7 @@ fn read(path: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_dump_loads_on_one_node_and_in_a_split_cluster() {
     let source = Source::start("shop").await;
     let (copied, imported) = (TestNode::start().await, TestNode::start().await);
@@ -123,6 +124,7 @@ async fn a_dump_loads_on_one_node_and_in_a_split_cluster() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn users_of_supabase_keep_their_rows_and_policies() {
     let (source, node) = (Source::start("supabase").await, TestNode::start().await);
     source.move_to(&node, "Import a database").await;

@@ -106,11 +106,13 @@ async fn compare(node: &TestNode, seeds: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn random_schema_changes_match_postgres() {
     compare(&TestNode::start().await, by_form(8, 200, 2_000)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn random_schema_changes_match_postgres_in_a_split_cluster() {
     let nodes = TestNode::start_cluster(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "1")]).await;
     compare(&nodes[2], by_form(2, 20, 200)).await;

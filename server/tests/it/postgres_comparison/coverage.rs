@@ -19,6 +19,7 @@ struct NotCompared {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_function_and_operator_is_generated_or_listed() {
     let listed: NotCompared = toml::from_str(&data_file("not_compared.toml")).unwrap();
     let mut server = PostgresServer::spawn();

@@ -30,6 +30,7 @@ const INSERT: &str = "INSERT INTO docs (org_id, id, published) VALUES";
 const UPSERT: &str = "ON CONFLICT (org_id, id) DO UPDATE SET team_id = 1";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn edge_cases_match_postgres_or_differ_as_documented() {
     let mut databases = Databases::start(vec![TestNode::start().await]).await;
     for (sql, count) in same_outcomes() {

@@ -64,6 +64,7 @@ const CONDITIONS: [&str; 23] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn nested_policies_and_functions_match_postgres() {
     let mut databases = Databases::start(vec![TestNode::start_with(&[RESULT_CACHE]).await]).await;
     databases

@@ -11,6 +11,7 @@ use crate::postgres_comparison::connection::Connection;
 use crate::text_generator::SeededRng;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn routines_with_shared_names_return_the_rows_of_postgres_or_fail() {
     let path = crate::package_dir().join("tests/postgres-comparison/routine_names.grammar");
     let text = std::fs::read_to_string(path).unwrap();

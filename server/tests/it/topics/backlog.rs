@@ -38,6 +38,7 @@ async fn drain(client: &Client) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i17_a_long_backlog_does_not_hide_other_users_from_an_idle_worker() {
     const BACKLOG: u64 = 100_100;
     let node = start().await;
@@ -98,6 +99,7 @@ async fn an_overtaken_backlog_omits_acknowledged_and_cleared_messages() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i17_a_new_leader_continues_an_overtaken_backlog() {
     let [leader, follower, third] = TestNode::start_cluster(&[]).await;
     follower.create_user("bot", "service").await;

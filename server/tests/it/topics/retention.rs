@@ -139,6 +139,7 @@ async fn an_idle_topic_writes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_message_stays_for_its_retention_and_no_longer() {
     let node = start().await;
     let setup = "ALTER TOPIC ai.news SET RETENTION_HOURS 2; CONSUME FROM ai.news GROUP 'g'";

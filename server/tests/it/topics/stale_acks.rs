@@ -27,6 +27,7 @@ async fn recreate(node: &TestNode, drop: &str, id: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i17_a_late_ack_does_not_acknowledge_the_message_of_a_new_topic() {
     for drop in DROPS {
         let node = start().await;

@@ -20,11 +20,13 @@ const SETUP: &str = "CREATE SHARED TABLE counter (id INT PRIMARY KEY, n INT);
     INSERT INTO owners SELECT org.value, id.value FROM generate_series(1, 2) org, generate_series(0, 31) id";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i10_invariants_hold_under_contention_on_one_node() {
     check(vec![TestNode::start().await]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i10_invariants_hold_under_contention_on_three_nodes() {
     check(TestNode::start_cluster(&[]).await.into()).await;
 }

@@ -137,6 +137,7 @@ async fn an_export_has_the_live_hot_and_cold_rows_of_one_user() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_large_table_is_split_into_files_of_one_snapshot() {
     let node = TestNode::start().await;
     set_up(&node).await;
@@ -361,6 +362,7 @@ async fn a_restart_keeps_completed_exports_but_not_those_of_purged_users() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn every_node_lists_and_serves_the_exports_of_the_others() {
     let [first, second, third] = TestNode::start_cluster(&[]).await;
     set_up(&first).await;

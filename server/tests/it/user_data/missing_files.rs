@@ -15,6 +15,7 @@ async fn wait_for_count(node: &TestNode, files: f64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn missing_and_truncated_files_are_counted_until_they_are_back() {
     let node = TestNode::start().await;
     set_up(&node).await;

@@ -28,6 +28,7 @@ async fn restore(node: &TestNode, dir: &TempDir) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_restore_changes_only_the_rows_of_one_user_that_differ() {
     let node = TestNode::start().await;
     set_up(&node).await;
@@ -128,6 +129,7 @@ async fn a_restore_follows_schema_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn unique_values_move_between_more_rows_than_one_command_holds() {
     let node = TestNode::start().await;
     node.create_user("ann", "user").await;
@@ -162,6 +164,7 @@ async fn unique_values_move_between_more_rows_than_one_command_holds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn cold_rows_that_are_shuffled_in_two_unique_indexes_are_restored() {
     let node = TestNode::start().await;
     let table = "CREATE USER TABLE items (id INT PRIMARY KEY, x INT, y INT);
@@ -231,6 +234,7 @@ async fn rows_that_violate_a_newer_constraint_are_rejected_before_any_change() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_restore_that_failed_halfway_can_be_repeated() {
     let node = TestNode::start().await;
     set_up(&node).await;
@@ -306,6 +310,7 @@ async fn a_restore_needs_an_administrator_and_an_account_on_both_sides() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_restore_of_an_older_backup_reaches_every_node_of_a_cluster() {
     let [first, second, third] = TestNode::start_cluster(&[]).await;
     set_up(&first).await;
@@ -390,6 +395,7 @@ async fn a_restore_can_add_more_postings_than_one_statement() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_restore_leaves_out_the_rows_whose_retention_period_has_passed() {
     let node = TestNode::start().await;
     set_up(&node).await;

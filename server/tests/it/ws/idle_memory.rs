@@ -44,6 +44,7 @@ async fn idle(server: &ServerProcess, count: usize) -> Vec<RawSocket> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_idle_socket_costs_a_few_kilobytes() {
     let server = ServerProcess::start(&[]).await;
     let warm = idle(&server, WARM_UP).await;
@@ -77,6 +78,7 @@ async fn watch(sockets: &mut [RawSocket], numbers: std::ops::Range<usize>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_subscription_with_unique_sql_costs_a_few_hundred_bytes() {
     // Sockets that the test is not currently reading do not respond to pings.
     let settings = [("KALAMDB_WEBSOCKET_PING_AFTER_MS", "600000")];

@@ -58,6 +58,7 @@ async fn a_purged_account_leaves_neither_subject_nor_keys() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn keys_are_bounded() {
     let engine = engine();
     let ann = account(&engine, "ann", "1").await.unwrap();

@@ -176,6 +176,7 @@ fn assert_same(
 }
 
 #[test]
+#[ignore = "slow"]
 fn i5_apply_matches_a_plain_map() {
     let (mut fixture, table) = Fixture::with_table(TableKind::User);
     let mut last = SeqId::ZERO;

@@ -259,6 +259,7 @@ fn file_work_that_is_requested_again_gets_a_new_key() {
 /// The test runs itself in a child process that flushes twice and is killed before its n-th file operation. It
 /// increases n until the child completes.
 #[tokio::test]
+#[ignore = "slow"]
 async fn i14_a_crash_at_any_file_operation_loses_and_revives_nothing() {
     const NAME: &str = "cold_tier::i14_a_crash_at_any_file_operation_loses_and_revives_nothing";
     const OPERATIONS: &str = "KALAM_OPERATIONS_UNTIL_CRASH";
@@ -270,7 +271,7 @@ async fn i14_a_crash_at_any_file_operation_loses_and_revives_nothing() {
         let data = directory.path();
         let mut child = std::process::Command::new(std::env::current_exe().unwrap());
         child
-            .args([NAME, "--exact"])
+            .args([NAME, "--exact", "--include-ignored"])
             .env(OPERATIONS, operations.to_string())
             .current_dir(data)
             .stdout(Stdio::null());

@@ -85,7 +85,7 @@ async fn i12_after_a_failed_commit_nothing_is_accepted_and_nothing_acknowledged_
     let dir = tempfile::tempdir().unwrap();
     let name = "commit_failure::i12_after_a_failed_commit_nothing_is_accepted_and_nothing_acknowledged_is_lost";
     let output = Command::new(std::env::current_exe().unwrap())
-        .args([name, "--exact", "--nocapture"])
+        .args([name, "--exact", "--include-ignored", "--nocapture"])
         .env(CHILD_DIR, dir.path())
         .output()
         .unwrap();

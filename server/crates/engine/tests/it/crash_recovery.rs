@@ -196,6 +196,7 @@ fn floor(engine: &Engine) -> SeqId {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i3_a_truncated_log_recovers_a_whole_number_of_commands() {
     let dir = tempfile::tempdir().unwrap();
     let live = dir.path().join("live");

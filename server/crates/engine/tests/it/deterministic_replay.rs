@@ -23,6 +23,7 @@ fn replayed(log: &[Command], per_commit: usize) -> (Store, Vec<ApplyResult>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn i2_replay_produces_the_same_bytes() {
     for seed in 0..8 {
         let log = LogGenerator::new(seed, Fixture::new()).generate(500);

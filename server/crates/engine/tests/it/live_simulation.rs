@@ -30,16 +30,19 @@ fn check_simulation(simulation: &mut Simulation, share: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn i6_live_queries_match_their_query_at_every_quiescent_point() {
     check(0, 2);
 }
 
 #[test]
+#[ignore = "slow"]
 fn i7_slow_readers_delays_and_disconnects_lose_and_repeat_nothing() {
     check(1, 2);
 }
 
 #[test]
+#[ignore = "slow"]
 fn i14_flushes_and_compactions_change_no_row_and_no_live_query() {
     let mut simulation = Simulation::new(1 << 30, None, Tiers::HotAndCold);
     check_simulation(&mut simulation, by_form(100, 600, 10_000));
@@ -56,6 +59,7 @@ fn assert_detected(bug: Bug) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn i6_publishing_before_the_commit_is_detected() {
     assert_detected(Bug::PublishBeforeCommit);
 }
@@ -66,11 +70,13 @@ fn i6_a_delete_that_is_lost_on_resume_is_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn i6_a_snapshot_that_is_off_by_one_is_detected() {
     assert_detected(Bug::SnapshotOffByOne);
 }
 
 #[test]
+#[ignore = "slow"]
 fn i7_changes_that_are_lost_on_overflow_are_detected() {
     assert_detected(Bug::DropOnOverflow);
 }

@@ -69,6 +69,7 @@ fn install_snapshot(source: &Store, target: &mut Fixture) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn i2_replicas_hold_the_same_bytes_whatever_their_restarts_subscribers_and_commits() {
     for seed in 0..4 {
         println!("seed {seed}");

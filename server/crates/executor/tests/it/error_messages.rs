@@ -61,6 +61,7 @@ fn assert_no_internals(errors: &[(&str, ServerError)]) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn rejected_postgresql_statements_show_no_internals() {
     let db = shop().await;
     let created = Regex::new(r"(?i)create table (?:if not exists )?(\w+)").unwrap();
@@ -80,6 +81,7 @@ async fn rejected_postgresql_statements_show_no_internals() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn common_mistakes_show_no_internals() {
     let db = shop().await;
     let mut errors = Vec::new();

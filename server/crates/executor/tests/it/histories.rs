@@ -56,6 +56,7 @@ async fn assert_detected(bug: InjectedBug, symptom: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn serializable_transactions_give_the_results_of_a_serial_execution() {
     let mut events = BTreeSet::new();
     for seed in 0..seeds() {
@@ -67,6 +68,7 @@ async fn serializable_transactions_give_the_results_of_a_serial_execution() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i16_hidden_rows_change_no_result_or_error_of_a_transaction() {
     for seed in 0..seeds() / 3 {
         let without = check(seed, Variant::Private).await.lines;

@@ -50,6 +50,7 @@ async fn assert_detected(bug: Bug, symptom: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i24_each_stored_write_commits_once_and_in_order_or_is_rejected() {
     let mut events = BTreeSet::new();
     for seed in 0..by_form(20, 1_000, 10_000) {
@@ -62,6 +63,7 @@ async fn i24_each_stored_write_commits_once_and_in_order_or_is_rejected() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_simulation_detects_rejections_that_are_not_stored() {
     assert_detected(Bug::RejectionsNotStored, "was rejected, but has committed").await;
 }

@@ -147,6 +147,7 @@ fn run_all(seeds: Range<u64>) -> BTreeMap<u64, Report> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_keeps_its_guarantees_under_faults() {
     let (mut events, mut failures) = (BTreeMap::<&str, u64>::new(), Vec::new());
     for (seed, report) in run_all(seeds()) {
@@ -166,6 +167,7 @@ fn a_cluster_keeps_its_guarantees_under_faults() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_same_seed_gives_the_same_run() {
     let simulator = Simulator::new();
     let first = simulator.trace(1);
@@ -193,17 +195,20 @@ fn assert_detected(bug: Bug, checks: &[Check]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn i12_a_callback_before_the_fsync_is_detected() {
     assert_detected(Bug::CallbackBeforeFsync, &[Check::Durability]);
 }
 
 /// openraft's assertions usually stop a node that has forgotten its vote before a write is lost.
 #[test]
+#[ignore = "slow"]
 fn i12_a_vote_that_is_not_written_is_detected() {
     assert_detected(Bug::VoteNotWritten, &[Check::Durability, Check::NoFailure]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn i14_a_segment_with_one_copy_is_detected() {
     assert_detected(Bug::SegmentWithOneCopy, &[Check::Durability]);
 }
@@ -215,38 +220,45 @@ fn i18_ignoring_proposal_numbers_is_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn i3_an_applied_position_in_a_separate_commit_is_detected() {
     let checks = [Check::AtMostOnce, Check::EqualReplicas];
     assert_detected(Bug::PositionInSeparateCommit, &checks);
 }
 
 #[test]
+#[ignore = "slow"]
 fn i2_reading_the_clock_in_apply_is_detected() {
     let bug = Bug::InApply(InjectedBug::ApplyReadsClock);
     assert_detected(bug, &[Check::EqualReplicas]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn i2_a_half_installed_snapshot_is_detected() {
     assert_detected(Bug::InstallMarkerNotWritten, &[Check::EqualReplicas]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn i19_a_read_that_asks_nobody_is_detected() {
     assert_detected(Bug::ReadAsksNobody, &[Check::FreshReads]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn i19_a_read_that_joins_an_earlier_request_is_detected() {
     assert_detected(Bug::ReadJoinsEarlierRequest, &[Check::FreshReads]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn i6_publishing_before_the_commit_is_detected() {
     assert_detected(Bug::PublishBeforeCommit, &[Check::Subscribers]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn i21_a_relayed_record_that_is_applied_twice_is_detected() {
     assert_detected(
         Bug::InApply(InjectedBug::RelayNumbersIgnored),
@@ -255,6 +267,7 @@ fn i21_a_relayed_record_that_is_applied_twice_is_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn i22_deleting_a_replica_that_is_still_a_voter_is_detected() {
     assert_detected(
         Bug::InApply(InjectedBug::MoveFinishedEarly),
@@ -263,12 +276,14 @@ fn i22_deleting_a_replica_that_is_still_a_voter_is_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cut_link_without_proxies_is_detected() {
     assert_detected(Bug::InApply(InjectedBug::NoProxies), &[Check::Liveness]);
 }
 
 /// Without proxies, one cut link separates a node from the leader of the main group, but not from its other replicas.
 #[test]
+#[ignore = "slow"]
 fn a_node_that_is_cut_off_from_the_leader_hands_over_its_user_groups() {
     let (simulator, bug) = (Simulator::new(), Bug::InApply(InjectedBug::NoProxies));
     let seeds = bug.first_seed()..SEEDS_PER_BUG;

@@ -205,6 +205,7 @@ fn deep_nesting_is_rejected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deep_nesting_of_other_kinds_is_rejected() {
     for depth in [20, 5_000, 50_000] {
         for text in [

@@ -114,7 +114,7 @@ fn comments_have_no_planning_references() {
     check(&violations);
 }
 
-/// `make test-long` runs the ignored tests.
+/// `make test-slow` runs the ignored tests.
 #[test]
 fn no_test_is_ignored_without_a_reason() {
     let attribute = concat!("#[", "ignore]");

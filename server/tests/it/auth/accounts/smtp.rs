@@ -48,6 +48,7 @@ async fn wait_for_log(server: &ServerProcess, text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn mail_needs_a_trusted_server_and_stays_out_of_the_log() {
     let (files, address) = (Certificates::new(), unused_address());
     let _smtp = start_smtp(&files, &address).await;

@@ -46,6 +46,7 @@ async fn flush(node: &ClusterProcess) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i14_a_failover_at_each_step_of_a_flush_leaves_no_missing_or_orphaned_file() {
     let (bucket, mut cluster) = (
         MockBucket::start().await,

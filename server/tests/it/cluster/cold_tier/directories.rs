@@ -56,6 +56,7 @@ fn unblock_storage(node: &ClusterProcess) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i14_a_follower_serves_cold_rows_and_a_wiped_volume_is_refilled() {
     let mut cluster = TestCluster::start(3, NO_CACHE).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
@@ -270,6 +271,7 @@ async fn new_nodes_vote_only_when_they_have_the_files_of_a_former_single_node() 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn new_nodes_of_a_split_cluster_count_as_voters_only_when_they_vote_in_every_group() {
     check_new_voters(&[NO_CACHE, &[("KALAMDB_CLUSTER_INITIAL_GROUPS", "4")]].concat()).await;
 }

@@ -39,6 +39,7 @@ async fn wait_until_erased(node: &ClusterProcess) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn no_disk_holds_a_purged_users_data_including_that_of_a_node_that_was_down() {
     let bucket = MockBucket::start().await;
     let mut cluster = TestCluster::start(3, &[("KALAMDB_RETENTION_USER_DAYS", "0")]).await;

@@ -53,6 +53,7 @@ async fn wait_until_served(cluster: &TestCluster, witnesses: &BTreeMap<u64, Witn
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_cluster_survives_a_zone_outage_and_then_the_loss_of_two_nodes() {
     let (peers, groups) = ([(); 6].map(|()| unused_address()), groups().to_string());
     let nodes = peers
@@ -110,6 +111,7 @@ async fn a_cluster_survives_a_zone_outage_and_then_the_loss_of_two_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_cluster_with_five_replicas_survives_two_failures_at_once() {
     let mut cluster = TestCluster::start(
         5,

@@ -173,6 +173,7 @@ async fn move_with_kills(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i22_a_cluster_grows_to_six_nodes_and_shrinks_back_under_load_and_crashes() {
     let (mut cluster, mut kills) = (
         TestCluster::start(

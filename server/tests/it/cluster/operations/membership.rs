@@ -34,6 +34,7 @@ async fn assert_exits_as_removed(mut node: ClusterProcess) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i12_a_single_node_grows_to_five_nodes_and_shrinks_to_three_under_load() {
     let mut first = single_node();
     first.start().await;
@@ -81,6 +82,7 @@ async fn i12_a_single_node_grows_to_five_nodes_and_shrinks_to_three_under_load()
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i12_a_dead_leader_is_replaced_and_cannot_return() {
     let mut cluster = TestCluster::start(3, &[]).await;
     cluster[0].sql_ok(CREATE).await;

@@ -100,6 +100,7 @@ async fn only_a_node_with_data_may_be_listed_alone_and_it_may_not_join() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_member_starts_only_with_its_own_directory_and_settings() {
     let mut cluster = TestCluster::start(3, &[]).await;
     cluster[0].sql_ok(CREATE).await;

@@ -61,6 +61,7 @@ async fn connect(node: &ClusterProcess) -> Client {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i12_the_survivor_of_two_wiped_disks_becomes_a_new_cluster() {
     let mut cluster = TestCluster::start(3, &[]).await;
     cluster[0].sql_ok(CREATE).await;

@@ -32,6 +32,7 @@ async fn assert_has_rows(node: &ClusterProcess, rows: u32) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i12_a_node_returns_through_a_snapshot_although_it_is_killed_while_installing() {
     let mut cluster = TestCluster::start(3, &[]).await;
     cluster[0].sql_ok(CREATE).await;

@@ -57,6 +57,7 @@ async fn error_code(node: &ClusterProcess, sql: &str) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn transactions_across_groups_are_counted_before_the_split_and_rejected_after_it() {
     let cluster = filled_cluster().await;
     let node = &cluster[cluster.follower().await];
@@ -121,6 +122,7 @@ async fn a_cluster_is_split_once_and_needs_separate_directories() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i21_jobs_reach_every_group_and_a_single_node_gets_all_of_them_back() {
     let mut cluster = filled_cluster().await;
     let node = &cluster[cluster.follower().await];
@@ -167,6 +169,7 @@ async fn i21_jobs_reach_every_group_and_a_single_node_gets_all_of_them_back() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_node_that_misses_the_split_and_a_new_node_get_every_group() {
     let mut cluster = filled_cluster().await;
     let index = cluster.follower().await;

@@ -4,6 +4,7 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i11_each_feature_of_format_21_upgrades_the_database() {
     for (statement, version) in [
         ("ALTER TABLE t ADD FOREIGN KEY (id) REFERENCES t", 20),

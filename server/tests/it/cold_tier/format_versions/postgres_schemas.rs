@@ -3,6 +3,7 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i11_each_feature_of_format_17_upgrades_the_database() {
     for (sql, version) in [
         ("CREATE INDEX ON s (name)", 16),

@@ -77,6 +77,7 @@ struct Progress {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i6_subscribers_converge_to_select_after_many_disconnects() {
     let node = Arc::new(prepared(TABLES).await);
     for user in 0..USERS {

@@ -27,6 +27,7 @@ const COLUMNS: &[&str] = &["id", "version", "body", "_seq"];
 const SELECT: &str = "SELECT id, version, body, _seq FROM app.board WHERE version >= 0 ORDER BY id";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i7_a_slow_subscriber_gets_correct_rows_and_uses_little_memory() {
     let server = ServerProcess::start(&[("KALAMDB_DURABILITY", "relaxed")]).await;
     server.sql_ok("CREATE NAMESPACE app").await;

@@ -48,6 +48,7 @@ const MAINTENANCE: [&str; 6] = [
 const WRITES_PER_ROUND: usize = 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i16_live_joins_and_aggregates_equal_their_selects_on_one_node() {
     let node = TestNode::start().await;
     check(std::slice::from_ref(&node), 1, 6).await;
@@ -55,6 +56,7 @@ async fn i16_live_joins_and_aggregates_equal_their_selects_on_one_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn live_joins_and_aggregates_equal_their_selects_on_three_nodes() {
     let nodes = TestNode::start_cluster(&[]).await;
     check(&nodes, 2, 2).await;

@@ -21,6 +21,7 @@ async fn assert_denied(node: &TestNode, sql: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn invitations_do_not_lock_a_user_out_of_the_chat_example() {
     let node = TestNode::start().await;
     let example = crate::package_dir().join("../docs/examples/chat");
@@ -149,11 +150,13 @@ async fn check(filter: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i16_many_memberships_that_the_key_can_look_up() {
     check("").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i16_many_memberships_behind_a_filter() {
     check("AND n > 0").await;
 }

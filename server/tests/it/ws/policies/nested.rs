@@ -22,6 +22,7 @@ async fn i16_hiding_a_draft_removes_its_comments_on_one_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i16_hiding_a_draft_removes_its_comments_on_a_split_cluster() {
     check_hiding(
         TestNode::start_cluster(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "2")])

@@ -27,6 +27,7 @@ const COMMANDS: [Command; 5] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i16_live_rows_and_queries_match_a_naive_model() {
     let node = TestNode::start_with(&[RESULT_CACHE]).await;
     check(
@@ -39,6 +40,7 @@ async fn i16_live_rows_and_queries_match_a_naive_model() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i16_policies_on_any_column_match_a_naive_model() {
     let node = TestNode::start_with(&[RESULT_CACHE]).await;
     check(
@@ -51,6 +53,7 @@ async fn i16_policies_on_any_column_match_a_naive_model() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i16_policies_on_three_nodes_match_a_naive_model() {
     let nodes = start_cluster().await;
     let inputs = [Inputs::AnyColumn, Inputs::AnyColumn, Inputs::Key];

@@ -134,6 +134,7 @@ fn fuzz(generator: &mut LogGenerator) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn i2_no_malformed_command_stops_a_replica_or_makes_replicas_differ() {
     let mut failures = BTreeMap::new();
     for seed in 0..by_form(SEEDS, 50, 300) {

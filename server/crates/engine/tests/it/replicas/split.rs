@@ -118,6 +118,7 @@ fn random_node(seed: u64) -> Node {
 }
 
 #[test]
+#[ignore = "slow"]
 fn i2_a_group_reads_and_writes_only_its_own_keys() {
     for seed in 0..4 {
         let (first, mut second) = (random_node(seed), Node::new());

@@ -35,6 +35,7 @@ async fn on_both(db: &Db, sql: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i14_a_lookup_finds_the_same_rows_in_any_page() {
     let (db, mut random) = (Db::on_disk(), Random::new(1));
     on_both(&db, CREATE).await;

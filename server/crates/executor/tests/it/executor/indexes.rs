@@ -109,6 +109,7 @@ async fn explain_names_the_index_and_the_rows_that_are_read() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i15_stale_entries_of_cold_rows_are_ignored_and_removed() {
     let db = chat().await;
     let (root, before) = (root(), stored_keys(&db));

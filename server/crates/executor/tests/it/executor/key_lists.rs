@@ -6,6 +6,7 @@ use crate::support::database::Db;
 use crate::support::requests::root;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn thousands_of_keys_are_looked_up_without_a_scan() {
     let (db, root) = (Db::open(), root());
     let table = "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t SELECT value, value FROM range(6000)";

@@ -129,6 +129,7 @@ async fn i13_sql_text_has_a_limit() {
 
 /// A key lookup evaluates its filter on the server's threads. An expensive filter moves to the query threads.
 #[tokio::test]
+#[ignore = "slow"]
 async fn expensive_filters_return_the_same_rows_in_a_key_lookup() {
     let db = limited(Limits::default()).await;
     let root = root();
@@ -244,6 +245,7 @@ async fn i13_a_write_stops_at_the_first_row_over_the_limit() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i13_function_results_count_towards_the_memory_limit() {
     let db = limited(Limits {
         query_memory_bytes: 32 << 20,
@@ -306,6 +308,7 @@ async fn i13_repeated_matches_of_a_joined_write_take_no_memory() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i13_responses_count_as_memory_until_they_are_sent() {
     let db = limited(Limits {
         query_memory_bytes: 4 << 20,
@@ -346,6 +349,7 @@ async fn i13_responses_count_as_memory_until_they_are_sent() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn copying_functions_accept_batches_of_any_size() {
     let db = limited(Limits::default()).await;
     let root = root();
@@ -442,6 +446,7 @@ async fn i13_an_unread_stream_ends_with_an_error() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn repeatedly_referenced_views_are_resolved_once() {
     let db = Db::open();
     let root = root();
@@ -468,6 +473,7 @@ async fn repeatedly_referenced_views_are_resolved_once() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn tables_in_views_and_ctes_count_towards_the_table_limit() {
     let db = limited(Limits::default()).await;
     let root = root();

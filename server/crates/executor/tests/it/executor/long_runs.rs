@@ -23,6 +23,7 @@ async fn fill(db: &Db, lists: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_query_that_the_planner_cannot_run_has_no_row_limit() {
     let (db, lists) = (Db::on_disk(), short_or_long(1_000, 20_000));
     fill(&db, lists).await;

@@ -181,6 +181,7 @@ async fn rows_read(db: &Db, caller: &Caller, sql: &str) -> Option<usize> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i16_the_rows_that_are_read_do_not_depend_on_other_rooms_or_on_the_tier() {
     let db = chat().await;
     let planner = db.with_direct_rows(0);

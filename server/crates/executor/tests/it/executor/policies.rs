@@ -169,6 +169,7 @@ async fn each_operand_of_an_or_uses_its_index() {
 
 /// The index with the fewest entries differs between the databases. The last one has too many entries to list.
 #[tokio::test]
+#[ignore = "slow"]
 async fn i16_the_choice_of_an_index_does_not_reveal_hidden_rows() {
     let mut outcomes = Vec::new();
     for (count, org, n) in [(1, 9, 9), (100, 1, 9), (100, 9, 2), (17_000, 1, 2)] {

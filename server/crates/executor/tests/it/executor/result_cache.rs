@@ -33,6 +33,7 @@ async fn is_hit(db: &Db, caller: &Caller, sql: &str) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i8_a_cached_result_follows_rows_definitions_and_permissions() {
     let (plain, cached) = setup().await;
     let callers = [

@@ -175,6 +175,7 @@ async fn write_randomly(db: &Db, random: &mut Random) {
 
 /// The planner does not use cached keys, and so is the reference.
 #[tokio::test]
+#[ignore = "slow"]
 async fn i4_random_histories_give_the_rows_of_each_snapshot() {
     let is_long = std::env::var("KALAMDB_LONG_TESTS").is_ok_and(|value| value != "0");
     for seed in 0..if is_long { 40 } else { 1 } {

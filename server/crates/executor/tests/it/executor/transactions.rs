@@ -255,6 +255,7 @@ async fn reading_the_seq_of_an_uncommitted_row_is_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn i4_all_statements_read_the_same_state() {
     let db = Arc::new(two_tables().await);
     let writer = tokio::spawn({

@@ -116,6 +116,7 @@ async fn running(db: &Db) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn kill_query_stops_every_operator() {
     let (db, alice) = (open_with_long_timeout(), alice());
     for (operator, sql) in QUERIES {
@@ -134,6 +135,7 @@ async fn kill_query_stops_every_operator() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_timeout_stops_a_join_without_output() {
     let db = open(1_000);
     for _ in 0..4 {

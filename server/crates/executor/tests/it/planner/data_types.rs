@@ -183,6 +183,7 @@ async fn times_are_compared_beyond_the_year_2262() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn scalar_subqueries_return_every_type() {
     let db = table_with_every_type().await;
     let root = caller("root", Role::System);

@@ -173,6 +173,7 @@ async fn a_cte_can_have_the_name_of_a_table() {
 
 /// Each nested view is resolved once, regardless of the nesting depth.
 #[tokio::test]
+#[ignore = "slow"]
 async fn views_can_be_joined_by_the_names_of_their_columns() {
     let db = staff().await;
     let root = caller("root", Role::System);
@@ -253,6 +254,7 @@ async fn conditions_without_columns_filter_the_row_of_an_aggregate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_join_keeps_its_smaller_input_in_memory() {
     let db = Db::with_limits(kalam_executor::Limits {
         query_memory_bytes: 32 << 20,

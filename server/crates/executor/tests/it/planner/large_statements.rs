@@ -93,6 +93,7 @@ async fn long_lists_of_keys_keep_their_order_and_equality() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn many_functions_share_a_window() {
     let db = open().await;
     let sums = list(70, "(sum(id + #) OVER (PARTITION BY c39))::INT", ", ");
@@ -102,6 +103,7 @@ async fn many_functions_share_a_window() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_large_join_keeps_its_conditions() {
     let db = open().await;
     let (tables, conditions) = (list(40, "t t#", ", "), list(40, "t#.id = t.id", " AND "));
@@ -126,6 +128,7 @@ async fn many_joins_use_the_same_column() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn statements_that_need_too_many_copies_are_rejected() {
     let db = open().await;
     let wide = format!("(SELECT {}) w", list(1_000, "1 AS c#", ", "));

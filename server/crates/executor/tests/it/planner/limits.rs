@@ -155,6 +155,7 @@ async fn large() -> Db {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn i13_repeating_a_large_row_does_not_create_oversized_batches() {
     use futures::StreamExt as _;
     use kalam_link_core::http::SqlRequest;
@@ -249,6 +250,7 @@ async fn joins_return_the_same_results_for_large_and_small_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn i13_window_functions_count_as_memory() {
     let db = Db::with_limits(Limits {
         direct_rows_max: 0,

@@ -521,6 +521,7 @@ fn order(rng: &mut SeededRng) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn live_queries_match_datafusion_or_are_rejected() {
     let Fixture {
         db,

@@ -284,6 +284,7 @@ async fn a_transaction_searches_its_own_writes_to_cold_rows() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn terms_with_more_postings_than_the_sample_are_complete() {
     let dbs = open();
     create(&dbs[0], "t").await;
