@@ -32,7 +32,9 @@ pub(super) use self::add::replace_foreign_key_index;
 pub(super) use self::column_changes::{check_drop_column, follow_column_changes};
 use self::names::Names;
 pub(super) use self::new_column::add_to_column;
-pub(super) use self::remove::{check_unreferenced, drop_from_copy, release_column, release_tables};
+pub(super) use self::remove::{
+    check_unreferenced, drop_from_copy, release_column, release_references, release_tables,
+};
 pub(super) use self::rename::is_key_name;
 use super::alter_table::Outcome;
 use super::indexes::INDEXES_MAX;

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use kalam_engine::Table;
+use kalam_engine::Error::NeededByPolicy;
+use kalam_engine::{Catalog, Table};
+use kalam_model::{IndexDef, IndexOrigin, TableDef};
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::TYPE_CHANGE_HINT;
 use kalam_sql::parse::constraint::ConstraintChange;
-use kalam_sql::statement::AlterTable;
+use kalam_sql::statement::{AlterTable, IfExists};
 use kalam_statement::Error;
 
 use super::{
@@ -56,6 +58,11 @@ pub(super) async fn alter(
             AlterTable::Constraint(ConstraintChange::Drop {
                 name, if_exists, ..
             }) => constraints::drop_from_copy(&mut copy, name, *if_exists)?,
+            AlterTable::DropColumn {
+                name,
+                if_exists,
+                cascades: true,
+            } => copy = drop_with_dependents(env, copy, name, *if_exists)?,
             AlterTable::ModifyColumn {
                 name,
                 new_type,
@@ -97,8 +104,68 @@ pub(super) async fn alter(
             }
         }
     }
-    let new = constraints::add_to_copy(env, copy, &added)?;
-    rewrite::run(env, table, new, &conversions, description)
+    let (def, mut indexes) = constraints::add_to_copy(env, copy, &added)?;
+    keep_policy_indexes(&env.state.engine.catalog(), table, &def, &mut indexes)?;
+    rewrite::run(env, table, (def, indexes), &conversions, description)
         .await
         .map(Outcome::Altered)
+}
+
+/// Drops a column from a copy of a table, with the constraints, indexes and generated columns that use it.
+fn drop_with_dependents(
+    env: &StatementEnv<'_>,
+    mut copy: Table,
+    name: &str,
+    if_exists: IfExists,
+) -> Result<Table, Error> {
+    if let Some(at) = copy.def.column_index(name) {
+        let id = copy.def.columns[at].id;
+        let readers: Vec<String> = (copy.generated()?.iter())
+            .filter(|(_, expr)| expr.root.positions().contains(&at))
+            .map(|(position, _)| copy.def.columns[*position].name.clone())
+            .collect();
+        for reader in &readers {
+            copy = drop_with_dependents(env, copy, reader, IfExists::Fail)?;
+        }
+        let def = Arc::make_mut(&mut copy.def);
+        def.constraints
+            .retain(|one| !one.rule.columns().contains(&id));
+        copy.indexes.retain(|index| !index.has_column(id));
+    }
+    let change = AlterTable::DropColumn {
+        name: name.to_owned(),
+        if_exists,
+        cascades: false,
+    };
+    Ok(match plan_change(env, &copy, &change)? {
+        PlannedChange::Changed { def, .. } => redefined(copy, *def),
+        PlannedChange::Nothing(_) => copy,
+    })
+}
+
+/// Fails if a policy would lose the index that finds a user's rows. The index of a dropped foreign key stays instead.
+fn keep_policy_indexes(
+    catalog: &Catalog,
+    old: &Table,
+    new: &TableDef,
+    indexes: &mut Vec<IndexDef>,
+) -> Result<(), Error> {
+    for owner in catalog.tables() {
+        for policy in owner.def.each_policy() {
+            let queries = policy.member_queries().filter(|one| one.reads(&old.def));
+            for column in queries.filter_map(|one| one.user_column()) {
+                if new.primary_key.first() != Some(&column)
+                    && !indexes.iter().any(|index| index.starts_with(column))
+                    && let Some(lost) = old.indexes.iter().find(|index| index.starts_with(column))
+                {
+                    if lost.origin != IndexOrigin::ForeignKey || !lost.fits(new) {
+                        let (policy, table) = (policy.name.clone(), owner.def.id.clone());
+                        return Err(NeededByPolicy { policy, table }.into());
+                    }
+                    indexes.push(IndexDef::clone(lost));
+                }
+            }
+        }
+    }
+    Ok(())
 }

@@ -73,28 +73,41 @@ async fn with_rewrite(
         } = change
             && let Some(at) = table.def.column_index(name)
         {
-            constraints::release_column(env, &table, table.def.columns[at].id).await?;
+            constraints::release_references(env, &table, table.def.columns[at].id).await?;
         }
         if one_rewrite::can_include(env, &table, change)? {
             included.push(change);
             continue;
         }
-        // The change may reuse the name of a dropped constraint or column.
-        let frees_name = |earlier: &mut &AlterTable| match (*earlier, change) {
+        // The change may reuse the name of a dropped constraint or column. New columns keep their order.
+        let must_precede = |earlier: &mut &AlterTable| match (*earlier, change) {
             (AlterTable::DropColumn { name, .. }, AlterTable::AddColumn { column, .. }) => {
                 *name == column.name
             }
-            (earlier, _) => matches!(
-                earlier,
-                AlterTable::Constraint(ConstraintChange::Drop { .. })
-            ),
+            (AlterTable::AddColumn { column, .. }, AlterTable::AddColumn { .. }) => {
+                column.generation.is_none() && table.def.column_index(&column.name).is_none()
+            }
+            (earlier, _) => drops_constraint(earlier),
         };
-        for step in Vec::from_iter(included.extract_if(.., frees_name).chain([change])) {
+        for step in Vec::from_iter(included.extract_if(.., must_precede).chain([change])) {
             let table = tables::target_table(env, reference)?;
             Box::pin(super::alter(env, reference, &table, step)).await?;
         }
     }
-    one_rewrite::alter(env, &tables::target_table(env, reference)?, &included).await
+    let table = tables::target_table(env, reference)?;
+    if included.is_empty() {
+        return Ok(Outcome::Altered(table));
+    }
+    // As in PostgreSQL, a constraint that the statement drops does not prevent its other changes.
+    included.sort_by_key(|change| !drops_constraint(change));
+    one_rewrite::alter(env, &table, &included).await
+}
+
+const fn drops_constraint(change: &AlterTable) -> bool {
+    matches!(
+        change,
+        AlterTable::Constraint(ConstraintChange::Drop { .. })
+    )
 }
 
 /// Returns the changed copy, which keeps the table's schema version. Returns `None` if the changes take several commands.

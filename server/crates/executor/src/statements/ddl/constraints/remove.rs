@@ -72,13 +72,9 @@ pub(crate) async fn release_column(
     column: ColumnId,
 ) -> Result<(), Error> {
     let engine = &env.state.engine;
-    // DROP COLUMN rejects these columns, and must then have dropped nothing.
-    if table.def.is_key(column) || table.def.options.owner_column == Some(column) {
+    if !release_references(env, table, column).await? {
         return Ok(());
     }
-    let mut without = TableDef::clone(&table.def);
-    without.columns.retain(|one| one.id != column);
-    engine.check_policy_columns(&table.def, &without)?;
     while matching(engine, table.def.number, &|one| {
         one.rule.columns().contains(&column)
     })
@@ -89,7 +85,6 @@ pub(crate) async fn release_column(
         .iter()
         .filter(|index| index.has_column(column))
     {
-        release_index(env, index).await?;
         super::replace_foreign_key_index(env, index).await?;
         match engine.drop_index(index).await {
             Err(IndexNotFound(_)) => {}
@@ -97,6 +92,26 @@ pub(crate) async fn release_column(
         }
     }
     Ok(())
+}
+
+/// Drops the foreign keys that reference a column. Drops nothing and returns false if DROP COLUMN rejects the column.
+pub(crate) async fn release_references(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    column: ColumnId,
+) -> Result<bool, Error> {
+    if table.def.is_key(column) || table.def.options.owner_column == Some(column) {
+        return Ok(false);
+    }
+    let (engine, mut without) = (&env.state.engine, TableDef::clone(&table.def));
+    without.columns.retain(|one| one.id != column);
+    engine.check_policy_columns(&table.def, &without)?;
+    for index in &table.indexes {
+        if index.has_column(column) {
+            release_index(env, index).await?;
+        }
+    }
+    Ok(true)
 }
 
 /// Drops the foreign keys that reference the columns of a unique index.
