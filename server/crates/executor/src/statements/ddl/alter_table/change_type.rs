@@ -39,7 +39,8 @@ pub(super) fn widen(
     name: &str,
     new_type: &ColumnType,
 ) -> Result<(), Error> {
-    let column = &mut def.columns[dml_plan::column(name, table)?];
+    let at = dml_plan::column(name, table)?;
+    let column = &mut def.columns[at];
     if needs_rewrite(env, table, name, new_type, None)? {
         return Err(not_convertible(column, new_type));
     }
@@ -47,7 +48,8 @@ pub(super) fn widen(
         env,
         column,
         type_without_rewrite(env, column, new_type.clone())?,
-    )
+    )?;
+    comparisons::check(env, table, &table.def.columns[at], column)
 }
 
 /// Returns the next version of `table`, and the expression that computes the column from a row of `stored`.
@@ -84,7 +86,7 @@ pub(super) fn convert(
     column.initial = Value::Null;
     set_type(env, column, new_type)?;
     check_indexable(table, old, column)?;
-    comparisons::check(env, &table.def, old, column)?;
+    comparisons::check(env, table, old, column)?;
     follow_column_changes(env, table, &mut def)?;
     if using.is_some_and(|using| !using.is_plain) {
         *def.rewrite_history_mut()
