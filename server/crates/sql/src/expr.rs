@@ -184,7 +184,13 @@ pub fn compile(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> 
 
 /// Works like [`compile`] for a value that other expressions read, so an interval stays one.
 pub fn compile_operand(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
-    compile::compile_root(ast, scope, ExpressionRules::Revised, Compatibility::None)
+    compile::compile_root(
+        ast,
+        scope,
+        ExpressionRules::Revised,
+        Compatibility::None,
+        &[],
+    )
 }
 
 /// Compiles an expression that the catalog stores. It keeps the meaning that it has on older nodes, and cannot use a form
@@ -194,14 +200,20 @@ pub fn compile_stored(
     scope: &ColumnScope<'_>,
     rules: ExpressionRules,
 ) -> Result<Expr, Error> {
-    compile::compile_root(ast, scope, rules, Compatibility::ResultsAndErrors)?
+    compile::compile_root(ast, scope, rules, Compatibility::ResultsAndErrors, &[])?
         .with_interval_as_text(ast)
 }
 
 /// Works like [`compile_stored`] for a default or a CHECK constraint, which only the node that runs the statement evaluates.
 pub(crate) fn compile_constraint(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
-    compile::compile_root(ast, scope, ExpressionRules::Revised, Compatibility::Results)?
-        .with_interval_as_text(ast)
+    compile::compile_root(
+        ast,
+        scope,
+        ExpressionRules::Revised,
+        Compatibility::Results,
+        &[],
+    )?
+    .with_interval_as_text(ast)
 }
 
 impl Expr {

@@ -5,13 +5,14 @@ use std::borrow::Cow;
 use kalam_link_core::{DataType, Decimal, Value};
 
 use super::Kind::{Any, Bytes, Text, Timestamp};
-use super::signature::{BYTES, DATE, INTERVAL, Returns, TEXT};
+use super::signature::{BYTES, DATE, INTERVAL, LIKE_FIRST, Returns, TEXT};
 use super::{Argument, Call, Datum, Function, Interval, Type};
 use crate::bytea;
 use crate::cast::{OnFailure, cast, invalid, to_text, to_text_with_point};
 use crate::coerce::time::{DAY_MICROS, parse_date_time};
 use crate::decimal_arithmetic::{
-    PrecisionScale, round, unconstrained_decimal, with_exponent, without_trailing_zeros,
+    DECIMAL_SCALE_DEFAULT, PrecisionScale, round, unconstrained_decimal, with_exponent,
+    without_trailing_zeros,
 };
 use crate::error::Error;
 
@@ -57,12 +58,12 @@ pub static NUMERIC_TO_TEXT: Function = Function::new("numeric_to_text", &[Any], 
 
 /// The digits of a number as a string, which an assignment never rounds. As in PostgreSQL, a DOUBLE has 15 of them.
 pub static EXACT_DIGITS: Function = Function::new("exact_digits", &[Any], TEXT, |call| {
-    Ok(Datum::text(match &call.arguments[0] {
-        Datum::Double(number) => format!("{number:.14e}"),
-        Datum::Text(text) | Datum::Json(text) => text.trim().to_owned(),
-        other => to_text(&other.clone().into_value(Type::Unknown)?)?,
-    }))
+    exact_digits(&call.arguments[0]).map(Datum::text)
 });
+
+/// The step before a cast to NUMERIC without a precision, which fails if that cast would round the value.
+pub static REJECT_ROUNDING: Function =
+    Function::new("reject_rounding", &[Any], LIKE_FIRST, reject_rounding);
 
 /// The step before a cast of JSON to an integer, which rounds a number. The cast rejects any other value.
 pub static ROUND_JSON: Function = Function::new("round_json", &[Text], TEXT, |call| {
@@ -78,6 +79,29 @@ pub static ROUND_JSON: Function = Function::new("round_json", &[Text], TEXT, |ca
         .and_then(|number| round(number, digits).ok());
     Ok(whole.map_or(Datum::text(json), |whole| Datum::text(whole.to_string())))
 });
+
+fn exact_digits(number: &Datum<'_>) -> Result<String, Error> {
+    Ok(match number {
+        Datum::Double(number) => format!("{number:.14e}"),
+        Datum::Text(text) | Datum::Json(text) => text.trim().to_owned(),
+        other => to_text(&other.clone().into_value(Type::Unknown)?)?,
+    })
+}
+
+fn reject_rounding<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
+    let digits = exact_digits(&call.arguments[0])?;
+    let is_rounded = match digits.parse::<Decimal>() {
+        Ok(number) => without_trailing_zeros(number).scale() > DECIMAL_SCALE_DEFAULT,
+        // The cast rounds a tiny float to zero, and rejects the other values that are no decimals.
+        Err(_) => digits.parse::<f64>().is_ok_and(|number| number.abs() < 1.0),
+    };
+    if is_rounded {
+        return Err(Error::argument(format!(
+            "a cast to NUMERIC would round a value to {DECIMAL_SCALE_DEFAULT} decimal places: declare a scale, as in NUMERIC(38,18)"
+        )));
+    }
+    Ok(call.arguments[0].clone())
+}
 
 fn to_bytea<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     Ok(Datum::Bytes(match &call.arguments[0] {

@@ -12,7 +12,7 @@ use super::origin::Origin;
 use super::shared_call::SharedCall;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
-use crate::functions::casts::{ROUND_JSON, TO_DECIMAL};
+use crate::functions::casts::{REJECT_ROUNDING, ROUND_JSON, TO_DECIMAL};
 use crate::functions::named;
 use crate::functions::operators::TO_INTERVAL;
 use crate::functions::syntax::{rewritten_call, string_literal};
@@ -74,6 +74,7 @@ impl Compiler<'_> {
             return self.shared(named("bytea"), vec![input], ast);
         }
         if is_unconstrained_decimal(data_type) && self.use_revised_rules() {
+            input = self.with_rounding_check(input, ast)?;
             let is_literal = string_literal(inner).is_some() || numeric_literal(inner).is_some();
             target = match &input.node {
                 Node::Constant(value) if is_literal => {
@@ -114,6 +115,16 @@ impl Compiler<'_> {
             cast_to(input, target, on_failure, ast)?
                 .with_rounded_time(is_time && !self.is_stored()),
         )
+    }
+
+    /// Adds the check that the input of an exact cast needs. Decimals and literals keep their scale without it.
+    fn with_rounding_check(&self, input: TypedNode, ast: &ast::Expr) -> Result<TypedNode, Error> {
+        use DataType::{Double, Float, Json, Text};
+        let may_round = matches!(input.ty, Ty::Known(Text | Json | Float | Double));
+        if may_round && self.exact_casts.contains(ast) && input.reads_row() {
+            return SharedCall::new(&REJECT_ROUNDING).with_arguments(vec![input], ast);
+        }
+        Ok(input)
     }
 
     /// Converts the string literals among operands that are compared with BYTES or with a DATE.

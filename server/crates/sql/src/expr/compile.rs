@@ -28,11 +28,13 @@ pub(super) fn compile_root(
     scope: &ColumnScope<'_>,
     rules: ExpressionRules,
     compatibility: Compatibility,
+    exact_casts: &[ast::Expr],
 ) -> Result<Expr, Error> {
     let mut compiler = Compiler {
         scope,
         rules,
         compatibility,
+        exact_casts,
         uses: Usage::default(),
         depth: 0,
         origin: Origin::Plain,
@@ -108,6 +110,8 @@ pub(super) struct Compiler<'a> {
     pub(super) scope: &'a ColumnScope<'a>,
     rules: ExpressionRules,
     pub(super) compatibility: Compatibility,
+    /// The casts to NUMERIC that fail instead of rounding.
+    pub(super) exact_casts: &'a [ast::Expr],
     pub(super) uses: Usage,
     depth: usize,
     /// The greatest origin among the operands that were compiled so far for the current node.

@@ -1,21 +1,25 @@
 //! Compiles the expression that gives a column's values a new type. The old values are gone afterwards, so the
 //! expression must not drop digits that the type allows, or reveal how a value is stored.
 
+use std::ops::ControlFlow;
+
 use kalam_functions::library::casts::{EXACT_DIGITS, INTERVAL_TO_TEXT, NUMERIC_TO_TEXT};
 use kalam_link_core::DataType;
+use kalam_model::topic::ExpressionRules;
 use kalam_model::{ColumnType, DeclaredType, TypeSynonym};
 use sqlparser::ast;
 
 use super::arrays::{array_as_json, array_as_text};
-use super::compile::cast_to;
+use super::compile::{cast_to, compile_root};
 use super::origin::Origin;
 use super::shared_call::SharedCall;
 use super::sql_type::SqlType;
-use super::{ColumnScope, Expr, OnFailure, Ty, compile_operand};
+use super::{ColumnScope, Expr, OnFailure, Ty};
 use crate::error::Error;
-use crate::functions::Function;
 use crate::functions::syntax::without_parentheses;
+use crate::functions::{Compatibility, Function};
 use crate::type_names::{defined_type, is_unconstrained_decimal};
+use crate::walk;
 
 /// Compiles an expression for [`Expr::write`] to a column of the type `target`.
 pub fn compile_conversion(
@@ -25,7 +29,9 @@ pub fn compile_conversion(
 ) -> Result<Expr, Error> {
     use DataType as D;
     let operand = operand_of_rounding_cast(ast, target);
-    let mut expr = compile_operand(operand.unwrap_or(ast), scope)?;
+    let (source, rules) = (operand.unwrap_or(ast), ExpressionRules::Revised);
+    let exact_casts = unrounded_casts(source);
+    let mut expr = compile_root(source, scope, rules, Compatibility::None, &exact_casts)?;
     let value = expr.root.clone();
     let call = |function: &'static Function| {
         SharedCall::new(function).with_arguments(vec![expr.root.clone()], ast)
@@ -68,6 +74,33 @@ fn operand_of_rounding_cast<'a>(ast: &'a ast::Expr, target: &ColumnType) -> Opti
     let rounds = (is_decimal && is_unconstrained_decimal(data_type))
         || (is_target && allows_more_digits(target));
     rounds.then_some(&**expr)
+}
+
+/// Returns the strict casts to NUMERIC without a precision, except for the first arguments of `round` and `trunc`.
+fn unrounded_casts(ast: &ast::Expr) -> Vec<ast::Expr> {
+    let (mut casts, mut is_rounded) = (Vec::new(), false);
+    let _ = walk::expressions(ast, |expr| {
+        if let ast::Expr::Cast {
+            kind: ast::CastKind::Cast | ast::CastKind::DoubleColon,
+            data_type,
+            ..
+        } = expr
+            && is_unconstrained_decimal(data_type)
+            && !is_rounded
+        {
+            casts.push(expr.clone());
+        }
+        // The first argument is visited directly after its call.
+        is_rounded = match expr {
+            ast::Expr::Function(call) => matches!(
+                call.name.to_string().to_lowercase().as_str(),
+                "round" | "trunc"
+            ),
+            other => is_rounded && matches!(other, ast::Expr::Nested(_)),
+        };
+        ControlFlow::<()>::Continue(())
+    });
+    casts
 }
 
 /// Returns whether a type allows more fractional digits than its column stores.
