@@ -270,6 +270,40 @@ async fn a_statement_that_takes_too_long_is_cancelled() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn expensive_rankings_are_stopped_and_leave_the_server_responsive() {
+    let node = TestNode::start_with(&[("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "1000")]).await;
+    node.sql_ok("root", "CREATE TABLE docs (id INT PRIMARY KEY, body TEXT)")
+        .await;
+    let rows = Vec::from_iter((0..20).map(|id| format!("({id}, repeat('cat dog ', 250))")));
+    node.sql_ok(
+        "root",
+        &format!("INSERT INTO docs VALUES {}", rows.join(", ")),
+    )
+    .await;
+    let body = json!({
+        "sql": "SELECT ts_rank_cd(to_tsvector(body), websearch_to_tsquery($1)) FROM docs",
+        "params": ["cat dog or ".repeat(450)],
+    });
+    let request = node.sql_request("root", &body).await;
+    let mut ranking = Box::pin(TestResponse::of(request));
+    let response = loop {
+        tokio::select! {
+            response = &mut ranking => break response,
+            health = TestResponse::of(node.get("/health")) => assert_eq!(health.status, 200),
+        }
+    };
+    // A fast machine exhausts the budget of one row before the timeout.
+    let text = response.text();
+    assert!(
+        text.contains("STATEMENT_TIMEOUT") || text.contains("would take too long"),
+        "{text}"
+    );
+    node.sql_ok("root", "SELECT 1").await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i13_a_stream_that_times_out_is_aborted() {
     let node = TestNode::start_with(&[("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "1000")]).await;
     let body = json!({"sql": "SELECT value FROM generate_series(1, 1000000000000)"});

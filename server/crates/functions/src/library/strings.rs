@@ -32,17 +32,17 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(Datum::count(call.bytes(0)?.len() * 8))
     }),
     Function::new("btrim trim", &[Text, Text], TEXT, |call| {
-        Ok(Datum::text(call.text(0)?.trim_matches(&trimmed(call)?[..])))
+        Ok(Datum::text(call.text(0)?.trim_matches(trimmed(call)?)))
     })
     .optional(1),
     Function::new("ltrim", &[Text, Text], TEXT, |call| {
         let text = call.text(0)?;
-        Ok(Datum::text(text.trim_start_matches(&trimmed(call)?[..])))
+        Ok(Datum::text(text.trim_start_matches(trimmed(call)?)))
     })
     .optional(1),
     Function::new("rtrim", &[Text, Text], TEXT, |call| {
         let text = call.text(0)?;
-        Ok(Datum::text(text.trim_end_matches(&trimmed(call)?[..])))
+        Ok(Datum::text(text.trim_end_matches(trimmed(call)?)))
     })
     .optional(1),
     Function::new("starts_with", &[Text, Text], BOOLEAN, |call| {
@@ -192,12 +192,21 @@ fn chr<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     }
 }
 
-/// Returns the characters that a trim function removes.
-fn trimmed(call: &Call<'_>) -> Result<Vec<char>, Error> {
+/// Returns a constant-time test for the characters that a trim function removes.
+fn trimmed(call: &Call<'_>) -> Result<impl Fn(char) -> bool + use<>, Error> {
     let characters = call.optional(1, Call::text)?.unwrap_or(" ");
-    // Each removed character is searched for in the list.
+    // The charge must stay the same, so that a topic source fails on the same rows in every release (I2).
     call.spend(call.text(0)?.len().saturating_mul(characters.len() / 16))?;
-    Ok(characters.chars().collect())
+    let largest = characters.chars().max().unwrap_or_default();
+    let mut bits = vec![0_u64; largest as usize / 64 + 1];
+    for code in characters.chars().map(|one| one as usize) {
+        bits[code / 64] |= 1_u64 << (code % 64);
+    }
+    Ok(
+        move |one: char| {
+            one <= largest && (bits[one as usize / 64] >> (one as usize % 64)) & 1 == 1
+        },
+    )
 }
 
 fn substr<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
