@@ -35,7 +35,7 @@ impl FileMonitors {
     ) -> Result<Self, Error> {
         let missing_files = metrics.register_gauge(
             "kalamdb_missing_segment_files",
-            "Segment files that were missing or truncated at startup, and still are",
+            "Missing, truncated or not yet copied segments",
         );
         let export_bytes =
             metrics.register_gauge("kalamdb_export_bytes", "Size of the exports on this node");

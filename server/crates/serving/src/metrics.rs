@@ -160,6 +160,7 @@ impl Default for Metrics {
             .build_recorder();
         let counters = with_local_recorder(&recorder, || {
             describe();
+            describe_resources();
             clock::describe();
             disk::describe();
             Counters::new()
@@ -379,7 +380,60 @@ impl Drop for RunningSql {
     }
 }
 
-/// Registers the help texts.
+/// Registers the help texts of the gauges for the process, its connections and its store.
+fn describe_resources() {
+    for (name, help) in [
+        (
+            "kalamdb_accepting_writes",
+            "Whether the storage accepts writes: 0 after a failed write or fsync",
+        ),
+        (
+            "kalamdb_sockets",
+            "Open WebSockets and PostgreSQL connections",
+        ),
+        (
+            "kalamdb_connections",
+            "Open connections, including WebSockets",
+        ),
+        (
+            "kalamdb_store_block_cache_bytes",
+            "RocksDB block cache memory",
+        ),
+        ("kalamdb_store_file_bytes", "RocksDB file size"),
+        (
+            "kalamdb_store_memtable_bytes",
+            "RocksDB write buffer memory",
+        ),
+        (
+            "kalamdb_store_pending_compaction_bytes",
+            "RocksDB compaction backlog",
+        ),
+        ("kalamdb_store_rows_estimate", "Rows in RocksDB"),
+        ("kalamdb_store_snapshots", "Open RocksDB snapshots"),
+        (
+            "kalamdb_store_stream_rows_estimate",
+            "Rows in STREAM tables. A pack of up to 64 rows from a bulk insert counts once",
+        ),
+        (
+            "kalamdb_store_table_reader_bytes",
+            "Memory of RocksDB's file indexes",
+        ),
+        (
+            "kalamdb_store_tombstones_estimate",
+            "Deletes kept for resuming live queries",
+        ),
+        ("kalamdb_tables", "Tables"),
+        ("kalamdb_uptime_seconds", "Time since startup"),
+        (
+            "process_resident_memory_bytes",
+            "Resident memory (Linux only)",
+        ),
+    ] {
+        describe_gauge!(name, help);
+    }
+}
+
+/// Registers the help texts, from which `docs/reference/metrics.md` is generated.
 fn describe() {
     describe_counter!(
         "kalamdb_http_requests_total",
@@ -408,16 +462,17 @@ fn describe() {
     );
     describe_gauge!(
         "kalamdb_backup_last_success_timestamp_seconds",
-        "Unix time of the last backup that this node completed, or 0"
+        "Time of this node's last backup, or 0; survives a restart"
     );
     describe_counter!("kalamdb_backup_failures_total", "Backups that failed");
-    describe_counter!("kalamdb_logins_total", "Logins by result");
-    describe_gauge!("kalamdb_connections", "Open connections");
+    describe_counter!(
+        "kalamdb_logins_total",
+        "Sign-ins and token exchanges, by result (granted or refused)"
+    );
     describe_counter!(
         "kalamdb_connections_total",
         "Connections accepted since startup"
     );
-    describe_gauge!("kalamdb_sockets", "Open WebSockets");
     describe_gauge!(
         "kalamdb_subscriptions",
         "Active subscriptions across all WebSockets"
@@ -441,9 +496,5 @@ fn describe() {
     describe_counter!(
         "kalamdb_store_skipped_deletes_total",
         "RocksDB deletion markers that reads have skipped"
-    );
-    describe_gauge!(
-        "kalamdb_accepting_writes",
-        "1 while the storage accepts writes"
     );
 }

@@ -56,7 +56,7 @@ pub(super) fn render(engine: &Engine) -> Result<String, Error> {
     );
     write(
         "kalamdb_connector_lag_seconds",
-        "Age of the oldest message that a sink has not delivered",
+        "Age of the oldest undelivered message, unless it waits for a schedule's tick",
         |sample| {
             let age =
                 |at: Timestamp| Timestamp::now().unix_ms().saturating_sub(at.unix_ms()) / 1_000;

@@ -25,7 +25,7 @@ pub(super) fn describe() {
     );
     describe_counter!(
         "kalamdb_writes_rejected_total",
-        "Row writes rejected for lack of disk space or because of a quota"
+        "Rejected writes, by reason (disk or quota)"
     );
 }
 

@@ -96,7 +96,7 @@ fn write_jobs(engine: &Engine, text: &mut String) {
     write_series(
         text,
         "kalamdb_jobs",
-        "Unfinished jobs by type and status",
+        "Unfinished jobs, by type and status (queued, running or retrying)",
         counts(
             [JobStatus::Queued, JobStatus::Running, JobStatus::Retrying],
             &|status| stored.iter().filter(|other| **other == status).count() as u64,
@@ -105,7 +105,7 @@ fn write_jobs(engine: &Engine, text: &mut String) {
     write_series(
         text,
         "kalamdb_jobs_finished_total",
-        "Finished jobs by type and status",
+        "Finished jobs, by type and status (completed, failed or cancelled)",
         counts(
             [
                 JobStatus::Completed,
@@ -135,7 +135,7 @@ fn write_workers(engine: &Engine, text: &mut String) {
     write_series(
         text,
         "kalamdb_worker_panics_total",
-        "Panics after which a background worker was restarted",
+        "Background panics, by worker",
         panics.map(|(worker, count)| (labels(&[("worker", worker)]), count)),
     );
 }
@@ -150,7 +150,7 @@ fn write_storage_leases(engine: &Engine, text: &mut String) {
     write_series(
         text,
         "kalamdb_storage_lease_lost",
-        "1 while this node cannot take or renew the write lease of a storage",
+        "1 if this node cannot take or renew a lease, by storage",
         engine.cold().leases().into_iter().map(series),
     );
 }

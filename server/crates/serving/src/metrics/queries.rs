@@ -28,7 +28,7 @@ impl Metrics {
                 ),
                 (
                     "kalamdb_transaction_commits_total",
-                    "Transactions committed",
+                    "Commits, excluding autocommit",
                     transactions.commits,
                 ),
                 (
@@ -86,7 +86,10 @@ impl Metrics {
 }
 
 fn measure_mail(mail: &MailStats) {
-    describe_counter!("kalamdb_mails_total", "Account mails, by result");
+    describe_counter!(
+        "kalamdb_mails_total",
+        "Account mails, by result (sent or discarded)"
+    );
     counter!("kalamdb_mails_total", "result" => "sent").absolute(mail.sent);
     counter!("kalamdb_mails_total", "result" => "discarded").absolute(mail.discarded);
     describe_gauge!(
