@@ -105,7 +105,9 @@ type Tokens = LoginResponse & {
 type StoredSession = Tokens & { retryKey: string };
 
 /**
- * A user's account and session, for a web app on any allowed origin. The session survives reloads, and all tabs share it.
+ * A user's account and session, for a web app on any allowed origin. The session survives reloads, and all tabs share
+ * it. The `code` of an error is the route's error in upper case, or `INVALID_CREDENTIALS` for the server's 401. A
+ * gateway's own 401 is retryable, and keeps the session.
  *
  * @example
  * ```ts
@@ -137,7 +139,10 @@ export class AccountSession {
     if (isPage) addEventListener("storage", () => this.#publish());
   }
 
-  /** The signed-in user. It is the same object until one of its fields changes. */
+  /**
+   * The signed-in user. It is the same object until one of its fields changes. It is `null` after a sign-out, or once the
+   * server has rejected the session.
+   */
   get user(): AccountUser | null {
     return this.#user;
   }

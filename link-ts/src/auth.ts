@@ -17,7 +17,7 @@ export type AuthKind =
 
 /**
  * A function that supplies credentials. The client calls it for every connection attempt, and before the current token
- * expires.
+ * expires. It is also called after a rejection. If it throws, requests fail with a retryable `MISSING_AUTHORIZATION`.
  *
  * @example
  * ```ts
@@ -46,7 +46,10 @@ export const Auth = {
     user,
     password,
   }),
-  /** Uses an existing token or API key. The client cannot refresh it, so the connection closes when it expires. */
+  /**
+   * Uses an existing token or API key. The client cannot refresh it, so the connection closes when it expires. Calls then
+   * fail with `TOKEN_EXPIRED`.
+   */
   jwt: (token: string): AuthKind => ({ kind: "jwt", token }),
   /** Exchanges an OIDC provider's token for a session and refreshes that. The provider needs `allow_exchange`. */
   exchange: (token: string): AuthKind => ({ kind: "exchange", token }),

@@ -51,7 +51,10 @@ import { WriteQueues } from "./write-queues.js";
  * ```
  */
 export interface ClientOptions {
-  /** The server's URL, such as `http://host:8080`. Pass the URLs of a cluster's nodes to fail over between them. */
+  /**
+   * The server's URL, such as `http://host:8080`. Pass the URLs of a cluster's nodes to fail over between them. The scheme
+   * is `http`, `https`, `ws` or `wss`.
+   */
   url: string | string[];
   /** The credentials, or a function that returns them. Defaults to `Auth.none()`. */
   auth?: AuthKind | AuthProvider;
@@ -59,7 +62,7 @@ export interface ClientOptions {
   username?: string;
   /** @deprecated Use `auth: Auth.basic(user, password)`. */
   password?: string;
-  /** The namespace for unqualified table names, in queries and live queries. */
+  /** The namespace for unqualified table names, in queries and live queries. Defaults to `default`. */
   namespace?: string;
   /**
    * The representation of TIMESTAMP and DATETIME values: a `Date` (`"date"`, the default), microseconds since the Unix
@@ -68,7 +71,10 @@ export interface ClientOptions {
   timestamps?: ValueOptions["timestamps"];
   /** The representation of BIGINT values. Defaults to `"bigint"`. Use `"string"` if rows go to `JSON.stringify`. */
   bigint?: "bigint" | "string";
-  /** Whether writes run in the order of their calls, unless a call says otherwise. Defaults to true. */
+  /**
+   * Whether writes run in the order of their calls, unless a call says otherwise. Defaults to true. In Cloudflare Workers,
+   * which end a request's I/O with its response, it defaults to false.
+   */
   ordered?: boolean;
   /** The backoff and the attempt limit for reconnection. */
   reconnect?: ReconnectOptions;
@@ -302,7 +308,8 @@ export class KalamClient<D = any> extends Queries<D> {
    * `service` or higher.
    *
    * The promise resolves after `options.signal` is aborted. It rejects on errors that cannot be retried, such as
-   * `NOT_FOUND` or `PERMISSION_DENIED`. In both cases, all handlers have finished by then.
+   * `NOT_FOUND` or `PERMISSION_DENIED`. In both cases, all handlers have finished by then. Rejected credentials and
+   * reaching `attemptsMax` also reject it. An invalid topic name, `from` or `concurrency` fails with `INVALID_INPUT`.
    *
    * @example
    * ```ts
@@ -354,7 +361,7 @@ export class KalamClient<D = any> extends Queries<D> {
 
   /**
    * Keeps a row in a table for as long as the client is connected. The table must be a STREAM table with
-   * `ON_DISCONNECT='DELETE'`.
+   * `ON_DISCONNECT='DELETE'`. For another table type, `onError` receives `INVALID_INPUT`.
    */
   presence(table: string, row: object, options: EndOptions = {}): Presence {
     return new Presence(
@@ -420,7 +427,7 @@ export class KalamClient<D = any> extends Queries<D> {
     return this.#subscriptions.list();
   }
 
-  /** Returns whether any active subscription or live query selects from `table`. */
+  /** Returns whether any active subscription or live query selects from `table`. A joined table counts too. */
   isSubscribedTo(table: string): boolean {
     return this.#subscriptions.selectsFrom(qualified(table, this.namespace));
   }
@@ -487,7 +494,10 @@ export class KalamClient<D = any> extends Queries<D> {
     return listen(this.#connection.onDisconnect, listener);
   }
 
-  /** Calls `listener` with errors that do not belong to a specific call. Returns a function that removes it. */
+  /**
+   * Calls `listener` with errors that do not belong to a specific call. Examples are rejected credentials and reaching
+   * `attemptsMax`. Returns a function that removes it.
+   */
   onError(listener: (error: KalamError) => void): () => void {
     return listen(this.#connection.onError, listener);
   }

@@ -52,7 +52,11 @@ export class KalamError extends Error {
    * `COMMIT_UNKNOWN`, `CANCELLED`, `UNSUPPORTED`, `PROTOCOL`, `LOCAL_STORAGE` or `WRITES_LOST`.
    */
   readonly code: string;
-  /** Whether a retry of the same request may succeed. */
+  /**
+   * Whether a retry of the same request may succeed. It defaults to true for `CONFLICT` (unless a request id was reused),
+   * `RATE_LIMIT_EXCEEDED`, `STORAGE_UNAVAILABLE`, `NOT_LEADER`, `CLUSTER_UNAVAILABLE`, `LEADER_NOT_AVAILABLE`,
+   * `SHUTTING_DOWN` and `UNREACHABLE`.
+   */
   readonly retryable: boolean;
   /** A suggestion for fixing the error. */
   readonly hint: string | undefined;

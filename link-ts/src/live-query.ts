@@ -195,8 +195,8 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
   }
 
   /**
-   * Yields the rows after the initial snapshot and after each change. A slow consumer skips intermediate states.
-   * Leaving the loop closes the query.
+   * Yields the rows after the initial snapshot and after each change. A slow consumer skips intermediate states. The loop
+   * throws if the query fails. Leaving the loop closes the query.
    */
   async *[Symbol.asyncIterator](): AsyncIterator<readonly T[], void, void> {
     let seen = 0;

@@ -78,7 +78,9 @@ export interface Impersonation {
 
 /**
  * The methods that run SQL and transfer files. The client has them, and `client.as(user)` returns a set that
- * impersonates another user. The function of an interactive transaction receives a set that runs in the transaction.
+ * impersonates another user. The function of an interactive transaction receives a set that runs in the transaction. In
+ * `where`, `null` matches NULL. An empty `where`, an empty `set` and an invalid table name fail with `INVALID_INPUT`.
+ * `rows` and `set` ignore `_seq`, so you can write back a live query's row.
  *
  * @example
  * ```ts
@@ -219,7 +221,10 @@ export class Queries<D = any> {
     return insideTransaction(answer);
   }
 
-  /** Runs a query and returns its first row, or `undefined` if there are no rows. */
+  /**
+   * Runs a query and returns its first row, or `undefined` if there are no rows. Of several statements, the last one
+   * counts.
+   */
   async queryOne<T = Row>(
     sql: string,
     params?: readonly unknown[],
@@ -228,7 +233,10 @@ export class Queries<D = any> {
     return (await this.query(sql, params, options)).rows<T>()[0];
   }
 
-  /** Inserts one or more rows and returns them as stored. A missing or `undefined` column gets its default. */
+  /**
+   * Inserts one or more rows and returns them as stored. A missing or `undefined` column gets its default. An empty array
+   * inserts nothing.
+   */
   async insert<T = Row, N extends TableName<D> = TableName<D>>(
     table: N,
     rows: TableType<D, N, "Insert"> | readonly TableType<D, N, "Insert">[],
@@ -242,7 +250,8 @@ export class Queries<D = any> {
 
   /**
    * Inserts the rows of an Arrow IPC stream atomically, and returns their number. This is the fastest way to write many
-   * rows. The stream's fields name the columns. It cannot be part of a transaction.
+   * rows. The stream's fields name the columns. `tableToIPC` in `apache-arrow` creates such a stream. It cannot be part of
+   * a transaction.
    */
   async insertArrow(
     table: string,
@@ -340,7 +349,7 @@ export class Queries<D = any> {
 
   /**
    * Uploads a `File` or `Blob`, and returns the value to write to a FILE column of `table`. Only the uploader can write
-   * the value, and only to one row.
+   * the value, and only to one row. An oversized file fails with `FILE_TOO_LARGE`.
    *
    * @example
    * ```ts

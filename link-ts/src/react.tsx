@@ -30,7 +30,8 @@ export type { LiveListOptions, LiveListState };
 const Client = createContext<KalamClient | undefined>(undefined);
 
 /**
- * Provides a client to the hooks in its subtree.
+ * Provides a client to the hooks in its subtree. They throw without a provider. They run their query on mount and when
+ * their arguments change, and compare `params` by value.
  *
  * @example
  * ```tsx

@@ -55,7 +55,10 @@ export interface KalamCollectionConfig<T extends object>
    * `timestamps: "string"`.
    */
   key: (keyof T & string) | readonly (keyof T & string)[];
-  /** A SQL condition, without the WHERE keyword. By default, the collection has all rows. */
+  /**
+   * A SQL condition, without the WHERE keyword. By default, the collection has all rows. The condition can have
+   * subqueries.
+   */
   where?: string;
   /** The values of `$1`, `$2`, … in `where`. */
   params?: readonly unknown[];
@@ -66,13 +69,15 @@ export interface KalamCollectionConfig<T extends object>
  * with the rows that match `where`.
  *
  * Writes are optimistic: they are visible immediately, and are rolled back if the server rejects them. While the server
- * is unreachable, they are queued in memory.
+ * is unreachable, they are queued in memory. A write is retried for as long as its error is `retryable`. An update fails
+ * with `NOT_FOUND` if the row no longer exists or no policy allows the update, and a denied delete fails with
+ * `PERMISSION_DENIED`.
  *
  * A batch of inserts or deletes is one atomic statement. A batch of updates is written row by row. Writes to the same
  * row are applied in order. If an insert is rejected, later writes to that row are rolled back too.
  *
  * A row may be inserted without its key if the column has a default. It has a temporary key until the stored row
- * replaces it, and cannot be updated or deleted before then.
+ * replaces it, and cannot be updated or deleted before then. Such a write fails with `INVALID_INPUT`.
  *
  * @example
  * ```ts

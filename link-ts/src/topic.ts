@@ -29,7 +29,7 @@ export interface TopicEvent<T = Row> {
   partition: number;
   /** The position in the partition. `partition` and `offset` identify a message, even when it is redelivered. */
   offset: number;
-  /** The delivery count, starting at 1. A server restart resets it. */
+  /** The delivery count, starting at 1. A server restart resets it. So does a failover. */
   attempt: number;
   /** An id that changes when the topic or the group is dropped and re-created, after which offsets can repeat. */
   incarnation?: string | undefined;

@@ -130,7 +130,10 @@ export interface QueryOptions {
   maxStalenessMs?: number;
   /** Whether a write waits for the client's earlier writes, and delays its later ones. Defaults to true. */
   ordered?: boolean;
-  /** Whether the call resolves only when every open live query reflects it. See {@link KalamClient.sync}. */
+  /**
+   * Whether the call resolves only when every open live query reflects it. It fails in an interactive transaction. See
+   * {@link KalamClient.sync}.
+   */
   sync?: boolean;
 }
 
@@ -157,7 +160,7 @@ export interface TransactionOptions {
 }
 
 /**
- * Options for `subscribe`, `subscribeWithSql` and `follow`.
+ * Options for `subscribe`, `subscribeWithSql` and `follow`. Aborting `signal` closes the subscription.
  *
  * @example
  * ```ts
@@ -172,7 +175,7 @@ export interface SubscribeOptions {
   batchSize?: number;
   /** Limits the initial snapshot to this many of the newest rows. Pass 0 to receive only changes. */
   lastRows?: number;
-  /** Resumes after this sequence number, so that only later changes are delivered. */
+  /** Resumes after this sequence number, so that only later changes are delivered. Takes precedence over `lastRows`. */
   from?: number;
   /** @deprecated Use `batchSize`. */
   batch_size?: number;
@@ -202,7 +205,9 @@ export interface BatchControl {
 }
 
 /**
- * An event passed to the callback of `subscribe` or `subscribeWithSql`.
+ * An event passed to the callback of `subscribe` or `subscribeWithSql`. The client requests each batch of a snapshot,
+ * and `live` follows the last one. `resync` announces a new snapshot, and `offline` a lost connection. No event follows
+ * `error`.
  *
  * @example
  * ```ts
@@ -381,7 +386,8 @@ export interface SocketLike {
 
 /**
  * One statement of a transaction: a SQL string, or a SQL string and its parameters. Each statement numbers its
- * parameters from `$1`.
+ * parameters from `$1`. It fails with `INVALID_INPUT` unless it is exactly one statement that does not begin or end a
+ * transaction. Mismatched parameters fail with `INVALID_PARAMETER`.
  *
  * @example
  * ```ts

@@ -139,7 +139,10 @@ export class YjsProvider {
     if (presenceTable) this.#shareAwareness(checkTableName(presenceTable));
   }
 
-  /** Calls `listener` with each error. A rejected update stops the provider. Returns a function that removes the listener. */
+  /**
+   * Calls `listener` with each error. A rejected update stops the provider. Without a listener, an error is an uncaught
+   * exception. Returns a function that removes the listener.
+   */
   onError(listener: (error: KalamError) => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
