@@ -4,7 +4,7 @@
 //! continuation prompt (`… `) are typed. `$ ` starts a shell command, and `^C` presses Ctrl-C. Every other line must
 //! appear on the screen, with any time of day.
 //!
-//! The `bash` blocks of a page form one script. A `sql` block is sent with the page's own `sql` function.
+//! The `bash` blocks of a page form one script.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -147,26 +147,13 @@ fn replay_session(document: &str) -> Server {
     server
 }
 
-/// Joins a page's shell commands into a script. `make` commands are omitted, because the server is already running.
+/// Joins a page's `bash` blocks into a script that uses the test server instead of a project's.
 fn script(text: &str, url: &str) -> String {
-    let mut script = String::new();
-    let mut block = None;
-    for line in text.lines() {
-        match (block, line.strip_prefix("```")) {
-            (None, Some(language)) => {
-                block = Some(language);
-                script += if language == "sql" { "sql \"" } else { "" };
-            }
-            (Some(language), Some(_)) => {
-                block = None;
-                script += if language == "sql" { "\"\n" } else { "" };
-            }
-            (Some("bash"), None) if line.starts_with("make ") || line.contains("docker ") => {}
-            (Some("bash" | "sql"), None) => script += &format!("{line}\n"),
-            _ => {}
-        }
-    }
-    script.replace("http://127.0.0.1:8080", url)
+    text.split("```")
+        .filter_map(|block| block.strip_prefix("bash"))
+        .collect::<String>()
+        .replace("http://127.0.0.1:8080", url)
+        .replace(".kalam/data", "data")
 }
 
 /// Runs a page's shell commands and checks that they print only successful server responses.
@@ -189,18 +176,8 @@ fn run_shell_commands(document: &str, server: &Server) {
 }
 
 #[test]
-fn live_query_tour_examples_work() {
-    let page = "docs/getting-started/live-queries.md";
+fn tutorial_examples_work() {
+    let page = "docs/getting-started/first-project.md";
     let server = replay_session(page);
     run_shell_commands(page, &server);
-}
-
-#[test]
-fn quick_start_examples_work() {
-    run_shell_commands("docs/getting-started/quick-start.md", &Server::start());
-}
-
-#[test]
-fn shell_tour_examples_work() {
-    replay_session("docs/getting-started/cli.md");
 }

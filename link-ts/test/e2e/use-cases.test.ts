@@ -1,4 +1,4 @@
-// Runs the code of each page in docs/use-cases on its template's schema, and compares the output with the code's comments.
+// Runs the code of each use case on its template's schema, and compares the output with the code's comments.
 // @tier slow
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
@@ -28,7 +28,10 @@ const TEMPLATES = {
   saas: "notes",
 };
 
-const pathOf = (page: string) => `docs/use-cases/${page}.md`;
+const pathOf = (page: string) =>
+  page === "chat"
+    ? "docs/guides/row-level-security.md"
+    : `docs/use-cases/${page}.md`;
 const migrationsOf = (template: string) =>
   join(import.meta.dirname, "../../../docs/examples", template, "migrations");
 

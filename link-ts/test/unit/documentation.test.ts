@@ -1,9 +1,10 @@
-// Checks that every export has an example that compiles, and that the API reference lists every export.
+// Checks that every export has an example that compiles, and that the API reference is current and complete.
 // @tier slow
-import { readFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import ts from "typescript";
 import { expect, test } from "vitest";
+import { renderReference } from "../support/api-reference.js";
 
 const directory = join(import.meta.dirname, "../..");
 const entries = [
@@ -148,12 +149,23 @@ test("examples compile", () => {
   expect(errors).toEqual([]);
 });
 
-test("the API reference lists every export and every public class member", () => {
-  const page = readFileSync(
-    join(directory, "../docs/sdk/javascript-api.md"),
-    "utf8",
-  );
+test("the API reference is current, and lists every export and every public class member", () => {
+  const path = join(directory, "../docs/sdk/javascript-api.md");
   const program = ts.createProgram(entries, options);
+  const page = renderReference(program, {
+    "kalam-link": join(directory, "src/entry/browser.ts"),
+    "kalam-link/react": join(directory, "src/react.tsx"),
+    "kalam-link/accounts": join(directory, "src/accounts.ts"),
+    "kalam-link/offline": join(directory, "src/entry/offline.ts"),
+    "kalam-link/tanstack-db": join(directory, "src/tanstack-db.ts"),
+    "kalam-link/yjs": join(directory, "src/yjs.ts"),
+  });
+  if (process.env.KALAMDB_UPDATE_REFERENCE) writeFileSync(path, page);
+  expect(
+    readFileSync(path, "utf8"),
+    "run with KALAMDB_UPDATE_REFERENCE=1",
+  ).toBe(page);
+
   const checker = program.getTypeChecker();
   const exported = entries
     .map((entry) => program.getSourceFile(entry) as ts.Node)
@@ -182,7 +194,7 @@ test("the API reference lists every export and every public class member", () =>
   expect(members).toContain("streamInto");
   // A name counts only at the start of a code span, so that a word in a sentence does not satisfy the check.
   const undocumented = [...exported.map(({ name }) => name), ...members].filter(
-    (name) => !new RegExp(`\`(new )?${name}[\`(<]`).test(page),
+    (name) => !new RegExp(`\`(new )?${name}[\`(<?:]`).test(page),
   );
   expect(undocumented).toEqual([]);
 });

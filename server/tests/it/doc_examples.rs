@@ -1,7 +1,7 @@
 //! Runs every SQL block in the documentation from top to bottom, with a fresh server for each page. A block marked
 //! `sql error=CODE` must fail with that code.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
@@ -72,7 +72,7 @@ fn documents() -> Vec<(PathBuf, Vec<Block>)> {
         .collect()
 }
 
-/// Compares the names and types of the served metrics with those in `docs/operations/server.md`.
+/// Generates the table of `docs/reference/metrics.md` from the names, types and help texts of the served metrics.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn served_metrics_match_the_documentation() {
     let node = TestNode::start().await;
@@ -82,20 +82,98 @@ async fn served_metrics_match_the_documentation() {
         .text()
         .to_owned();
     node.stop().await;
-    let served: BTreeSet<(&str, &str)> = text
-        .lines()
-        .filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '))
-        .collect();
-    let path = package_dir().join("../docs/operations/server.md");
-    let page = fs::read_to_string(path).unwrap();
-    let documented: BTreeSet<(&str, &str)> = page
-        .lines()
-        .filter_map(|line| {
-            let (name, rest) = line.strip_prefix("| `")?.split_once("` | ")?;
-            Some((name, rest.split_once(" | ")?.0))
-        })
-        .collect();
-    assert_eq!(served, documented);
+    let comments = |prefix: &'static str| {
+        text.lines()
+            .filter_map(|line| line.strip_prefix(prefix)?.split_once(' '))
+            .collect::<BTreeMap<_, _>>()
+    };
+    let help_texts = comments("# HELP ");
+    let path = package_dir().join("../docs/reference/metrics.md");
+    let page = fs::read_to_string(&path).unwrap();
+    let mut lines = vec![page.split_once("\n| `").unwrap().0.to_owned()];
+    for (name, kind) in comments("# TYPE ") {
+        assert!(help_texts.contains_key(name), "{name} has no help text");
+        lines.push(format!("| `{name}` | {kind} | {} |", help_texts[name]));
+    }
+    let generated = lines.join("\n") + "\n";
+    if std::env::var_os("KALAMDB_UPDATE_REFERENCE").is_some() {
+        fs::write(path, generated).unwrap();
+    } else {
+        assert_eq!(page, generated, "run with KALAMDB_UPDATE_REFERENCE=1");
+    }
+}
+
+/// Words of a limitation in the README, a request that meets it, and a part of the response. The other limitations need more
+/// than one request:
+///
+/// - Conflicts: `a_conflict_at_commit_ends_the_transaction`
+/// - Large live joins: `i13_a_result_that_outgrows_the_limit_or_fails_terminates_its_subscription`
+/// - Split clusters: `transactions_across_groups_are_counted_before_the_split_and_rejected_after_it`
+const LIMITATIONS: &[(&str, &str, &str)] = &[
+    (
+        "`RIGHT JOIN`",
+        "EXPLAIN SELECT a.id FROM t a RIGHT JOIN t b ON a.id = b.id",
+        "fallback_reason",
+    ),
+    (
+        "`INTERSECT`",
+        "EXPLAIN SELECT id FROM t INTERSECT SELECT id FROM t",
+        "fallback_reason",
+    ),
+    ("domains", "CREATE DOMAIN d AS INT", "UNSUPPORTED"),
+    (
+        "partitions",
+        "CREATE TABLE p (id INT PRIMARY KEY) PARTITION BY RANGE (id)",
+        "found `PARTITION`",
+    ),
+    (
+        "materialized views",
+        "CREATE MATERIALIZED VIEW m AS SELECT id FROM t",
+        "UNSUPPORTED",
+    ),
+    (
+        "Schema changes cannot be rolled back",
+        "BEGIN; ALTER TABLE t ADD COLUMN z INT; ROLLBACK",
+        "UNSUPPORTED",
+    ),
+    (
+        "A foreign key connects two",
+        "CREATE SHARED TABLE child (id INT PRIMARY KEY REFERENCES t)",
+        "UNSUPPORTED",
+    ),
+    (
+        "A foreign key connects two",
+        "CREATE USER TABLE child (id INT PRIMARY KEY REFERENCES s)",
+        "UNSUPPORTED",
+    ),
+    (
+        "A live query cannot call a stored function",
+        "SUBSCRIBE TO SELECT f(id) AS x FROM t",
+        "UNSUPPORTED",
+    ),
+    ("`INSERT`", "INSERT INTO t VALUES (f(1), 1)", "UNSUPPORTED"),
+    ("`UPDATE`", "UPDATE t SET n = f(id)", "UNSUPPORTED"),
+    ("`DELETE`", "DELETE FROM t WHERE id = f(1)", "UNSUPPORTED"),
+];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_sql_limitations_in_the_readme_still_hold() {
+    let readme = fs::read_to_string(package_dir().join("../README.md")).unwrap();
+    let (_, listed) = readme.split_once("## Limitations").unwrap();
+    let node = TestNode::start().await;
+    let schema = "CREATE USER TABLE t (id INT PRIMARY KEY, n INT); CREATE SHARED TABLE s (id INT PRIMARY KEY);
+        CREATE FUNCTION f(x INT) RETURNS INT LANGUAGE sql AS 'SELECT x + 1'";
+    node.sql_ok("root", schema).await;
+    for &(words, sql, expected) in LIMITATIONS {
+        assert!(listed.contains(words), "the README lacks {words}");
+        let response = node.post_sql("root", &json!({"sql": sql})).await;
+        let outcome = format!("{} {}", response["error"], response["results"]);
+        assert!(
+            outcome.contains(expected),
+            "update the README: {sql} returned {outcome}"
+        );
+    }
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -13,7 +13,7 @@ import { until } from "../../../link-ts/test/support/server.js";
 import { frameworksPython, useListener } from "./listener.js";
 
 const GUIDE = "docs/guides/langgraph.md";
-const WORKER_GUIDE = "docs/guides/python.md";
+const WORKER_GUIDE = "docs/guides/agents.md";
 const TABLES = [
   "checkpoints",
   "checkpoint_blobs",
@@ -28,7 +28,7 @@ test("checkpoints and memories are private, and are erased with their user", {
 }, async () => {
   const [setup = "", agent = "", call = ""] = blocksOf(GUIDE, "python");
   const [createUser = "", erase = ""] = blocksOf(GUIDE, "sql");
-  const [schema = ""] = blocksOf("docs/guides/agents.md", "sql");
+  const [schema = ""] = blocksOf(WORKER_GUIDE, "sql");
   const root = connect();
   await root.query(schema);
   const key = await root.query("CREATE API KEY 'worker' FOR 'assistant'");
