@@ -19,6 +19,7 @@ mod read_body;
 mod repoll;
 pub(crate) mod serve;
 mod sql;
+mod sql_batch;
 mod sql_fast_path;
 mod sql_multipart;
 mod staleness;
@@ -207,6 +208,7 @@ fn documented_routes(
         .merge(
             OpenApiRouter::new()
                 .routes(routes!(sql::run))
+                .routes(routes!(sql_batch::run))
                 .routes(routes!(writes::run))
                 .routes(routes!(insert_rows::insert))
                 .routes(routes!(cluster_health::show))

@@ -9,8 +9,8 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use bytes::Bytes;
 use kalam_executor::{
-    BatchOutcome, NumberedWrite, RequestMeta, StatementResult, WriteBatch, WriteStatus, Writer,
-    rounded_params,
+    BatchOutcome, NumberedWrite, RequestMeta, RequestReservation, StatementResult, WriteBatch,
+    WriteStatus, Writer, rounded_params,
 };
 use kalam_link_core::ErrorCode;
 use kalam_link_core::http::SqlRequest;
@@ -157,23 +157,8 @@ async fn execute(
     parts: &Parts,
     body: &mut (impl HttpBody<Data = Bytes> + Unpin),
 ) -> Result<(Caller, Vec<u64>, BatchOutcome), RequestError> {
-    let (auth, executor) = (&state.auth, &state.statements.executor);
-    let credentials = authorization(&parts.headers);
-    let authenticated = auth
-        .authenticate_unconfirmed(credentials.as_ref(), from)
-        .await?;
-    let mut caller = authenticated.caller();
-    let (limits, budget) = (state.body_limits, executor.request_memory());
-    let (text, _memory) = limits
-        .counted_text(&parts.headers, body, budget, &caller.user)
-        .await?;
-    if auth.is_clustered() {
-        let caught_up = Box::pin(state.engine.catch_up(authenticated.age_max())).await;
-        caught_up.map_err(kalam_executor::Error::from)?;
-        caller = Box::pin(auth.confirm(authenticated, credentials.as_ref(), from))
-            .await?
-            .caller();
-    }
+    let executor = &state.statements.executor;
+    let (caller, text, _memory) = read_authenticated(state, from, parts, body).await?;
     if !executor.supports_write_batches() {
         // Clients treat this like a server without the route.
         let message = "batches of writes are available once all nodes are upgraded";
@@ -195,6 +180,34 @@ async fn execute(
         outcome.outcomes.extend(over_limit);
     }
     Ok((caller, numbers, outcome))
+}
+
+/// Returns the caller and the body of a request. It waits for no user group.
+#[inline]
+pub(super) async fn read_authenticated(
+    state: &SqlState,
+    from: IpAddr,
+    parts: &Parts,
+    body: &mut (impl HttpBody<Data = Bytes> + Unpin),
+) -> Result<(Caller, Bytes, RequestReservation), RequestError> {
+    let (auth, executor) = (&state.auth, &state.statements.executor);
+    let credentials = authorization(&parts.headers);
+    let authenticated = auth
+        .authenticate_unconfirmed(credentials.as_ref(), from)
+        .await?;
+    let mut caller = authenticated.caller();
+    let (limits, budget) = (state.body_limits, executor.request_memory());
+    let (text, memory) = limits
+        .counted_text(&parts.headers, body, budget, &caller.user)
+        .await?;
+    if auth.is_clustered() {
+        let caught_up = Box::pin(state.engine.catch_up(authenticated.age_max())).await;
+        caught_up.map_err(kalam_executor::Error::from)?;
+        caller = Box::pin(auth.confirm(authenticated, credentials.as_ref(), from))
+            .await?
+            .caller();
+    }
+    Ok((caller, text, memory))
 }
 
 fn batch_of(text: &[u8], caller: &Caller) -> Result<WriteBatch, RequestError> {

@@ -8,6 +8,7 @@ mod idempotency;
 mod limits;
 mod malformed_http;
 mod middleware;
+mod parameter_batches;
 mod query_shares;
 mod request_memory;
 mod response_envelope;

@@ -419,6 +419,12 @@ impl Engine {
         self.locks.lock(keys).await
     }
 
+    /// Returns whether [`lock_keys`](Self::lock_keys) would wait for this key.
+    #[must_use]
+    pub fn is_key_locked(&self, slice: &Slice, key: &RowKey) -> bool {
+        self.locks.is_locked(slice, key)
+    }
+
     /// Returns whether a write should [release its key locks](KeyGuard::release_keys) before its commit.
     #[must_use]
     pub const fn has_previews(&self) -> bool {

@@ -8,6 +8,7 @@ pub(crate) mod file_access;
 mod file_placeholders;
 mod log_failures;
 mod route_request;
+pub(crate) mod run_batch;
 mod run_connectors;
 mod run_forwarded;
 mod run_request;
@@ -134,6 +135,7 @@ impl Executor {
         };
         executor.serve_forwarded();
         executor.serve_routed();
+        executor.serve_routed_batches();
         executor.serve_routed_writes();
         kalam_query::derived::serve(&executor.state);
         executor

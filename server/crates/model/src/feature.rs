@@ -111,6 +111,7 @@ features! {
         RebuildingParentIndexes 15 1 "foreign keys whose index is being rebuilt"
         StagingTables 18 21 "staging tables, without the write barrier and the history of a rewrite"
         ExpiredReaders 19 1 "asking the leader for the nodes whose read index has expired"
+        ParameterBatches 20 1 "routing a batch of parameter rows to the leader of its group"
         NormalizedOrderingKeys 20 22 "ordering keys that are equal across column types"
     }
 }

@@ -191,7 +191,7 @@ impl Engine {
         let mut users = self.added_by_users_with_quota(command)?;
         if !users.is_empty() && self.cluster().is_some() {
             // Another node may have just acknowledged a write, a delete or a new quota for these users.
-            // A split cluster accepts a write to per-user tables only if it is for one user.
+            // A split cluster accepts a write to per-user tables only if its users are in one group.
             let rows = match &command.writes[0].scope {
                 Scope::User(user) => UserRows::of(user),
                 Scope::Shared => UserRows::None,

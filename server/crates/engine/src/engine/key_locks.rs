@@ -104,6 +104,15 @@ impl KeyLocks {
         }
     }
 
+    pub(crate) fn is_locked(&self, slice: &Slice, key: &RowKey) -> bool {
+        self.slices[stripe(slice.prefix(), SLICE_STRIPES)]
+            .try_read()
+            .is_err()
+            || self.keys[stripe((slice.prefix(), key), KEY_STRIPES)]
+                .try_lock()
+                .is_err()
+    }
+
     /// Locks first the slices and then the keys, each in ascending stripe order, so that two statements cannot deadlock.
     pub(crate) async fn lock<'a>(
         &self,

@@ -14,6 +14,7 @@
 //! The locks belong to one node. In a cluster, a follower forwards a write that keeps losing to the leader, where all
 //! contenders share one set of locks.
 
+pub(crate) mod independent;
 mod locks;
 mod rejections;
 mod request_keys;
