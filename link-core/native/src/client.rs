@@ -29,6 +29,7 @@ use crate::insert_arrow::ArrowInsert;
 use crate::live::{Live, RowCache, RowCacheWriter};
 use crate::outbox::{Outbox, OutboxView, invalid};
 use crate::query_stream::{QueryStream, StreamFormat};
+use crate::stream_batches::StreamBatches;
 use crate::subscription::{Mailbox, MailboxWriter, Subscription};
 
 // The capacity of the command channel. Callers wait while it is full.
@@ -48,6 +49,7 @@ pub struct Client {
 pub(crate) struct Shared {
     pub http: Arc<Http>,
     tokens: Arc<Tokens>,
+    stream_batches: StreamBatches,
     outbox: Option<OutboxView>,
     commands: mpsc::Sender<Command>,
     pub signals: Arc<Signals>,
@@ -118,6 +120,7 @@ impl Client {
         runtime.spawn(driver.run());
         Self {
             shared: Arc::new(Shared {
+                stream_batches: StreamBatches::new(&http, &tokens),
                 http,
                 tokens,
                 outbox,
@@ -538,6 +541,10 @@ impl Client {
             self.connected().await?;
         }
         Ok(slot)
+    }
+
+    pub(crate) fn stream_batches(&self) -> &StreamBatches {
+        &self.shared.stream_batches
     }
 
     pub(crate) fn next_id(&self) -> u64 {

@@ -208,10 +208,15 @@ impl Http {
     /// Posts a batch of a durable writer. Nobody has asked for this attempt, so it does not repeat a rejected password.
     pub async fn writes(&self, body: &str, tokens: &Arc<Tokens>) -> Result<Reply, Error> {
         tokens.get(TokenNeed::Retry, None).await?;
+        self.post(WRITES_PATH, body, tokens).await
+    }
+
+    /// Posts JSON that is safe to repeat.
+    pub async fn post(&self, path: &str, body: &str, tokens: &Arc<Tokens>) -> Result<Reply, Error> {
         let send_with = |token: Option<Token>| {
             let credentials = token.map(Credentials::from);
             self.send(move |base| HttpRequest {
-                url: format!("{base}{WRITES_PATH}"),
+                url: format!("{base}{path}"),
                 body: Some(body.to_owned()),
                 ..HttpRequest::sql(base, &SqlRequest::default(), credentials.as_ref())
             })

@@ -58,6 +58,7 @@ mod outbox;
 mod query_stream;
 mod server_url;
 mod storage;
+mod stream_batches;
 mod stream_into;
 mod subscription;
 mod tls;

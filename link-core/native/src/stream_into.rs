@@ -1,16 +1,24 @@
 //! Batches the chunks of a streamed string into few writes, which send only the new text.
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use futures::future::{Fuse, FusedFuture as _};
-use futures::{FutureExt as _, Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _};
 use kalam_link_core::message::RowObject;
+use kalam_link_core::retry::{PAUSE_MS, TEMPORARY_CODES, TEMPORARY_STATUSES};
 use kalam_link_core::{ErrorCode, ServerError, quote};
 use serde_json::{Value as Json, json};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::client::{Client, Transport, request};
 use crate::error::Error;
+use crate::stream_batches::BatchKey;
+
+/// How long a stream retries temporary failures.
+const RETRY_MAX: Duration = Duration::from_mins(1);
+
+/// The size of the longest append that joins a batch.
+const BATCHED_BYTES_MAX: usize = 2_048;
 
 /// The default pause. Twenty updates per second look smooth.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -27,13 +35,19 @@ pub struct StreamInto {
     pause: Duration,
 }
 
-/// The part of the text that the rows have.
-#[derive(Clone, Copy, Default)]
-struct Written {
-    bytes: usize,
-    characters: usize,
-    /// The number of rows, which is 0 before the first write.
-    rows: u64,
+/// The chunks, and their text so far.
+struct Source<S> {
+    chunks: Pin<Box<S>>,
+    text: String,
+    is_done: bool,
+}
+
+/// The statement that appends to a text of a known length. Running it twice appends only once.
+struct Append {
+    key: BatchKey,
+    /// The suffix, the length, and then the key and the user.
+    params: Vec<Json>,
+    is_batched: bool,
 }
 
 impl Client {
@@ -63,14 +77,15 @@ impl StreamInto {
         Self { user, ..self }
     }
 
-    /// Sets the pause between writes. The default is 50 ms.
+    /// Sets the pause between writes. The default is 50 ms. A client's streams with the same pause share their requests.
     pub fn pause(self, pause: Duration) -> Self {
         Self { pause, ..self }
     }
 
     /// Writes the chunks and returns the complete text. The first write replaces the value, and later writes append.
     ///
-    /// Fails with `NOT_FOUND` if no row matches the key.
+    /// Fails with `NOT_FOUND` if no row matches the key. Temporary failures are retried for a minute, unless the first write
+    /// gets no response.
     pub async fn write(self, chunks: impl Stream<Item = String>) -> Result<String, Error> {
         if self.key.is_empty() {
             return Err(failure(
@@ -78,65 +93,80 @@ impl StreamInto {
                 "the key has no columns".to_owned(),
             ));
         }
-        let mut chunks = pin!(chunks);
-        let (mut text, mut written) = (String::new(), Written::default());
-        let mut writing = pin!(Fuse::terminated());
-        let mut pausing = pin!(Fuse::terminated());
+        let (chunks, column) = (Box::pin(chunks), &self.column);
+        let mut source = Source {
+            chunks,
+            text: String::new(),
+            is_done: false,
+        };
+        let clauses = format!("{column} = {column} || $1 WHERE length({column}) = $2 AND");
+        let (sql, params) = self.update(&clauses, vec![Json::Null; 2]);
+        let mut append = Append {
+            key: (sql.into(), None),
+            params,
+            is_batched: true,
+        };
+        // The part of the text that the rows have, and their number, which is 0 before the first write.
+        let (mut bytes, mut characters, mut rows) = (0_usize, 0_usize, 0_u64);
+        let mut failing_since = None;
         loop {
-            if writing.is_terminated() && pausing.is_terminated() && text.len() > written.bytes {
-                writing.set(self.store(text.clone(), written).fuse());
+            while source.text.len() == bytes && !source.is_done {
+                source.read().await;
             }
-            tokio::select! {
-                chunk = chunks.next() => match chunk {
-                    Some(chunk) => text.push_str(&chunk),
-                    None => break,
-                },
-                stored = &mut writing, if !writing.is_terminated() => {
-                    written = stored?;
-                    pausing.set(tokio::time::sleep(self.pause).fuse());
+            if rows > 0 && source.text.len() == bytes {
+                return Ok(source.text);
+            }
+            let tick = self.client.stream_batches().next_tick(self.pause);
+            let mut appended_to = None;
+            if rows > 0 {
+                source.read_until(tick).await;
+                let (suffix, end) = (source.text[bytes..].to_owned(), source.text.len());
+                let appended = source
+                    .during(append.run(&self.client, suffix, characters))
+                    .await;
+                match appended {
+                    Ok(count) => appended_to = (count == rows).then_some(end),
+                    Err(error) => {
+                        source.during(back_off(error, &mut failing_since)).await?;
+                        continue;
+                    }
                 }
-                () = &mut pausing, if !pausing.is_terminated() => {}
             }
+            let end = appended_to.unwrap_or(source.text.len());
+            // An append changes other rows if it was resent, or if another client has changed the column.
+            if appended_to.is_none() {
+                let setting = Box::pin(self.set(source.text.clone(), rows));
+                rows = source.during(setting).await?;
+            }
+            characters += source.text[bytes..end].chars().count();
+            (bytes, failing_since) = (end, None);
         }
-        if !writing.is_terminated() {
-            written = writing.await?;
-        }
-        if written.rows == 0 || text.len() > written.bytes {
-            self.store(text.clone(), written).await?;
-        }
-        Ok(text)
     }
 
-    /// Appends the new text. If that does not change the same rows, because the request was resent or another client has
-    /// changed the column, it sets the whole text.
-    async fn store(&self, text: String, before: Written) -> Result<Written, Error> {
-        let (column, suffix) = (&self.column, &text[before.bytes..]);
-        let after = |rows| Written {
-            bytes: text.len(),
-            characters: before.characters + suffix.chars().count(),
-            rows,
-        };
-        if before.rows > 0 {
-            let append = format!("{column} = {column} || $1 WHERE length({column}) = $2 AND");
-            let params = vec![json!(suffix), json!(before.characters)];
-            if self.update(&append, params).await? == before.rows {
-                return Ok(after(before.rows));
+    /// Sets the whole text. The request id keeps a delayed attempt from undoing later appends.
+    async fn set(&self, text: String, rows_before: u64) -> Result<u64, Error> {
+        let clauses = format!("{} = $1 WHERE", self.column);
+        let (sql, params) = self.update(&clauses, vec![Json::String(text)]);
+        let (mut request, mut failing_since) = (request(sql, &params), None);
+        request.request_id = Some(self.client.new_request_id());
+        let response = loop {
+            match self.client.request(request.clone(), Transport::Http).await {
+                Ok(response) => break response,
+                Err(error @ Error::Unreachable { .. }) if rows_before == 0 => return Err(error),
+                Err(error) => back_off(error, &mut failing_since).await?,
             }
-        }
-        match self
-            .update(&format!("{column} = $1 WHERE"), vec![json!(text)])
-            .await?
-        {
+        };
+        match response.results.last().map_or(0, |result| result.row_count) {
             0 => Err(failure(
                 ErrorCode::NotFound,
                 format!("{} has no such row", self.table),
             )),
-            rows => Ok(after(rows)),
+            rows => Ok(rows),
         }
     }
 
-    /// Runs `UPDATE table SET clauses key`, and returns the number of rows.
-    async fn update(&self, clauses: &str, mut params: Vec<Json>) -> Result<u64, Error> {
+    /// Builds `UPDATE table SET clauses key`.
+    fn update(&self, clauses: &str, mut params: Vec<Json>) -> (String, Vec<Json>) {
         let conditions = Vec::from_iter(self.key.iter().map(|(name, value)| {
             let name = quote::identifier(name);
             if value.is_null() {
@@ -154,11 +184,85 @@ impl StreamInto {
             params.push(json!(user));
             sql = format!("EXECUTE AS USER ${} ({sql})", params.len());
         }
-        let response = self
-            .client
-            .request(request(sql, &params), Transport::Http)
-            .await?;
+        (sql, params)
+    }
+}
+
+impl<S: Stream<Item = String>> Source<S> {
+    async fn read(&mut self) {
+        match self.chunks.next().await {
+            Some(chunk) => self.text.push_str(&chunk),
+            None => self.is_done = true,
+        }
+    }
+
+    /// Reads until `tick`, or until the last chunk.
+    async fn read_until(&mut self, tick: Instant) {
+        let mut pausing = pin!(sleep_until(tick));
+        while !self.is_done {
+            tokio::select! {
+                () = &mut pausing => break,
+                () = self.read() => {}
+            }
+        }
+    }
+
+    /// Reads while `work` runs.
+    async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        while !self.is_done {
+            tokio::select! {
+                output = &mut work => return output,
+                () = self.read() => {}
+            }
+        }
+        work.await
+    }
+}
+
+impl Append {
+    /// Returns the number of changed rows.
+    async fn run(&mut self, client: &Client, suffix: String, length: usize) -> Result<u64, Error> {
+        let is_short = suffix.len() <= BATCHED_BYTES_MAX;
+        self.params[0] = Json::String(suffix);
+        self.params[1] = json!(length);
+        if self.is_batched && is_short {
+            let ran = client
+                .stream_batches()
+                .run(&mut self.key, &self.params)
+                .await;
+            match ran {
+                Ok(Some(count)) => return Ok(count),
+                Ok(None) => {}
+                Err(error) if is_temporary(&error) => return Err(error),
+                // The server lacks the route, or cannot batch the statement.
+                Err(_) => self.is_batched = false,
+            }
+        }
+        let request = request(&*self.key.0, &self.params);
+        let response = Box::pin(client.request(request, Transport::Http)).await?;
         Ok(response.results.last().map_or(0, |result| result.row_count))
+    }
+}
+
+/// Waits before a retry, or returns the error if it is final.
+async fn back_off(error: Error, failing_since: &mut Option<Instant>) -> Result<(), Error> {
+    if !is_temporary(&error) || failing_since.get_or_insert_with(Instant::now).elapsed() > RETRY_MAX
+    {
+        return Err(error);
+    }
+    sleep(Duration::from_millis(PAUSE_MS)).await;
+    Ok(())
+}
+
+fn is_temporary(error: &Error) -> bool {
+    match error {
+        Error::Server { error, .. } => TEMPORARY_CODES.contains(&error.code),
+        Error::UnexpectedAnswer { status, .. } => TEMPORARY_STATUSES
+            .iter()
+            .any(|range| range.contains(status)),
+        Error::Unreachable { .. } => true,
+        _ => false,
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::channel::mpsc;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use kalam_link::core::quote;
-use kalam_link::core::statements::{enclosable, in_namespace};
+use kalam_link::core::statements::{enclosable, in_namespace, pieces, renumbered};
 use kalam_link::{
     Auth, Client, Error, Event, Field, Files, HandlerError, Json, Live, LiveStatus, SqlRequest,
     Start, Transaction, TransactionOptions, Transport, json,
@@ -79,13 +79,19 @@ impl Connection {
 
     /// Returns the result of the last statement.
     fn query(&self, mut sql: String, params: &str) -> PyResult<Call> {
+        let mut params: Vec<Json> = serde_json::from_str(params).map_err(invalid)?;
         if let Some(user) = &self.user {
             // SQL that escaped the parentheses would run with the caller's own permissions.
             let statement = enclosable(&sql)
                 .ok_or_else(|| invalid("impersonation requires one complete statement"))?;
-            sql = format!("EXECUTE AS USER {} ({statement})", quote::literal(user));
+            let user = if takes_user_parameter(statement, params.len()) {
+                params.push(json!(user));
+                format!("${}", params.len())
+            } else {
+                quote::literal(user)
+            };
+            sql = format!("EXECUTE AS USER {user} ({statement})");
         }
-        let params: Vec<Json> = serde_json::from_str(params).map_err(invalid)?;
         let request = SqlRequest {
             sql,
             params: (!params.is_empty()).then_some(params),
@@ -321,6 +327,17 @@ impl TextWriter {
     fn abort(&self) {
         drop(take(&self.task));
     }
+}
+
+/// Returns whether the impersonated user can follow `count` parameters, so that the server caches one statement for all users.
+/// The user must neither take the place of a missing parameter nor exceed the limit on parameters.
+fn takes_user_parameter(statement: &str, count: usize) -> bool {
+    const CACHED: [&str; 6] = ["SELECT", "WITH", "INSERT", "UPDATE", "DELETE", "CALL"];
+    const COUNT_MAX: usize = 1_000;
+    let first = pieces(statement).next().map_or("", |(_, word)| word);
+    count < COUNT_MAX
+        && CACHED.iter().any(|word| word.eq_ignore_ascii_case(first))
+        && renumbered(statement, 0, count).is_some()
 }
 
 /// Encodes each result of a live query with its status and columns.

@@ -13,6 +13,7 @@ mod query_streams;
 mod retry_rules;
 mod slow_reader;
 mod socket;
+mod stream_into;
 mod subscriptions;
 mod tls;
 mod transactions;
