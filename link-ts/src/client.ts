@@ -18,6 +18,7 @@ import { Queries, type QueryContext } from "./query-methods.js";
 import { newRequestId } from "./request-id.js";
 import { writeWithRetry } from "./retry.js";
 import { requestBody, runQuery } from "./run-query.js";
+import { StreamBatches } from "./stream-batches.js";
 import { Subscriptions } from "./subscriptions.js";
 import { syncQueries } from "./sync.js";
 import { TokenSource } from "./tokens.js";
@@ -154,6 +155,13 @@ export class KalamClient<D = any> extends Queries<D> {
         },
         sync: ({ signal }) => this.#syncQueries(signal),
       },
+      batches: platform.cancelsIo
+        ? undefined
+        : new StreamBatches((body) =>
+            tokens.send((token) =>
+              http.post({ path: "/v1/api/sql/batch", body, token }),
+            ),
+          ),
       transact: (body, options) => transactions.run(body, options),
     };
     super(context);

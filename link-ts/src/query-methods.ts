@@ -6,7 +6,7 @@ import {
   invalid,
   updateSet,
 } from "./build-statements.js";
-import { enclosable, isOrdered, loadCore } from "./core.js";
+import { enclosable, isOrdered, loadCore, renumbered } from "./core.js";
 import type {
   CallParameters,
   RoutineName,
@@ -26,6 +26,7 @@ import type { Envelope } from "./http.js";
 import type { Platform } from "./platform.js";
 import { answerOf, insideTransaction } from "./query-answer.js";
 import { newRequestId } from "./request-id.js";
+import { StreamBatches } from "./stream-batches.js";
 import {
   columnWriter,
   type PiecesOptions,
@@ -40,6 +41,9 @@ import type {
   TransactionStatement,
 } from "./types.js";
 import { toCheckedParams, type ValueOptions } from "./values.js";
+
+/** The number of parameters from which one more might exceed the server's limit. */
+const USER_PARAMETER_MAX = 1_000;
 
 /** @internal Sends statements to the server, and throws if one fails. `params` is JSON text. */
 export type Send = (
@@ -61,6 +65,8 @@ export interface QueryContext {
     sendAs(user: string | undefined): Send;
     sync(options: QueryOptions): Promise<void>;
   };
+  /** Absent if streams cannot share requests. */
+  batches?: StreamBatches | undefined;
   files: FileTransfers;
   /** Runs `body` in a new interactive transaction. It is absent inside a transaction. */
   transact?: <T>(
@@ -72,7 +78,7 @@ export interface QueryContext {
 /** @internal The user on whose behalf requests run. */
 export interface Impersonation {
   user: string;
-  /** The `EXECUTE AS USER 'name'` prefix of each statement. */
+  /** The `EXECUTE AS USER 'name'` prefix, for a statement that cannot take the user as a parameter. */
   prefix: string;
 }
 
@@ -116,9 +122,14 @@ export class Queries<D = any> {
     options?: QueryOptions,
   ): Promise<QueryAnswer> {
     const encoded = toCheckedParams(params);
+    const total = params?.length ?? 0;
     // All calls wait for the same promise, so they reach the queue in their order.
     await loadCore(this.#context.platform.loadModule);
-    return this.#call(this.#wrapForUser(sql), encoded, isOrdered(sql), options);
+    return this.#call(
+      ...this.#forUser(sql, encoded, total),
+      isOrdered(sql),
+      options,
+    );
   }
 
   /**
@@ -163,7 +174,7 @@ export class Queries<D = any> {
     if (typeof work !== "function")
       return this.#inOneRequest([...work], options);
     await loadCore(this.#context.platform.loadModule);
-    const { transact, queues: _, ...context } = this.#context;
+    const { transact, queues: _, batches: __, ...context } = this.#context;
     if (!transact) return this.#inSavepoint(work, options);
     const namespace = options?.namespace ?? context.namespace;
     const body = async (send: Send) =>
@@ -204,11 +215,17 @@ export class Queries<D = any> {
     statements: readonly TransactionStatement[],
     options: QueryOptions | undefined,
   ): Promise<QueryAnswer> {
-    const params = toCheckedParams(paramsOf(statements));
+    const values = paramsOf(statements);
+    const encoded = toCheckedParams(values);
+    let params = encoded;
     await loadCore(this.#context.platform.loadModule);
     const { sql, hasExecute } = inTransaction(
       statements,
-      (one) => this.#wrapForUser(one),
+      (one) => {
+        const [sql, own] = this.#forUser(one, encoded, values.length, true);
+        if (own !== encoded) params = own;
+        return sql;
+      },
       this.#context.transact
         ? undefined
         : ["SAVEPOINT kalam_batch", "RELEASE kalam_batch"],
@@ -310,7 +327,7 @@ export class Queries<D = any> {
   /**
    * Streams text, such as the tokens of a language model, into a column and returns the complete text. Chunks are
    * batched. The first write replaces the value, and later writes append the new text. Rejects with `NOT_FOUND` if no
-   * row matches `where`.
+   * row matches `where`. Temporary failures are retried for a minute, unless the first write gets no response.
    *
    * @example
    * ```ts
@@ -329,22 +346,23 @@ export class Queries<D = any> {
     options: PiecesOptions = {},
   ): Promise<string> {
     await loadCore(this.#context.platform.loadModule);
-    // These writes are idempotent, so they need no request id on a single server.
-    const write = columnWriter(
-      table,
-      where as Row,
-      column,
-      async ({ sql, params }) =>
-        count(
-          await this.#send(
-            this.#context.send,
-            this.#wrapForUser(sql),
-            toCheckedParams(params),
-            options,
-          ),
-        ),
-    );
-    return writePieces(pieces, write, options);
+    const {
+      send,
+      transact,
+      namespace,
+      batches = new StreamBatches(),
+    } = this.#context;
+    const write = columnWriter(table, where as Row, column, {
+      batches,
+      namespace: options.namespace ?? namespace,
+      signal: options.signal,
+      canRetry: !!transact,
+      encode: ({ sql, params }) =>
+        this.#forUser(sql, toCheckedParams(params), params.length),
+      run: async (sql, params, id) =>
+        count(await this.#send(send, sql, params, { ...options, ...id })),
+    });
+    return batches.during(() => writePieces(pieces, write, batches, options));
   }
 
   /**
@@ -411,13 +429,33 @@ export class Queries<D = any> {
     return { table, namespace, user: this.#impersonation?.user };
   }
 
-  #wrapForUser(sql: string): string {
-    if (!this.#impersonation) return sql;
+  /**
+   * Adds the impersonated user to a statement whose request has `total` parameters. As a further parameter, the user lets the
+   * server cache one statement for all users. It must not take the place of a missing one, which `isChecked` rules out.
+   */
+  #forUser(
+    sql: string,
+    params: string | undefined,
+    total: number,
+    isChecked = false,
+  ): [string, string | undefined] {
+    if (!this.#impersonation) return [sql, params];
+    const { user, prefix } = this.#impersonation;
     const statement = enclosable(sql);
     // SQL that escaped the parentheses would run with the caller's own permissions.
     if (statement === undefined)
       throw invalid("impersonation requires one complete statement");
-    return `${this.#impersonation.prefix} (${statement})`;
+    if (
+      total >= USER_PARAMETER_MAX ||
+      !/^(select|with|insert|update|delete|call)\b/i.test(statement) ||
+      !(isChecked || renumbered(statement, 0, total))
+    )
+      return [`${prefix} (${statement})`, params];
+    const last = toCheckedParams([user]) as string;
+    return [
+      `EXECUTE AS USER $${total + 1} (${statement})`,
+      params ? `${params.slice(0, -1)},${last.slice(1)}` : last,
+    ];
   }
 
   /** Sends a call of the application. It joins the queue if it `isWrite`, unless the options say otherwise. */

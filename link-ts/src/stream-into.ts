@@ -5,8 +5,12 @@ import {
   type Statement,
   updateSet,
 } from "./build-statements.js";
-import { KalamError } from "./errors.js";
+import { KalamError, unlessAborted } from "./errors.js";
+import { newRequestId } from "./request-id.js";
+import { PAUSE_MS as RETRY_PAUSE_MS } from "./retry-rules.js";
+import type { StreamBatches } from "./stream-batches.js";
 import type { QueryOptions, Row } from "./types.js";
+import { toCheckedParams } from "./values.js";
 
 /**
  * Options for {@link Queries.streamInto}.
@@ -19,78 +23,150 @@ import type { QueryOptions, Row } from "./types.js";
  */
 export interface PiecesOptions
   extends Omit<QueryOptions, "requestId" | "ordered" | "sync"> {
-  /** The pause between writes, in milliseconds. Defaults to 50. */
+  /** The pause between writes, in milliseconds. Defaults to 50. A client's streams with the same pause share their requests. */
   pauseMs?: number;
 }
 
 /** The default pause. Twenty updates per second look smooth. */
 const PAUSE_MS = 50;
 
+/** How long a stream retries temporary failures. */
+const RETRY_MS_MAX = 60_000;
+
+/** The length of the longest parameters that join a batch. */
+const BATCHED_LENGTH_MAX = 2_048;
+
+/** The means by which a stream sends its statements. */
+interface Transport {
+  batches: StreamBatches;
+  namespace: string | undefined;
+  signal: AbortSignal | undefined;
+  /** False inside a transaction, which any error fails. */
+  canRetry: boolean;
+  /** Returns the SQL and the JSON parameters, with the impersonated user. */
+  encode(statement: Statement): [string, string | undefined];
+  /** Sends a statement alone, and returns the number of changed rows. */
+  run(
+    sql: string,
+    params: string | undefined,
+    id?: { requestId: string },
+  ): Promise<number>;
+}
+
+/** Stores the text that `take` returns, and resolves to all text so far. A retry calls `take` again for more. */
+type Write = (take: () => string) => Promise<string>;
+
 /**
- * Returns a function that stores ever longer prefixes of a text in a column. `run` returns the number of changed rows.
- *
- * The first call sets the column, and later calls append. If an append does not change the same number of rows, because it
- * was resent or another client has changed the column, the whole text is set again.
+ * Returns a function that adds text to a column. The first call sets the column, and later calls append. If an append does not
+ * change the same number of rows, because it was resent or another client has changed the column, the whole text is set again.
  */
 export function columnWriter(
   table: string,
   where: Row,
   column: string,
-  run: (statement: Statement) => Promise<number>,
-): (text: string) => Promise<void> {
-  let units = 0;
+  { batches, namespace, signal, canRetry, encode, run }: Transport,
+): Write {
+  const [sql, template = ""] = encode(appendTo(table, where, column, "", 0));
+  const keyAndUser = template.slice('["",0'.length);
+  const head = JSON.stringify({ sql, namespace_id: namespace });
+  const target = { head, key: head, signal };
+  let isBatched = true;
+  // Reading a part of a concatenated string would copy all of it, so the new text is kept separately.
+  let text = "";
+  let suffix = "";
   let codePoints = 0;
   let rows = 0;
-  const append = (suffix: string) =>
-    run(appendTo(table, where, column, suffix, codePoints)).catch((error) => {
+  const append = async () => {
+    signal?.throwIfAborted();
+    const params = `${toCheckedParams([suffix])?.slice(0, -1)},${codePoints}${keyAndUser}`;
+    if (isBatched && params.length <= BATCHED_LENGTH_MAX)
+      try {
+        const count = await unlessAborted(batches.run(target, params), signal);
+        if (count !== undefined) return count;
+      } catch (error) {
+        if ((error as KalamError)?.retryable) throw error;
+        // The server lacks the route, or cannot batch the statement.
+        isBatched = false;
+      }
+    return run(sql, params).catch((error) => {
       // The server rejects the statement if the column does not have the type TEXT.
       if (error?.status !== 400) throw error;
     });
-  return async (text) => {
-    const suffix = text.slice(units);
-    if (units === 0 || (await append(suffix)) !== rows)
-      rows = await run(updateSet(table, where, { [column]: text }));
+  };
+  const retried = async <T>(attempt: () => Promise<T>) => {
+    for (let deadline: number | undefined; ; )
+      try {
+        return await attempt();
+      } catch (error) {
+        deadline ??= Date.now() + RETRY_MS_MAX;
+        const isTemporary =
+          error instanceof KalamError &&
+          error.retryable &&
+          (rows > 0 || error.status);
+        if (!canRetry || !isTemporary || Date.now() > deadline) throw error;
+        await unlessAborted(
+          new Promise((resolve) => setTimeout(resolve, RETRY_PAUSE_MS)),
+          signal,
+        );
+      }
+  };
+  return async (take) => {
+    const appendAll = () => {
+      suffix += take();
+      return append();
+    };
+    if (rows === 0 || (await retried(appendAll)) !== rows) {
+      suffix += take();
+      const set = encode(updateSet(table, where, { [column]: text + suffix }));
+      // The id keeps a delayed attempt from undoing later appends.
+      const id = canRetry ? { requestId: newRequestId() } : undefined;
+      rows = await retried(() => run(...set, id));
+    }
     if (rows === 0)
       throw new KalamError({
         code: "NOT_FOUND",
         message: `${table} has no such row`,
       });
-    units = text.length;
-    codePoints += [...suffix].length;
+    for (const _ of suffix) codePoints += 1;
+    text += suffix;
+    suffix = "";
+    return text;
   };
 }
 
 /**
- * Calls `write` with the text received so far, one call at a time. No write is in flight when the returned promise
- * settles.
+ * Calls `write` for the new text, one call at a time. The first and the last call do not wait for a tick. No write is in
+ * flight when the returned promise settles, unless it was aborted.
  */
 export async function writePieces(
   pieces: AsyncIterable<unknown> | Iterable<unknown>,
-  write: (text: string) => Promise<void>,
+  write: Write,
+  batches: StreamBatches,
   { pauseMs = PAUSE_MS, signal }: PiecesOptions,
 ): Promise<string> {
   const decoder = new TextDecoder();
-  let text = "";
+  let unsent = "";
   /** The first half of a surrogate pair, until its second half arrives. */
   let half = "";
-  let written: string | undefined;
+  let written = "";
   let isDone = false;
   let endPause = () => {};
   /** The running write loop. It stays set after a failure, so that the error is rethrown. */
   let writing: Promise<void> | undefined;
   let hasFailed = false;
+  const take = () => {
+    const taken = unsent;
+    unsent = "";
+    return taken;
+  };
   const catchUp = async () => {
-    while (written !== text && !isDone) {
-      written = text;
-      await write(text);
-      if (!isDone)
-        await new Promise<void>((resolve) => {
-          const timer = setTimeout(resolve, pauseMs);
-          endPause = () => {
-            clearTimeout(timer);
-            resolve();
-          };
-        });
+    while (unsent && !isDone) {
+      const tick = new Promise<void>((resolve) => {
+        endPause = resolve;
+        batches.onTick(pauseMs, resolve);
+      });
+      if (written) await tick;
+      if (!isDone) written = await write(take);
     }
     writing = undefined;
   };
@@ -107,7 +183,7 @@ export async function writePieces(
       const added = half + decoded;
       const whole = added.replace(/[\ud800-\udbff]$/, "");
       half = added.slice(whole.length);
-      text += whole;
+      unsent += whole;
       if (writing || !whole) continue;
       writing = catchUp();
       writing.catch(() => {
@@ -119,7 +195,6 @@ export async function writePieces(
     endPause();
     await writing;
   }
-  text += half + decoder.decode();
-  if (written !== text) await write(text);
-  return text;
+  unsent += half + decoder.decode();
+  return unsent || !written ? write(take) : written;
 }

@@ -252,3 +252,86 @@ test("without the option `fetch`, writes have the same errors, can be aborted, f
   await stream(server.url, "app.notes");
   expect(mock).toHaveBeenCalledOnce();
 });
+
+/** Answers a batch in place of the server, or returns nothing to pass it on. */
+type Interceptor = (
+  rows: unknown[][],
+  send: () => Promise<Response>,
+) => Promise<Response | undefined>;
+
+let nextId = 1_000;
+
+/** Streams answers until they have sent `batches` batches, and checks the stored texts. */
+async function checkStreams(batches: number, intercept: Interceptor) {
+  let seen = 0;
+  const started = new Set<unknown>();
+  const ada = createClient({
+    ...options(),
+    fetch: async (url, init) => {
+      const send = () => fetch(url, init);
+      const { rows } = JSON.parse(String(init?.body ?? "{}"));
+      for (const row of rows ?? []) started.add(row[2]);
+      if (!rows || started.size < ids.length) return send();
+      return (seen++ < batches && (await intercept(rows, send))) || send();
+    },
+  }).as("ada");
+  const ids = Array.from({ length: 6 }, () => nextId++);
+  await ada.insert(
+    "notes",
+    ids.map((id) => ({ id })),
+  );
+  const stream = async (id: number) => {
+    let text = "";
+    async function* tokens() {
+      while (seen < batches) {
+        const token = `${id}🙂${text.length} `;
+        text += token;
+        yield token;
+        await new Promise((resolve) => setTimeout(resolve, 5));
+      }
+    }
+    expect(await ada.streamInto("notes", { id }, "body", tokens())).toBe(text);
+    expect(await bodyOf(BigInt(id))).toBe(text);
+  };
+  await Promise.all(ids.map(stream));
+}
+
+test("concurrent streams share their requests", async () => {
+  const counts: unknown[] = [];
+  await checkStreams(2, async (_, send) => {
+    const response = await send();
+    counts.push(...(await response.clone().json()).counts);
+    return response;
+  });
+  expect(counts).toContain(1);
+});
+
+test.each<[string, Interceptor]>([
+  ["a server without the route", async () => new Response("", { status: 404 })],
+  ["the rate limit", async () => new Response("", { status: 429 })],
+  [
+    "a flush",
+    async () => void (await root.query("STORAGE FLUSH TABLE app.notes")),
+  ],
+  [
+    "a kill that loses the response",
+    async (_, send) => {
+      await (await send()).text();
+      await server.stop("SIGKILL");
+      await server.start();
+      throw new TypeError("fetch failed");
+    },
+  ],
+])("streams survive %s", (_, intercept) => checkStreams(1, intercept));
+
+test("an unavailable group delays no other group", async () => {
+  let passed = 0;
+  await checkStreams(12, async (rows) => {
+    const groups = rows.map((row) => Number(row[2]) % 2);
+    if (new Set(groups).size > 1) return Response.json({ groups });
+    if (groups[0] === 0) passed += 1;
+    else await until(() => passed >= 3, "the other group's writes");
+    return undefined;
+  });
+  expect(passed).toBeGreaterThanOrEqual(3);
+});

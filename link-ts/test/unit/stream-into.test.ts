@@ -1,0 +1,37 @@
+// Tests how many requests the streams of one client need.
+import { expect, onTestFinished, test, vi } from "vitest";
+import { Auth, createClient } from "../../dist/node.js";
+
+test("a tick of 2,000 answers for different users needs four requests", async () => {
+  const sizes: number[] = [];
+  const client = createClient({
+    url: "http://127.0.0.1",
+    auth: Auth.none(),
+    fetch: async (_, init) => {
+      const { rows } = JSON.parse(String(init?.body));
+      if (rows) sizes.push(rows.length);
+      const body = rows
+        ? { counts: rows.map(() => 1) }
+        : { status: "success", results: [{ row_count: 1 }] };
+      return {
+        status: 200,
+        text: async () => JSON.stringify(body),
+      } as Response;
+    },
+  });
+  await client.query("SELECT 1");
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const end = new Promise((resolve) => setTimeout(resolve, 75));
+  async function* tokens() {
+    yield* "ab";
+    await end;
+  }
+  const streams = Array.from({ length: 2_000 }, (_, id) =>
+    client.as(`user${id}`).streamInto("notes", { id }, "body", tokens()),
+  );
+  await vi.advanceTimersByTimeAsync(75);
+  expect(new Set(await Promise.all(streams))).toEqual(new Set(["ab"]));
+  expect(sizes).toEqual([512, 512, 512, 464]);
+  expect(vi.getTimerCount()).toBe(0);
+});
