@@ -180,19 +180,17 @@ impl LiveRows {
             self.log.reset();
             return;
         }
-        for position in before.shown().keys() {
+        for (position, row) in before.shown().iter() {
             if !self.rows.shown().contains_key(position) {
-                self.log.push(RowChange::Removed {
-                    position: position.clone(),
-                });
+                let position = position.clone();
+                self.log.push(RowChange::Removed { position }, Some(row));
             }
         }
         for (position, row) in self.rows.shown().iter() {
-            if before.shown().get(position) != Some(row) {
-                self.log.push(RowChange::Put {
-                    position: position.clone(),
-                    row: Arc::clone(row),
-                });
+            let replaced = before.shown().get(position);
+            if replaced != Some(row) {
+                let (position, row) = (position.clone(), Arc::clone(row));
+                self.log.push(RowChange::Put { position, row }, replaced);
             }
         }
     }

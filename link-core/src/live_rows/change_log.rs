@@ -1,18 +1,26 @@
 //! A bounded log of recent row edits, for readers that maintain their own copy of the rows.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use super::RowChange;
+use crate::message::Row;
 
 // A reader that is further behind reads all rows instead, which by then costs little more.
 const CHANGES_KEPT_MAX: usize = 4_096;
+
+/// The limit on the row versions that only the log keeps in memory. Current rows cost it nothing, so they do not count.
+const REPLACED_BYTES_MAX: usize = 1 << 20;
 
 /// The most recent edits. The last one produced `version`.
 #[derive(Clone, Debug)]
 pub(super) struct ChangeLog {
     version: u64,
     /// At most `kept_max` edits. The first applies to version `version - changes.len()`.
-    changes: VecDeque<RowChange>,
+    /// Each has the size of the row that it replaced or removed.
+    changes: VecDeque<(RowChange, usize)>,
+    /// The sum of those sizes.
+    replaced_bytes: usize,
     kept_max: usize,
 }
 
@@ -21,6 +29,7 @@ impl Default for ChangeLog {
         Self {
             version: 0,
             changes: VecDeque::new(),
+            replaced_bytes: 0,
             kept_max: CHANGES_KEPT_MAX,
         }
     }
@@ -39,25 +48,31 @@ impl ChangeLog {
         self.version
     }
 
-    pub(super) fn push(&mut self, change: RowChange) {
+    pub(super) fn push(&mut self, change: RowChange, replaced: Option<&Arc<Row>>) {
         self.version += 1;
-        if self.changes.len() >= self.kept_max {
-            self.changes.pop_front();
+        if self.kept_max == 0 {
+            return;
         }
-        if self.kept_max > 0 {
-            self.changes.push_back(change);
+        while (self.changes.len() >= self.kept_max || self.replaced_bytes > REPLACED_BYTES_MAX)
+            && let Some((_, bytes)) = self.changes.pop_front()
+        {
+            self.replaced_bytes -= bytes;
         }
+        let bytes = replaced.map_or(0, |row| row.as_json().len());
+        self.replaced_bytes += bytes;
+        self.changes.push_back((change, bytes));
     }
 
     /// Invalidates all earlier versions, which forces readers to read all rows again.
     pub(super) fn reset(&mut self) {
         self.version += 1;
         self.changes.clear();
+        self.replaced_bytes = 0;
     }
 
     pub(super) fn since(&self, version: u64) -> Option<impl Iterator<Item = &RowChange>> {
         let behind = usize::try_from(self.version.checked_sub(version)?).ok()?;
         let skipped = self.changes.len().checked_sub(behind)?;
-        Some(self.changes.iter().skip(skipped))
+        Some(self.changes.iter().skip(skipped).map(|(change, _)| change))
     }
 }

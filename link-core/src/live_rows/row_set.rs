@@ -260,11 +260,11 @@ impl RowSet {
             && let Some(before) = self.positions.insert(identity, position.clone())
             && before != position
         {
-            self.visible.remove(&before);
-            log.push(RowChange::Removed { position: before });
+            let moved = self.visible.remove(&before);
+            log.push(RowChange::Removed { position: before }, moved.as_ref());
         }
-        self.visible.insert(position.clone(), Arc::clone(&row));
-        log.push(RowChange::Put { position, row });
+        let replaced = self.visible.insert(position.clone(), Arc::clone(&row));
+        log.push(RowChange::Put { position, row }, replaced.as_ref());
     }
 
     fn hide(&mut self, identity: &Arc<[u8]>, log: &mut ChangeLog) {
@@ -274,9 +274,9 @@ impl RowSet {
             self.positions.remove(identity)
         };
         if let Some(position) = position
-            && self.visible.remove(&position).is_some()
+            && let Some(removed) = self.visible.remove(&position)
         {
-            log.push(RowChange::Removed { position });
+            log.push(RowChange::Removed { position }, Some(&removed));
         }
     }
 

@@ -246,3 +246,20 @@ fn rows_of_an_ended_subscription_stay() {
     assert_eq!(table.rows.status(), LiveStatus::Failed);
     assert_eq!(table.bodies(), ["a"]);
 }
+
+#[test]
+fn an_answer_of_100_kb_keeps_less_than_5_mb() {
+    let mut table = Table::new(&json!({}));
+    table.load(&[]);
+    let mut versions = Vec::new();
+    for seq in 1..=125 {
+        let before = table.rows.version();
+        table.put(&row(1, &"x".repeat(800 * seq), seq as u64));
+        assert_eq!(table.rows.changes_since(before).unwrap().count(), 1);
+        versions.extend(table.rows.rows().map(|(_, row)| Arc::downgrade(row)));
+    }
+    let kept = versions.iter().filter_map(std::sync::Weak::upgrade);
+    let bytes: usize = kept.map(|row| row.as_json().len()).sum();
+    // The rest of the budget is for the host's copy and the allocator.
+    assert!(bytes < 1_500_000, "{bytes}");
+}
