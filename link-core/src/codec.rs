@@ -17,7 +17,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 pub(crate) use client::{authenticate_object, query_text};
 pub use client::{encode_client, text_of};
-pub use delta::{DELTA_SLOTS, DeltaDecoder, RowDelta};
+pub use delta::{DELTA_SLOTS, DeltaDecoder, RowDelta, row_difference};
 #[cfg(feature = "msgpack")]
 pub use rows::{Cell, ChangeBody, ChangeParts, RowEncoder, batch_frame};
 pub use schema::append_schema;

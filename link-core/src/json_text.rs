@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
-use crate::json::{JsonError, one_value};
+use crate::json::{JsonError, Object, one_value};
 
 /// A JSON value that is stored as text and parsed on demand. Two values are equal if their text is.
 #[derive(Clone, PartialEq, Eq)]
@@ -25,6 +25,11 @@ impl JsonText {
     /// Wraps text that is already validated.
     pub(crate) fn checked(text: &str) -> Self {
         Self(Box::from(text))
+    }
+
+    /// Closes an object whose fields are already validated.
+    pub(crate) fn from_object(object: Object) -> Self {
+        Self(object.end().into())
     }
 
     /// Serializes `value`.

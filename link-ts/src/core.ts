@@ -57,8 +57,15 @@ export function loadCore(load: LoadModule): Promise<void> {
   return loading;
 }
 
-/** An edit to an array of rows: 0 removes the row at the index, 1 inserts before it, and 2 replaces it. */
-export type Edit = [0, number] | [1, number, Row] | [2, number, Row];
+/**
+ * An edit to an array of rows: 0 removes the row at the index, 1 inserts before it, and 2 replaces it. 3 replaces some
+ * of its values, and appends to others.
+ */
+export type Edit =
+  | [0, number]
+  | [1, number, Row]
+  | [2, number, Row]
+  | [3, number, Row, Record<string, string>];
 
 /** An event from the core, serialized by `link-wasm/src/events.rs`. */
 export type CoreEvent =

@@ -259,15 +259,22 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
     if (this.#editListeners.size > 0) this.#edits.push(step);
   }
 
-  #apply([kind, index, given]: Edit): LiveEdit<T> {
+  #apply([kind, index, given, suffixes]: Edit): LiveEdit<T> {
     const rows = this.#rows;
     const old = rows[index] as T;
     if (given === undefined) {
       rows.splice(index, 1);
       return { kind: "remove", index, old };
     }
-    const row = this.#convert(given);
-    if (kind === 2) {
+    let row = this.#convert(given);
+    if (suffixes) {
+      // React detects a change by the identity of the object.
+      const patched: Row = { ...(old as Row), ...(row as Row) };
+      for (const [name, suffix] of Object.entries(suffixes))
+        patched[name] = (patched[name] as string) + suffix;
+      row = patched as T;
+    }
+    if (kind !== 1) {
       rows[index] = row;
       return { kind: "replace", index, row, old };
     }

@@ -2,13 +2,20 @@
 //! sort.
 
 use std::fmt::Write as _;
+use std::sync::Arc;
 
+use kalam_link_core::DataType;
+use kalam_link_core::codec::row_difference;
 use kalam_link_core::live_rows::{LiveRows, Position, RowChange};
+use kalam_link_core::message::Row;
 
-/// The sort position of each row in the host's array.
+/// The size from which comparing two rows costs less than the host's parsing of one.
+const PATCHED_BYTES_MIN: usize = 512;
+
+/// The rows of the host's array, with their sort positions.
 #[derive(Debug, Default)]
 pub struct RowPositions {
-    positions: Vec<Position>,
+    positions: Vec<(Position, Arc<Row>)>,
     version: u64,
     /// Whether the host has received the initial array.
     is_initialized: bool,
@@ -18,7 +25,8 @@ impl RowPositions {
     /// Returns the update for the host's array, as a field name and its JSON value.
     ///
     /// `reset` is an array of all rows. `edits` is an array of edits: `[0, index]` removes a row, `[1, index, row]`
-    /// inserts one, and `[2, index, row]` replaces one.
+    /// inserts one, and `[2, index, row]` replaces one. `[3, index, set, append]` replaces some of a row's
+    /// values, and appends to others.
     pub fn edits(&mut self, rows: &LiveRows) -> (&'static str, String) {
         let mut out = String::from("[");
         let name;
@@ -30,7 +38,7 @@ impl RowPositions {
             Some(changes) => {
                 name = "edits";
                 for change in changes {
-                    append_edit(&mut self.positions, change, &mut out);
+                    append_edit(&mut self.positions, rows, change, &mut out);
                 }
             }
             None => {
@@ -41,7 +49,7 @@ impl RowPositions {
                         out.push(',');
                     }
                     out.push_str(row.as_json());
-                    self.positions.push(position.clone());
+                    self.positions.push((position.clone(), Arc::clone(row)));
                 }
             }
         }
@@ -52,11 +60,18 @@ impl RowPositions {
     }
 }
 
-fn append_edit(positions: &mut Vec<Position>, change: &RowChange, out: &mut String) {
+fn append_edit(
+    positions: &mut Vec<(Position, Arc<Row>)>,
+    rows: &LiveRows,
+    change: &RowChange,
+    out: &mut String,
+) {
     let (RowChange::Put { position, .. } | RowChange::Removed { position }) = change;
     // Most rows are appended, which needs no search.
     let found = match positions.last() {
-        Some(last) if last >= position => positions.binary_search(position),
+        Some((last, _)) if last >= position => {
+            positions.binary_search_by(|(other, _)| other.cmp(position))
+        }
         _ => Err(positions.len()),
     };
     match (change, found) {
@@ -66,12 +81,31 @@ fn append_edit(positions: &mut Vec<Position>, change: &RowChange, out: &mut Stri
         }
         // The row was added and removed since the host's last update.
         (RowChange::Removed { .. }, Err(_)) => {}
-        (RowChange::Put { row, .. }, Ok(index)) => write_edit(out, 2, index, Some(row.as_json())),
+        (RowChange::Put { row, .. }, Ok(index)) => {
+            let old = std::mem::replace(&mut positions[index].1, Arc::clone(row));
+            match patch(rows, old.as_json(), row.as_json()) {
+                Some(patch) => write_edit(out, 3, index, Some(&patch)),
+                None => write_edit(out, 2, index, Some(row.as_json())),
+            }
+        }
         (RowChange::Put { row, .. }, Err(index)) => {
-            positions.insert(index, position.clone());
+            positions.insert(index, (position.clone(), Arc::clone(row)));
             write_edit(out, 1, index, Some(row.as_json()));
         }
     }
+}
+
+/// Returns the last two items of a patch edit. It appends only to TEXT, because the host converts other strings.
+fn patch(rows: &LiveRows, old: &str, new: &str) -> Option<String> {
+    if old.len() < PATCHED_BYTES_MIN {
+        return None;
+    }
+    let is_text = |name: &str| {
+        let mut fields = rows.schema().iter();
+        fields.any(|field| field.name == name && matches!(field.data_type, DataType::Text))
+    };
+    let (set, append) = row_difference(old, new, None, &is_text)?;
+    Some(set + "," + append.as_str())
 }
 
 pub(crate) fn write_edit(out: &mut String, kind: u8, index: usize, row: Option<&str>) {

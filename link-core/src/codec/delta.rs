@@ -25,38 +25,12 @@ pub struct RowDelta {
 }
 
 impl RowDelta {
-    /// Compares two JSON rows. Returns `None` unless they have the same distinct columns in the same order.
+    /// Compares two JSON rows. Returns `None` unless they have the same columns in the same order, and the
+    /// changed ones have unique names.
     #[must_use]
     pub fn between(old: &str, new: &str, seq: SeqId) -> Option<Self> {
-        let (old, new) = (fields(old).ok()?, fields(new).ok()?);
-        let names = std::collections::BTreeSet::from_iter(new.iter().map(|(name, _)| name));
-        if old.len() != new.len() || names.len() != new.len() {
-            return None;
-        }
-        let (mut set, mut append) = (Object::new(), Object::new());
-        for ((old_name, old), (name, new)) in old.iter().zip(&new) {
-            if old_name != name {
-                return None;
-            }
-            if name == SEQ {
-                if *new != seq_value(seq) {
-                    set.raw(name, new);
-                }
-            } else if old != new {
-                match old
-                    .strip_suffix('"')
-                    .and_then(|start| new.strip_prefix(start))
-                {
-                    Some(suffix) => append.raw(name, &["\"", suffix].concat()),
-                    None => set.raw(name, new),
-                }
-            }
-        }
-        Some(Self {
-            set: set.end(),
-            append: append.end(),
-            seq,
-        })
+        let (set, append) = row_difference(old, new, Some(&seq_value(seq)), &|_| true)?;
+        Some(Self { set, append, seq })
     }
 
     /// Builds the message for one subscription. `old` is the old row, unless the slot holds it.
@@ -87,6 +61,44 @@ impl RowDelta {
         }
         message.end()
     }
+}
+
+/// Returns the objects `set` and `append` that turn one JSON row into another, under the conditions of
+/// [`RowDelta::between`]. `implied_seq` is the `_seq` that the receiver assumes if `set` has none.
+#[doc(hidden)]
+#[must_use]
+pub fn row_difference(
+    old: &str,
+    new: &str,
+    implied_seq: Option<&str>,
+    may_append: &dyn Fn(&str) -> bool,
+) -> Option<(String, String)> {
+    let (old_fields, new_fields) = (fields(old).ok()?, fields(new).ok()?);
+    if old_fields.len() != new_fields.len() {
+        return None;
+    }
+    let (mut set, mut append) = (Object::new(), Object::new());
+    for ((old_name, old), (name, new)) in old_fields.iter().zip(&new_fields) {
+        if old_name != name {
+            return None;
+        }
+        if *new == implied_seq.filter(|_| name == SEQ).unwrap_or(*old) {
+            continue;
+        }
+        if new_fields.iter().filter(|field| field.0 == *name).count() > 1 {
+            return None;
+        }
+        match old
+            .strip_suffix('"')
+            .and_then(|start| new.strip_prefix(start))
+        {
+            Some(suffix) if name != SEQ && may_append(name) => {
+                append.raw(name, &(String::from('"') + suffix))
+            }
+            _ => set.raw(name, new),
+        }
+    }
+    Some((set.end(), append.end()))
 }
 
 /// The slots of one connection on the client's side.
@@ -165,7 +177,7 @@ fn apply(old: &Row, set: &str, append: &str, seq: SeqId) -> Result<Row, JsonErro
         }
     }
     match set.next().or(append.next()) {
-        None => Row::from_json(&new.end()),
+        None => Ok(Row::from_object(new)),
         Some(_) => Err(missing("a known column")),
     }
 }

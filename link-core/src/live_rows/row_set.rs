@@ -174,8 +174,10 @@ impl RowSet {
         }
         // An update changes a row's identity only if rows are identified by `_seq`.
         let replaced = match change.change_type {
-            ChangeType::Update => change.old_seq.or_else(|| old.as_ref().and_then(row_seq)),
-            ChangeType::Insert | ChangeType::Delete => None,
+            ChangeType::Update if self.layout.key.is_empty() => {
+                change.old_seq.or_else(|| old.as_ref().and_then(row_seq))
+            }
+            _ => None,
         };
         for row in change.rows.unwrap_or_default() {
             self.put(Arc::new(row), replaced, log);
@@ -184,9 +186,13 @@ impl RowSet {
 
     /// Inserts a row, replacing any row with the same identity.
     pub(super) fn put(&mut self, row: Arc<Row>, replaced: Option<SeqId>, log: &mut ChangeLog) {
-        let seq = row_seq(&row).unwrap_or_default();
+        // `_seq` is the last field, so finding it scans the whole row.
+        let seq = match self.layout.key.is_empty() || self.layout.ttl_ms.is_some() {
+            true => row_seq(&row).unwrap_or_default(),
+            false => SeqId::default(),
+        };
         let identity = self.layout.identity(&row, seq);
-        if let (true, Some(replaced)) = (self.layout.key.is_empty(), replaced) {
+        if let Some(replaced) = replaced {
             self.delete_by_seq(replaced, log);
         }
         if self.layout.ttl_ms.is_some() {

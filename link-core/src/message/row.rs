@@ -5,7 +5,7 @@
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::Value as Json;
 
-use crate::json::{JsonError, Reader, raw_field};
+use crate::json::{JsonError, Object, Reader, raw_field};
 use crate::json_text::JsonText;
 
 /// A row's values, keyed by column name.
@@ -33,6 +33,11 @@ impl Row {
         let row = Self::read(&mut reader)?;
         reader.end()?;
         Ok(row)
+    }
+
+    /// Closes an object whose fields are already validated.
+    pub(crate) fn from_object(object: Object) -> Self {
+        Self(JsonText::from_object(object))
     }
 
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, JsonError> {

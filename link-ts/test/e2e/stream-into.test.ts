@@ -335,3 +335,16 @@ test("an unavailable group delays no other group", async () => {
   });
   expect(passed).toBeGreaterThanOrEqual(3);
 });
+
+test("a large live row is patched into a new object with converted values", async () => {
+  await root.query(`CREATE TABLE app.patched (id INT PRIMARY KEY, body TEXT, n BIGINT);
+    INSERT INTO app.patched VALUES (1, repeat('x', 600), 1)`);
+  const live = root.live("SELECT * FROM app.patched");
+  onTestFinished(() => live.close());
+  const [old] = await live.ready();
+  await root.query(`UPDATE app.patched SET body = body || 'é"', n = 10`);
+  await expect
+    .poll(() => live.rows[0], { timeout: 10_000 })
+    .toMatchObject({ id: 1, body: `${"x".repeat(600)}é"`, n: 10n });
+  expect(old).toMatchObject({ body: "x".repeat(600), n: 1n });
+});
