@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 
 use outbound_queue::{ConnQueue, Slot};
 use polled_rows::is_system_table;
-use row_deltas::HashedDelta;
+use row_deltas::{RowVersion, VersionedDelta};
 use row_object::RowObject;
 use row_security::FeedPolicy;
 use sent_rows::SentRows;
@@ -140,6 +140,22 @@ impl QueryShape {
         }
         let values = self.query.carried.iter().map(|index| &row.0[*index]);
         self.append(&self.row, (serialization, bytes), values, seq, out);
+    }
+
+    /// Returns the delta between two rows that have their computed values, if it is worth one.
+    pub(crate) fn delta(
+        &self,
+        bytes: BytesEncoding,
+        old: RowVersion<'_>,
+        new: RowVersion<'_>,
+        seq: SeqId,
+    ) -> Option<Arc<VersionedDelta>> {
+        let columns = self.query.carried.iter().copied();
+        VersionedDelta::between(old, new, seq, columns, |row, seq| {
+            let mut out = Vec::new();
+            self.append_row(Serialization::Json, bytes, row, seq, &mut out);
+            Frame::from_bytes(out, Serialization::Json)
+        })
     }
 
     /// Encodes the old values of a delete of which only the primary key is known.
@@ -504,7 +520,7 @@ pub(crate) struct RoutedChange {
 struct Bodies {
     json: OnceLock<ChangeBody>,
     msgpack: OnceLock<ChangeBody>,
-    delta: OnceLock<Option<Arc<HashedDelta>>>,
+    delta: OnceLock<Option<Arc<VersionedDelta>>>,
 }
 
 impl RoutedChange {
@@ -556,8 +572,15 @@ impl RoutedChange {
     }
 
     /// Returns the change as a delta, if it is an update that is worth one.
-    pub(crate) fn delta(&self, bytes: BytesEncoding) -> Option<Arc<HashedDelta>> {
-        let encode = || HashedDelta::of(self.body(Serialization::Json, bytes));
+    pub(crate) fn delta(&self, bytes: BytesEncoding) -> Option<Arc<VersionedDelta>> {
+        let (ChangeKind::Update { old, new, old_seq }, ResultChange::Update) =
+            (&self.change.kind, self.effect)
+        else {
+            return None;
+        };
+        let old = RowVersion::stored(old, *old_seq);
+        let new = RowVersion::stored(new, self.seq());
+        let encode = || self.shape.delta(bytes, old, new, self.seq());
         self.bodies(bytes).delta.get_or_init(encode).clone()
     }
 

@@ -25,7 +25,6 @@ use crate::feed::encode_ack_and_window::WindowChangeEncoder;
 use crate::feed::limit_window::{Window, WindowChange};
 use crate::feed::outbound_queue::{QueueLimits, Slot};
 use crate::feed::read_snapshot_or_changes::{LoadProgress, RowLoader};
-use crate::feed::row_deltas::HashedDelta;
 use crate::feed::{Feed, RoutedChange, Status};
 use crate::load_job::resume::resync_message;
 use crate::load_job::{
@@ -538,10 +537,10 @@ impl Conn {
                 sub.owes_commit = change.more;
                 let frame = self.deltas.frame(
                     &self.protocol,
-                    &sub.id,
-                    change.body(self.protocol.serialization, self.bytes),
+                    (slot, &sub.id),
+                    || change.body(self.protocol.serialization, self.bytes),
                     change.more,
-                    |_| change.delta(self.bytes),
+                    || change.delta(self.bytes),
                 );
                 if let Some(registration) = &sub.registration {
                     let (feed, subscriber) = (&registration.feed, &registration.subscriber);
@@ -607,13 +606,12 @@ impl Conn {
         let mut changes = changes(window, feed).into_iter().peekable();
         while let Some(change) = changes.next() {
             sub.owes_commit = more || changes.peek().is_some() || window.needs_refill();
-            let body = encoder.body(&change, *after);
             let frame = self.deltas.frame(
                 &self.protocol,
-                &sub.id,
-                &body,
+                (slot, &sub.id),
+                || encoder.body(&change, *after),
                 sub.owes_commit,
-                HashedDelta::of,
+                || encoder.delta(&change, *after),
             );
             self.output.push_back(Output::Send(frame));
         }

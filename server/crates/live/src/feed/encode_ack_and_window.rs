@@ -1,6 +1,8 @@
 //! Encodes the subscription messages that carry more than plain rows: the acknowledgement, and changes to a LIMIT
 //! window.
 
+use std::sync::Arc;
+
 use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame};
 use kalam_link_core::message::{
     BatchControl, ChangeType, Feature, KeyField, OrderBy, Protocol, Serialization, SubscriptionAck,
@@ -11,6 +13,7 @@ use kalam_model::{SeqId, Timestamp};
 use kalam_sql::{LiveQuery, SelectedColumn};
 
 use super::limit_window::{SeqRow, WindowChange};
+use super::row_deltas::{RowVersion, VersionedDelta};
 use super::{Feed, QueryShape};
 
 pub(crate) fn acknowledgement(
@@ -111,6 +114,16 @@ pub(crate) struct WindowChangeEncoder<'a> {
 }
 
 impl WindowChangeEncoder<'_> {
+    /// Works like [`body`](Self::body), for an update that is worth a delta.
+    pub(crate) fn delta(&self, change: &WindowChange, seq: SeqId) -> Option<Arc<VersionedDelta>> {
+        let WindowChange::Update { old, new } = change else {
+            return None;
+        };
+        let old = RowVersion::stored(&old.1, old.0);
+        let new = RowVersion::stored(&new.1, new.0);
+        self.feed.shape.delta(self.bytes, old, new, seq)
+    }
+
     /// Encodes one window change. `seq` belongs to the row change that caused it, or to the snapshot in which it was
     /// found.
     pub(crate) fn body(&self, change: &WindowChange, seq: SeqId) -> ChangeBody {

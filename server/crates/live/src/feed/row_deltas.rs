@@ -1,43 +1,87 @@
 //! Sends updates as deltas to the clients that request them. `kalam_link_core::codec` defines the message.
 //!
-//! The server does not keep the rows in a client's slots, but only their hashes. A delta is computed from the two rows
+//! The server does not keep the rows in a client's slots, but only their versions. A delta is computed from the two rows
 //! that the `change` message would have had, so it reveals nothing further (I16).
 
-use std::hash::{BuildHasher as _, RandomState};
+use std::borrow::Borrow;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use kalam_link_core::SubscriptionId;
 use kalam_link_core::codec::{ChangeBody, DELTA_SLOTS, Frame, RowDelta};
 use kalam_link_core::message::{Feature, Protocol, Serialization};
+use kalam_model::{Row, SeqId, Value};
 
 use super::encode_ack_and_window::change_frame;
+use super::outbound_queue::Slot;
 
 /// The sizes of the JSON rows that are sent as deltas. A smaller row is not worth a slot, and the upper limit bounds the
 /// client's memory.
 const ROW_BYTES: RangeInclusive<usize> = 128..=1 << 20;
 
-/// The hash function has a secret key, so that no user can write two rows with the same hash.
-static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+/// One side of an update.
+#[derive(Clone, Copy)]
+pub(crate) struct RowVersion<'a> {
+    pub(crate) row: &'a Row,
+    pub(crate) seq: SeqId,
+    /// A number that no other row version of the subscription has.
+    pub(crate) id: u64,
+}
 
-/// A delta with the hashes of its two rows. All subscribers of a change share it.
+impl<'a> RowVersion<'a> {
+    /// Returns a version of a table's row, which its seq identifies.
+    pub(crate) const fn stored(row: &'a Row, seq: SeqId) -> Self {
+        Self {
+            row,
+            seq,
+            id: seq.0,
+        }
+    }
+}
+
+/// A delta with the ids of its two row versions. All subscribers of a change share it.
 #[derive(Debug)]
-pub(crate) struct HashedDelta {
+pub(crate) struct VersionedDelta {
     delta: RowDelta,
     old: u64,
     new: u64,
 }
 
-impl HashedDelta {
-    /// Returns `None` if the change must be sent with whole rows.
-    pub(crate) fn of(body: &ChangeBody) -> Option<Arc<Self>> {
-        let (old, new, seq) = body
-            .json_update()
-            .filter(|(_, new, _)| ROW_BYTES.contains(&new.len()))?;
+impl VersionedDelta {
+    /// Returns `None` if the update must be sent with whole rows. `encode` writes the `columns` of a row as JSON. It
+    /// never sees the text that the client already has, so an append costs one comparison and its suffix.
+    pub(crate) fn between(
+        old: RowVersion<'_>,
+        new: RowVersion<'_>,
+        seq: SeqId,
+        columns: impl Iterator<Item = usize>,
+        encode: impl Fn(&Row, SeqId) -> Frame,
+    ) -> Option<Arc<Self>> {
+        let mut old_rest = Row(vec![Value::Null; new.row.0.len()]);
+        let mut new_rest = old_rest.clone();
+        let mut omitted_bytes = 0;
+        for at in columns {
+            (old_rest.0[at], new_rest.0[at]) = match (&old.row.0[at], &new.row.0[at]) {
+                (Value::Text(start), Value::Text(text)) if text.starts_with(start.as_str()) => {
+                    omitted_bytes += start.len();
+                    let suffix = text[start.len()..].to_owned();
+                    (Value::Text(String::new()), Value::Text(suffix))
+                }
+                (before, after) => (before.clone(), after.clone()),
+            };
+        }
+        let (Frame::Text(old_rest), Frame::Text(new_rest)) =
+            (encode(&old_rest, old.seq), encode(&new_rest, new.seq))
+        else {
+            unreachable!("JSON is text");
+        };
+        if !ROW_BYTES.contains(&(omitted_bytes + new_rest.len())) {
+            return None;
+        }
         Some(Arc::new(Self {
-            delta: RowDelta::between(old, new, seq)?,
-            old: HASHER.hash_one(old),
-            new: HASHER.hash_one(new),
+            delta: RowDelta::between(&old_rest, &new_rest, seq)?,
+            old: old.id,
+            new: new.id,
         }))
     }
 }
@@ -46,36 +90,39 @@ impl HashedDelta {
 #[derive(Default)]
 pub(crate) struct DeltaSlots {
     pub(crate) is_requested: bool,
-    /// The number of each used slot and the hash of its row, least recently used first.
-    slots: Vec<(usize, u64)>,
+    /// The number of each used slot with its subscription and row version, least recently used first. A resync
+    /// renumbers the subscription, so its earlier rows no longer match.
+    slots: Vec<(usize, (Slot, u64))>,
 }
 
 impl DeltaSlots {
     /// Encodes a change, as a delta if possible. The frames must be sent in the order of the calls.
-    pub(crate) fn frame(
+    pub(crate) fn frame<Body: Borrow<ChangeBody>>(
         &mut self,
         protocol: &Protocol,
-        id: &SubscriptionId,
-        body: &ChangeBody,
+        (subscription, id): (Slot, &SubscriptionId),
+        body: impl FnOnce() -> Body,
         more: bool,
-        delta: impl FnOnce(&ChangeBody) -> Option<Arc<HashedDelta>>,
+        delta: impl FnOnce() -> Option<Arc<VersionedDelta>>,
     ) -> Frame {
         let is_enabled = self.is_requested && protocol.serialization == Serialization::Json;
-        let Some(hashed) = is_enabled.then(|| delta(body)).flatten() else {
-            return change_frame(protocol, id, body, more);
+        let Some(update) = is_enabled.then(delta).flatten() else {
+            return change_frame(protocol, id, body().borrow(), more);
         };
-        let known = self.slots.iter().position(|(_, row)| *row == hashed.old);
+        let known = self
+            .slots
+            .iter()
+            .position(|(_, row)| *row == (subscription, update.old));
         let slot = match known {
             None if self.slots.len() < DELTA_SLOTS => self.slots.len(),
             known => self.slots.remove(known.unwrap_or(0)).0,
         };
-        self.slots.push((slot, hashed.new));
-        let old = match known {
-            Some(_) => None,
-            None => body.json_update().map(|(old, ..)| old),
-        };
+        self.slots.push((slot, (subscription, update.new)));
+        let body = known.is_none().then(body);
+        let body = body.as_ref().map(<Body as Borrow<ChangeBody>>::borrow);
+        let old = body.and_then(ChangeBody::json_update).map(|(old, ..)| old);
         Frame::Text(
-            hashed
+            update
                 .delta
                 .message(id, slot, old, more && protocol.has(Feature::Commits)),
         )

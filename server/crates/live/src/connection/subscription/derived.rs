@@ -215,7 +215,7 @@ impl Conn {
         };
         let changes = result.changes_since(earlier);
         for (index, change) in changes.iter().enumerate() {
-            let frame = encoder.change(change, index + 1 < changes.len(), &mut self.deltas);
+            let frame = encoder.change(slot, change, index + 1 < changes.len(), &mut self.deltas);
             self.output.push_back(Output::Send(frame));
             subscriber.changed(now);
         }

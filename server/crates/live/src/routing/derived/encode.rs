@@ -9,11 +9,13 @@ use kalam_link_core::message::{
 };
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{BytesEncoding, SubscriptionId};
-use kalam_model::{Field, OrderColumn, SeqId, Timestamp};
+use kalam_model::{DataType, Field, OrderColumn, Row, SeqId, Timestamp};
+use kalam_store::arrow_types::SEQ_COLUMN;
 
 use super::query::RESULT_ROWS_MAX;
 use super::result::{DerivedResult, ResultRow, RowChange};
-use crate::feed::row_deltas::{DeltaSlots, HashedDelta};
+use crate::feed::outbound_queue::Slot;
+use crate::feed::row_deltas::{DeltaSlots, RowVersion, VersionedDelta};
 use crate::feed::row_object::RowObject;
 
 /// An encoder for the messages about one result to one subscriber.
@@ -66,19 +68,49 @@ impl ResultEncoder<'_> {
             if index > 0 && serialization == Serialization::Json {
                 encoded.push(b',');
             }
-            encoded.extend_from_slice(self.row(row, row.seq).as_bytes());
+            encoded.extend_from_slice(self.row(&row.row, row.seq).as_bytes());
         }
         let bytes = batch_frame(serialization, self.id, &encoded, rows.len(), control);
         Frame::from_bytes(bytes, serialization)
     }
 
     /// Encodes a change. `more` is true unless it is the last change to the result.
-    pub(crate) fn change(&self, change: &RowChange, more: bool, deltas: &mut DeltaSlots) -> Frame {
+    pub(crate) fn change(
+        &self,
+        slot: Slot,
+        change: &RowChange,
+        more: bool,
+        deltas: &mut DeltaSlots,
+    ) -> Frame {
+        let (body, delta) = (|| self.body(change), || self.delta(change));
+        deltas.frame(self.protocol, (slot, self.id), body, more, delta)
+    }
+
+    fn delta(&self, change: &RowChange) -> Option<Arc<VersionedDelta>> {
+        let fields = &self.result.layout.fields;
+        // A delta cannot append to `_seq`, and a query can give any column that name.
+        if fields
+            .iter()
+            .any(|field| field.name == SEQ_COLUMN && field.data_type == DataType::Text)
+        {
+            return None;
+        }
+        let [old, new] = [change.old.as_deref()?, change.new.as_deref()?].map(|side| RowVersion {
+            row: &side.row,
+            seq: side.seq,
+            id: side.id,
+        });
+        VersionedDelta::between(old, new, self.result.seq, 0..fields.len(), |row, seq| {
+            self.row(row, seq)
+        })
+    }
+
+    fn body(&self, change: &RowChange) -> ChangeBody {
         let seq = self.result.seq;
-        let new = change.new.as_ref().map(|new| self.row(new, new.seq));
+        let new = change.new.as_ref().map(|new| self.row(&new.row, new.seq));
         // The old values of a delete carry the seq of the delete.
         let old = (change.old.as_ref())
-            .map(|old| self.row(old, if new.is_some() { old.seq } else { seq }));
+            .map(|old| self.row(&old.row, if new.is_some() { old.seq } else { seq }));
         let change_type = match (&old, &new) {
             (None, _) => ChangeType::Insert,
             (_, None) => ChangeType::Delete,
@@ -93,13 +125,12 @@ impl ResultEncoder<'_> {
             old_seq: deleted.map(|old| old.seq),
             reason: None,
         };
-        let body = ChangeBody::new(self.protocol.serialization, &parts);
-        deltas.frame(self.protocol, self.id, &body, more, HashedDelta::of)
+        ChangeBody::new(self.protocol.serialization, &parts)
     }
 
-    fn row(&self, row: &ResultRow, seq: SeqId) -> Frame {
+    fn row(&self, row: &Row, seq: SeqId) -> Frame {
         let layout = &self.result.layout;
-        let columns = layout.fields.iter().zip(&row.row.0).enumerate();
+        let columns = layout.fields.iter().zip(&row.0).enumerate();
         let object = RowObject {
             columns: columns.map(|(column, (field, value))| {
                 (

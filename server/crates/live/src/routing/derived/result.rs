@@ -15,6 +15,8 @@ pub(crate) struct DerivedResult {
     /// The seq of the snapshot in which the query had this result.
     pub(crate) seq: SeqId,
     version: u64,
+    /// The highest [`ResultRow::id`] so far.
+    last_row_id: u64,
     rows: RowsByKey,
     /// The difference from the previous version.
     changes: Vec<RowChange>,
@@ -26,6 +28,8 @@ type RowsByKey = BTreeMap<Vec<u8>, Arc<ResultRow>>;
 pub(crate) struct ResultRow {
     /// The seq of the first result that had these values.
     pub(super) seq: SeqId,
+    /// A number that is unique among all row versions of the feed. Many of them can have the same seq.
+    pub(super) id: u64,
     pub(crate) row: Row,
 }
 
@@ -44,12 +48,16 @@ impl DerivedResult {
         seq: SeqId,
     ) -> Result<Option<Self>, DerivedFailure> {
         let mut by_key = RowsByKey::new();
+        let mut id = previous.map_or(0, |previous| previous.last_row_id);
         for row in rows {
             let key = encode_tuple(layout.key.iter().map(|column| &row.0[*column]));
             let known = previous.and_then(|previous| previous.rows.get(&key));
             let row = match known.filter(|known| is_same(&known.row, &row)) {
                 Some(known) => Arc::clone(known),
-                None => Arc::new(ResultRow { seq, row }),
+                None => {
+                    id += 1;
+                    Arc::new(ResultRow { seq, id, row })
+                }
             };
             if by_key.insert(key, row).is_some() {
                 return Err(DerivedFailure::internal(&"two rows have the same key"));
@@ -63,6 +71,7 @@ impl DerivedResult {
             layout,
             seq,
             version: previous.map_or(0, |previous| previous.version + 1),
+            last_row_id: id,
             rows: by_key,
             changes: changes.unwrap_or_default(),
         }))
