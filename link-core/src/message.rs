@@ -25,6 +25,10 @@ pub use transaction::{TRANSACTION_ID_BYTES_MAX, TRANSACTIONS_MAX, TransactionSta
 
 use crate::ids::SeqId;
 
+/// The end of a live query's SQL that lets the server omit the updates that change no selected column. It is a comment,
+/// so that older servers ignore it.
+pub const SKIP_UNCHANGED_HINT: &str = "/* kalamdb:skip_unchanged */";
+
 /// The encoding of WebSocket messages after authentication.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

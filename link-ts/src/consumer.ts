@@ -216,7 +216,9 @@ export class Consumer<T> {
     const { signal } = event;
     const query = this.#options.runWhile?.(event);
     if (!query) return this.#handler(event);
-    const live = this.#watch(event.user, ...query);
+    // Without the hint, each append of the handler to the watched row would come back as an update.
+    const sql = `${query[0]}\n/* kalamdb:skip_unchanged */`;
+    const live = this.#watch(event.user, sql, query[1]);
     const cancelled = new KalamError({
       code: "CANCELLED",
       message: "`runWhile` has no rows",

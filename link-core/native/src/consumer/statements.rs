@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use kalam_link_core::http::{QueryResult, SqlRequest};
+use kalam_link_core::message::SKIP_UNCHANGED_HINT;
 use kalam_link_core::retry::PAUSE_MS;
 use kalam_link_core::session::QueryError;
 use kalam_link_core::statements::{Piece, in_namespace, pieces};
@@ -164,6 +165,7 @@ impl Group {
         if let Some(namespace) = &self.0.namespace {
             sql = in_namespace(&sql, &quote::identifier(namespace));
         }
+        let sql = format!("{sql}\n{SKIP_UNCHANGED_HINT}");
         let client = self.client().connect_as(event.user.as_str())?;
         client.live(sql, &params).await.map(Some)
     }

@@ -16,7 +16,9 @@ use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame, RowEncoder};
-use kalam_link_core::message::{ChangeReason, ChangeType, Serialization, SubscribeOptions};
+use kalam_link_core::message::{
+    ChangeReason, ChangeType, SKIP_UNCHANGED_HINT, Serialization, SubscribeOptions,
+};
 use kalam_link_core::{BytesEncoding, DataType, SubscriptionId, Value};
 use kalam_model::{Change, ChangeKind, PolicyFilter, Restriction, Row, SeqId, Timestamp};
 use kalam_sql::{LiveQuery, Predicate};
@@ -395,6 +397,7 @@ impl Feed {
             // would reveal that the other version exists, so there is none if that version is hidden (I16).
             ChangeKind::Update { old, new, old_seq } => {
                 match (self.matches(old, *old_seq)?, self.matches(new, change.seq)?) {
+                    (true, true) if self.skips_update(old, new) => None,
                     (true, true) => Some(ResultChange::Update),
                     (true, false) => Some(ResultChange::Delete {
                         reason: self.is_visible(new).then_some(ChangeReason::LeftFilter),
@@ -406,6 +409,20 @@ impl Feed {
                 }
             }
         })
+    }
+
+    /// Returns whether the subscribers have opted out of an update. A window, an order and an expression can depend on
+    /// the row's seq, so their queries receive every update.
+    fn skips_update(&self, old: &Row, new: &Row) -> bool {
+        let query = &self.shape.query;
+        self.sql().ends_with(SKIP_UNCHANGED_HINT)
+            && !self.is_window()
+            && query.order_by.is_empty()
+            && !query.projection.has_computed()
+            && query
+                .carried
+                .iter()
+                .all(|at| old.0.get(*at) == new.0.get(*at))
     }
 
     /// Returns whether a row is in the result. The query's filter never sees a row that the policies hide (I16).

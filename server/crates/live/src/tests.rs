@@ -359,6 +359,27 @@ fn i6_a_resume_sends_deletes_only_for_keys_that_the_filter_allows() {
     }
 }
 
+#[test]
+fn a_hint_skips_the_updates_that_change_no_selected_column() {
+    let mut fixture = Fixture::new();
+    fixture.insert([1]);
+    let mut clients = ["id", "id, n"].map(|columns| {
+        let mut client = fixture.client();
+        let sql = format!("SELECT {columns} FROM notes WHERE n < 3;\n/* kalamdb:skip_unchanged */");
+        client.subscribe(&sql, json!({}));
+        client.settle();
+        client
+    });
+    for n in [2, 3] {
+        let (old_seq, old) = (fixture.applier.last_seq(), None);
+        let row = Row(vec![Value::BigInt(1), Value::BigInt(n)]);
+        fixture.write(vec![Mutation::Update { old_seq, old, row }]);
+    }
+    clients.iter_mut().for_each(Client::settle);
+    clients[0].assert_sent(&["ack", "1", "-1"]);
+    clients[1].assert_sent(&["ack", "1", "1", "-1"]);
+}
+
 /// Another copy of the data directory assigned the seq while this copy was not running.
 #[test]
 fn i6_a_seq_from_another_copy_cannot_be_resumed_from() {
