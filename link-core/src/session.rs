@@ -96,6 +96,7 @@ pub struct Session {
     options: SessionOptions,
     bytes: BytesEncoding,
     requests_deltas: bool,
+    requests_progress: bool,
     link: Link,
     reconnect: ReconnectState,
     subscriptions: SortedMap<SubscriptionId, Subscription>,
@@ -120,6 +121,7 @@ impl Session {
             options,
             bytes: BytesEncoding::Array,
             requests_deltas: false,
+            requests_progress: false,
             link: Link::Offline,
             subscriptions: SortedMap::default(),
             wire_ids: WireIds::default(),
@@ -198,6 +200,12 @@ impl Session {
     /// effect with MessagePack or on older servers.
     pub fn request_deltas(&mut self) {
         self.requests_deltas = true;
+    }
+
+    /// Requests progress reports, starting with the next connection. They advance the resume points of quiet
+    /// subscriptions, which makes a reconnect cheaper. The request has no effect on older servers.
+    pub fn request_progress(&mut self) {
+        self.requests_progress = true;
     }
 
     /// Treats the credentials of any other user as rejected.

@@ -4,6 +4,7 @@
 //!
 //! - with each batch of a load in `_seq` order, which includes every resumed load;
 //! - with the last batch of a load in any other order;
+//! - with each progress report after the load is complete;
 //! - with each change after the load is complete. Deletes during a resumed load do not advance it, because rows from
 //!   the same range of sequence numbers are still to come in the next batch.
 
@@ -287,6 +288,15 @@ impl Subscription {
             }
         }
         self.deliver(SubscriptionEvent::Change(change), now);
+    }
+
+    pub(crate) fn on_progress(&mut self, seq: Option<SeqId>) {
+        if let State::Attached {
+            stage: Stage::Live, ..
+        } = self.state
+        {
+            self.advance(seq);
+        }
     }
 
     /// Marks the end of a commit.

@@ -113,6 +113,7 @@ impl Link {
         let mut session = Session::new(options, seed.to_bits());
         session.set_bytes_encoding(BytesEncoding::Base64);
         session.request_deltas();
+        session.request_progress();
         session.request_sync();
         Self {
             session,

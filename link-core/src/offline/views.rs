@@ -7,7 +7,7 @@ use super::outbox::Outbox;
 use super::patched_rows::{MapRow, PatchedRows, RowEdit};
 use super::storage::error;
 use super::{Now, OfflineOutput, ViewOptions};
-use crate::ids::SubscriptionId;
+use crate::ids::{SeqId, SubscriptionId};
 use crate::json::{Object, field, number_field};
 use crate::live_rows::{LiveRows, LiveStatus};
 use crate::message::LiveErrorCode;
@@ -20,6 +20,9 @@ const SAVE_PAUSE_MS: u64 = 1_000;
 
 /// The pause grows with the size of a result, because each save rewrites all of it.
 const SAVED_BYTES_PER_MS: u64 = 1_000;
+
+/// How far the resume point may advance before unchanged rows are saved again.
+const UNSAVED_PROGRESS_MS_MAX: u64 = 60_000;
 
 /// The open queries.
 #[derive(Debug, Default)]
@@ -44,6 +47,8 @@ struct View {
     /// The version and status of the server's rows at the last check.
     seen: (u64, LiveStatus),
     is_unsaved: bool,
+    /// The resume point of the stored result.
+    saved_point: Option<SeqId>,
     /// Whether the result was too large to be stored, until the server has sent it or the application has been told.
     is_missing: bool,
     save_after: Millis,
@@ -90,6 +95,7 @@ impl Views {
             covered: settled,
             seen: (0, LiveStatus::Loading),
             is_unsaved: false,
+            saved_point: None,
             is_missing: false,
             save_after: Millis(0),
             optimistic: options.optimistic_table.map(|table| Optimistic {
@@ -170,6 +176,7 @@ impl Views {
     /// Keeps the current rows from being saved.
     pub fn discard_unsaved(&mut self) {
         for view in &mut self.views {
+            view.saved_point = None;
             view.is_unsaved = false;
         }
     }
@@ -260,7 +267,12 @@ impl View {
                 // Without the new number, the stored rows would be shown with patches that they already have.
                 let covers_more = self.optimistic.is_some() && synced > self.covered;
                 self.covered = self.covered.max(synced);
-                self.is_unsaved |= (before != current || covers_more) && self.key.is_some();
+                let points = self.saved_point.zip(session.resume_point(&self.id));
+                let has_advanced = points.is_some_and(|(saved, point)| {
+                    point.unix_ms() > saved.unix_ms() + UNSAVED_PROGRESS_MS_MAX
+                });
+                self.is_unsaved |=
+                    (before != current || covers_more || has_advanced) && self.key.is_some();
             }
             // No further change will arrive, and the user may reload the page.
             LiveStatus::Offline if before.1 == LiveStatus::Live => self.save_after = Millis(0),
@@ -300,6 +312,7 @@ impl View {
         stored.raw("result", &saved);
         let stored = stored.end();
         let fits = cache.can_hold(key, &stored);
+        self.saved_point = session.resume_point(&self.id).filter(|_| fits);
         cache.put(key, Some(if fits { stored } else { marker }));
         self.is_unsaved = false;
     }

@@ -4,8 +4,8 @@ use super::state_machine::{Link, Socket};
 use super::wire_ids::RESERVED;
 use super::{DisconnectReason, Output, Session, SessionEvent, SubscriptionError};
 use crate::codec::{DecodeError, Frame, decode_server, encode_client};
-use crate::ids::SubscriptionId;
-use crate::json::{field, number_field};
+use crate::ids::{SeqId, SubscriptionId};
+use crate::json::{field, fields, number_field};
 use crate::message::{Change, ClientMessage, LiveErrorCode, Params, Serialization, ServerMessage};
 use crate::time::Millis;
 
@@ -46,9 +46,20 @@ impl Session {
             Err(DecodeError::UnknownKind(kind)) if kind == "synced" => {
                 self.on_synced(number_field(text(), "id").unwrap_or_default());
             }
+            Err(DecodeError::UnknownKind(kind)) if kind == "progress" => self.on_progress(text()),
             // A message type from a newer server is safe to ignore.
             Err(DecodeError::UnknownKind(_)) => {}
             Err(error) => self.unreadable(&error, now),
+        }
+    }
+
+    fn on_progress(&mut self, text: &str) {
+        for (wire, seq) in &fields(field(text, "seqs").unwrap_or_default()).unwrap_or_default() {
+            if let Some(name) = self.wire_ids.name(&SubscriptionId::new(wire.as_str()))
+                && let Some(subscription) = self.subscriptions.get_mut(name)
+            {
+                subscription.on_progress(seq.parse().ok().map(SeqId));
+            }
         }
     }
 

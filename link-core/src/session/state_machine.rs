@@ -296,6 +296,9 @@ impl Session {
             if self.syncs.is_requested {
                 dial.url.push_str("&sync=true");
             }
+            if self.requests_progress {
+                dial.url.push_str("&progress=true");
+            }
             dial.bearer = Some(token.clone());
         }
         self.reconnect.connection = dial.connection;
@@ -337,6 +340,9 @@ impl Session {
         }
         if self.syncs.is_requested {
             message.raw("sync", "true");
+        }
+        if self.requests_progress {
+            message.raw("progress", "true");
         }
         // Always send JSON, which every server accepts regardless of the negotiated serialization.
         self.outputs.push_back(Output::Send {

@@ -12,6 +12,8 @@ pub(super) struct RowEncoding {
     pub bytes: Option<BytesEncoding>,
     pub deltas: Option<bool>,
     pub sync: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub progress: Option<bool>,
 }
 
 impl RowEncoding {
@@ -21,7 +23,7 @@ impl RowEncoding {
             return Ok(Self::default());
         };
         serde_json::from_str(text).map_err(
-            |_| "`bytes` must be `array` or `base64`, and `deltas` and `sync` must be booleans",
+            |_| "`bytes` must be `array` or `base64`, and `deltas`, `sync` and `progress` must be booleans",
         )
     }
 
@@ -31,6 +33,9 @@ impl RowEncoding {
         }
         if self.deltas == Some(true) {
             conn.enable_deltas();
+        }
+        if self.progress == Some(true) {
+            conn.enable_progress();
         }
         if self.sync == Some(true) {
             conn.enable_sync();

@@ -51,6 +51,7 @@ pub(crate) struct PendingSocket {
         ("bytes" = Option<String>, Query, description = "BYTES values as `array` or `base64`"),
         ("deltas" = Option<bool>, Query, description = "whether updates may arrive as `delta` messages"),
         ("sync" = Option<bool>, Query, description = "whether the client may send `sync` messages"),
+        ("progress" = Option<bool>, Query, description = "whether the server sends `progress` messages"),
         ("features" = Option<String>, Query, description = "a comma-separated list of `resync`, `auth_expiring`, `pong`, `seq`, `commits`"),
     ),
     responses(
@@ -124,6 +125,7 @@ async fn admit(
         bytes,
         deltas,
         sync,
+        progress,
         ..
     } = query_string(uri)?;
     let connection_auth = match authorization(headers) {
@@ -144,6 +146,7 @@ async fn admit(
             bytes,
             deltas,
             sync,
+            progress,
         },
     ))
 }
@@ -190,6 +193,7 @@ struct UpgradeParams {
     bytes: Option<BytesEncoding>,
     deltas: Option<bool>,
     sync: Option<bool>,
+    progress: Option<bool>,
 }
 
 fn query_string(uri: &Uri) -> Result<UpgradeParams, RequestError> {

@@ -383,6 +383,10 @@ impl Peer for Model {
         for (wire, subscription) in &peer.subscriptions {
             if let State::Live { sent } = subscription.state {
                 frames.extend(self.pending(wire, subscription.view, sent));
+                if sent < last && subscription.view == View::Even {
+                    frames
+                        .push(json!({"type": "progress", "seqs": BTreeMap::from([(wire, last)])}));
+                }
             }
         }
         for frame in &frames {

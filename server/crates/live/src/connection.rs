@@ -122,6 +122,8 @@ pub struct Conn {
     negotiated: bool,
     subscriptions: Subscriptions,
     has_sync: bool,
+    /// The time from which other traffic carries a progress report, if the client has requested reports.
+    progress_at: Option<Timestamp>,
     sync: Option<Box<PendingSync>>,
     output: VecDeque<Output>,
     received_at: Timestamp,
@@ -174,6 +176,7 @@ impl Conn {
             negotiated: false,
             subscriptions: Subscriptions::default(),
             has_sync: false,
+            progress_at: None,
             sync: None,
             output: VecDeque::new(),
             received_at: now,
@@ -302,11 +305,15 @@ impl Conn {
                 self.subscriptions.remove_id(&subscription_id);
             }
             ClientMessage::Ping => {
+                self.report_progress(now);
                 if self.protocol.has(Feature::Pong) {
                     self.message(&ServerMessage::Pong);
                 }
             }
-            ClientMessage::Query(query) => self.output.push_back(Output::Query(query)),
+            ClientMessage::Query(query) => {
+                self.output.push_back(Output::Query(query));
+                self.report_progress_if_due(now);
+            }
         }
     }
 
@@ -372,6 +379,14 @@ impl Conn {
 
     /// Processes the events in the connection's queue.
     pub fn take_events(&mut self, now: Timestamp) {
+        self.drain_queue(now);
+        // An event that sends nothing may come from a hidden row, so it must not cause a report (I16).
+        if self.sync.is_some() || matches!(self.output.back(), Some(Output::Send(_))) {
+            self.report_progress_if_due(now);
+        }
+    }
+
+    fn drain_queue(&mut self, now: Timestamp) {
         if self.auth.is_closed() {
             return;
         }
@@ -391,7 +406,10 @@ impl Conn {
                 Event::TableChanged { slot } => self.table_changed(slot, now),
                 Event::PermissionsChanged { slot } => self.permissions_changed(slot, now),
                 Event::Derived { slot } => self.derived_notified(slot, now),
-                Event::Marker { id } => self.marker_arrived(id),
+                Event::Marker { id } => {
+                    self.progress_at = self.progress_at.and(Some(now));
+                    self.marker_arrived(id);
+                }
                 Event::Killed { slot } => self.fail_subscription(
                     slot,
                     LiveErrorCode::SubscriptionKilled,

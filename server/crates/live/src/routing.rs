@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::vec::Drain;
 
-use kalam_model::{Change, SeqId, TableNumber, Timestamp, UserId};
+use kalam_model::{Change, GroupId, RaftGroup, SeqId, TableNumber, Timestamp, UserId};
 use kalam_state::membership_changes::MembershipChange;
 use kalam_state::{Effects, NodeState};
 use kalam_store::Slice;
@@ -63,6 +63,7 @@ impl Drop for FeedRegistration {
 /// The part of a commit's effects that concerns subscribers.
 #[derive(Default)]
 pub(crate) struct CommitChanges {
+    group: RaftGroup,
     changes: Vec<Change>,
     /// The slices whose changes are missing from `changes`.
     incomplete_slices: BTreeSet<Slice>,
@@ -100,6 +101,7 @@ impl CommitChanges {
             changes: std::mem::take(&mut effects.changes),
             incomplete_slices: std::mem::take(&mut effects.incomplete_slices),
             altered: effects.catalog.is_some(),
+            group: effects.group,
             marker: None,
         };
         (!committed.changes.is_empty()
@@ -134,6 +136,9 @@ pub(crate) struct SubscriptionRegistry {
     unrouted_commits: AtomicUsize,
     /// The commits that did not fit into the router's queue.
     dropped: Mutex<DroppedCommits>,
+    /// The seq of each group's last routed change. Every change up to it has reached its subscribers' queues, as itself
+    /// or as an overflow.
+    pub(crate) routed: Mutex<BTreeMap<GroupId, SeqId>>,
     state: Arc<NodeState>,
 }
 
@@ -161,6 +166,7 @@ impl SubscriptionRegistry {
             waiting_bytes: AtomicUsize::new(0),
             unrouted_commits: AtomicUsize::new(0),
             dropped: Mutex::default(),
+            routed: Mutex::default(),
         }
     }
 
@@ -340,6 +346,9 @@ impl SubscriptionRegistry {
             membership_changes: &committed.membership_changes,
             dropped_tables: &dropped.tables,
         });
+        if let Some(last) = changes.last() {
+            self.routed.lock().insert(committed.group.data(), last.seq);
+        }
         if let Some((queue, id)) = committed.marker {
             queue.push(Event::Marker { id });
         }

@@ -147,6 +147,8 @@ impl Live {
         self.state.failed_statements.erase(|_| group.is_main());
         self.state.consumers.wake_all();
         self.state.wake_jobs();
+        // A recovered group may have lost its last commits.
+        self.registry.routed.lock().remove(&group.data());
         self.registry.derived.run_all();
         self.ask_group_to_reconnect(layout, group, "this node had fallen behind its cluster");
     }

@@ -9,6 +9,7 @@
 //! the buffer overflows, the changes are dropped and read from storage instead.
 
 mod derived;
+mod progress;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};

@@ -425,6 +425,10 @@ impl SimulatedServer {
     fn step_on(&mut self, connection: ConnectionId, now: Millis) {
         let time = self.time(now);
         if let Some(link) = self.connections.get_mut(&connection) {
+            // Extra reports meet subscriptions in every state.
+            if !link.ready.is_empty() && now.0.is_multiple_of(4) {
+                link.conn.report_progress(time);
+            }
             link.conn.take_events(time);
             self.drain(connection, Cause::Events, now);
         }
@@ -538,7 +542,8 @@ impl testing::Peer for SimulatedServer {
             client_addr: None,
             transport: "websocket",
         };
-        let conn = self.live.connect(peer, &self.options, self.time(now));
+        let mut conn = self.live.connect(peer, &self.options, self.time(now));
+        conn.enable_progress();
         let link = Connection {
             conn,
             jobs: Vec::new(),

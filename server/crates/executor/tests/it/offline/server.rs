@@ -210,6 +210,7 @@ impl Socket {
         );
         let mut conn = db.engine.live().connect(peer, &options, Timestamp::now());
         conn.enable_sync();
+        conn.enable_progress();
         Self {
             conn,
             unread: VecDeque::new(),

@@ -1,0 +1,87 @@
+//! The `progress` message, which advances the resume points of quiet subscriptions. Without it, a reconnect would read
+//! every change to the slice since the subscription's last own change.
+
+use std::collections::BTreeMap;
+
+use kalam_link_core::codec::Frame;
+use kalam_model::{SeqId, Timestamp};
+use kalam_store::raft_groups;
+use serde::Serialize;
+
+use super::State;
+use crate::connection::{Conn, Output};
+use crate::feed::polled_rows::is_system_table;
+
+/// The time between the reports on a busy connection, whose client sends no pings.
+const REPORT_PAUSE_MS: u64 = 5_000;
+
+/// The message, with the seq up to which each subscription has been sent everything.
+#[derive(Serialize)]
+struct ProgressReport<'a> {
+    r#type: &'static str,
+    seqs: BTreeMap<&'a str, SeqId>,
+}
+
+impl Conn {
+    /// Sends `progress` messages from now on.
+    pub fn enable_progress(&mut self) {
+        self.progress_at = Some(self.received_at.plus_ms(REPORT_PAUSE_MS));
+    }
+
+    pub(in crate::connection) fn report_progress_if_due(&mut self, now: Timestamp) {
+        if self.progress_at.is_some_and(|at| at <= now) {
+            self.report_progress(now);
+        }
+    }
+
+    /// Processes the queued events and sends a report, if the client has requested reports. A subscription is listed
+    /// even if its seq has not advanced, because hidden rows can decide that (I16).
+    pub fn report_progress(&mut self, now: Timestamp) {
+        if self.progress_at.is_none() || self.subscriptions.subs.is_empty() {
+            return;
+        }
+        // The seqs are read first, so that the queue has every change up to them (I6).
+        let routed = self.live.registry.routed.lock().clone();
+        self.drain_queue(now);
+        self.progress_at = Some(now.plus_ms(REPORT_PAUSE_MS));
+        // A resume point after a change of the user's role would hide that change from the next connection.
+        if self
+            .output
+            .iter()
+            .any(|output| matches!(output, Output::Recheck(_)))
+        {
+            return;
+        }
+        let (catalog, snapshot) = (self.live.catalog(), self.live.store.snapshot());
+        let mut seqs = BTreeMap::new();
+        for sub in &mut self.subscriptions.subs {
+            let (State::Live { after }, Some(registration)) = (&mut sub.state, &sub.registration)
+            else {
+                continue;
+            };
+            let feed = &registration.feed;
+            let can_resume = feed.is_current(&catalog)
+                && !feed.is_outdated()
+                && !feed.can_hide_rows()
+                && !is_system_table(feed.key.slice.table());
+            if sub.owes_commit || !can_resume {
+                continue;
+            }
+            match raft_groups::owner(&snapshot, &feed.key.slice) {
+                Ok(group) => {
+                    *after = routed.get(&group).copied().unwrap_or_default().max(*after);
+                    seqs.insert(sub.id.as_str(), *after);
+                }
+                Err(error) => tracing::warn!(%error, "could not report a subscription's progress"),
+            }
+        }
+        if !seqs.is_empty() {
+            let frame = Frame::json(&ProgressReport {
+                r#type: "progress",
+                seqs,
+            });
+            // A MessagePack client would not recognise compressed JSON.
+            self.output.push_back(Output::SendPlain(frame));
+        }
+    }
+}
