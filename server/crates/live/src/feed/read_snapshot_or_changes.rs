@@ -15,7 +15,7 @@ use std::sync::Weak;
 use std::task::{Context, Poll, Waker};
 
 use kalam_link_core::Value;
-use kalam_model::{Row, SeqId, SeqRange, ServerError, Timestamp};
+use kalam_model::{Restriction, Row, SeqId, SeqRange, ServerError, Timestamp};
 use kalam_sql::SelectedColumn;
 use kalam_state::Error;
 use kalam_store::{
@@ -23,7 +23,8 @@ use kalam_store::{
     raft_groups,
 };
 
-use self::batch_builder::BatchBuilder;
+pub(crate) use self::batch_builder::DELETES_MAX;
+use self::batch_builder::{BatchBuilder, KeyFilter};
 use super::Feed;
 use super::limit_window::Window;
 use super::polled_rows::PolledRows;
@@ -35,6 +36,10 @@ const ROWS_PER_YIELD: usize = 4_096;
 /// The number of non-matching rows that a window skips along a key or index before it falls back to another access
 /// path.
 const SKIPPED_ROWS_MAX: usize = 8_192;
+
+/// A load of missed changes lists its key range if this many of the first [`SAMPLED_CHANGES`] are outside it.
+const IRRELEVANT_CHANGES_MAX: usize = 64;
+const SAMPLED_CHANGES: usize = 80;
 
 /// The size at which a batch takes no further row.
 pub(crate) const BATCH_BYTES: usize = 512 << 10;
@@ -161,16 +166,15 @@ fn change_reader(snapshot: &Snapshot, feed: &Feed, now: Timestamp) -> SliceReade
 /// index.
 fn find<T>(
     reader: &SliceReader,
-    feed: &Feed,
+    restrictions: &[Restriction],
     scan_control: &ScanControl<'_>,
     search: impl AsyncFnOnce(IndexSelector<'_>) -> Result<T, kalam_store::Error>,
 ) -> Result<T, LoadError> {
-    let restrictions = feed.restrictions();
     let indexes = reader.indexes()?;
     let selector = IndexSelector {
         reader,
         indexes: &indexes,
-        restrictions: &restrictions,
+        restrictions,
     };
     Ok(scan_control.wait(search(selector))?)
 }
@@ -442,9 +446,12 @@ impl RowLoader {
             feed.shape.query.order(&feed.table().def),
         );
         let rows_max = reader.listed_rows_max();
-        let mut first = match find(&reader, feed, scan_control, async |selector| {
-            selector.first_visible(&order, count, rows_max).await
-        })? {
+        let mut first = match find(
+            &reader,
+            &feed.restrictions(),
+            scan_control,
+            async |selector| selector.first_visible(&order, count, rows_max).await,
+        )? {
             TopNStrategy::Sorted(first) => first,
             strategy => {
                 self.listed.get_or_init(|| {
@@ -483,7 +490,7 @@ impl RowLoader {
     }
 
     /// Returns the candidate rows from a key or index. A client that has older rows must also learn which ones no
-    /// longer match, so its load is never narrowed (I6).
+    /// longer match, so its load is narrowed only by the primary key, which no update changes (I6).
     fn listed(
         &self,
         reader: &SliceReader,
@@ -492,19 +499,48 @@ impl RowLoader {
     ) -> Result<Option<&CandidateRows>, LoadError> {
         let progress = &self.progress;
         let is_narrowed = feed.predicate.is_some() || feed.policy.is_some();
-        if !is_narrowed
-            || progress.follows_older_rows()
-            || progress.rows_after >= progress.snapshot_seq
-        {
+        if !is_narrowed || progress.rows_after >= progress.snapshot_seq {
             return Ok(None);
         }
         if let Some(listed) = self.listed.get() {
             return Ok(listed.as_ref());
         }
-        let listed = find(reader, feed, scan_control, async |selector| {
+        let restrictions = if !progress.follows_older_rows() {
+            feed.restrictions()
+        } else if self.has_mostly_other_keys(feed, scan_control)? {
+            KeyFilter::restrictions(feed)
+        } else {
+            return Ok(None);
+        };
+        let listed = find(reader, &restrictions, scan_control, async |selector| {
             selector.list_visible(reader.listed_rows_max()).await
         })?;
         Ok(self.listed.get_or_init(|| listed).as_ref())
+    }
+
+    /// Returns whether the next changes are mostly to keys that the query's filter excludes.
+    fn has_mostly_other_keys(
+        &self,
+        feed: &Feed,
+        scan_control: &ScanControl<'_>,
+    ) -> Result<bool, LoadError> {
+        let TableSnapshot::Stored(snapshot) = &self.view else {
+            return Ok(false);
+        };
+        if feed.ttl_seconds().is_some() || KeyFilter::restrictions(feed).is_empty() {
+            return Ok(false);
+        }
+        let reader = reader(snapshot, feed, scan_control.now).with_policy_filter(None);
+        let seqs = SeqRange::ALL.after(self.progress.rows_after);
+        let mut rows = reader.rows(seqs, Direction::Forward)?;
+        let (key_filter, mut irrelevant) = (KeyFilter::of(feed), 0);
+        for _ in 0..SAMPLED_CHANGES {
+            let Some((_, row)) = scan_control.wait(rows.next())? else {
+                return Ok(false);
+            };
+            irrelevant += usize::from(!key_filter.allows_row(feed, &row));
+        }
+        Ok(irrelevant >= IRRELEVANT_CHANGES_MAX)
     }
 
     /// Returns whether [`next_batch`](Self::next_batch) can find all rows that the client must remove (I6).

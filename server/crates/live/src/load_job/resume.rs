@@ -3,10 +3,13 @@
 use kalam_link_core::message::ResyncReason;
 use kalam_model::{GroupId, PolicyPurpose, SeqId};
 use kalam_state::{Error, Permissions};
-use kalam_store::{Slice, raft_groups, system_records};
+use kalam_store::{Slice, Snapshot, raft_groups, system_records};
 
 use crate::feed::Feed;
-use crate::feed::read_snapshot_or_changes::{LoadError, TableSnapshot};
+use crate::feed::read_snapshot_or_changes::{
+    DELETES_MAX, Interleaving, LoadError, RowLoader, ScanControl, TableSnapshot,
+};
+use crate::feed::sent_rows::SentRows;
 use crate::seq_gaps;
 
 /// Returns the reason why the changes since `from` cannot be determined, if there is one (I6).
@@ -47,6 +50,44 @@ pub(crate) fn cannot_resume(
             None
         },
     )
+}
+
+/// Returns whether a resume would send more deletes than one batch holds, and more than the result has rows. The two are
+/// counted in turns, so that the smaller one bounds the work. Neither includes hidden rows (I16).
+pub(super) fn is_reload_cheaper(
+    feed: &Feed,
+    snapshot: &Snapshot,
+    from: SeqId,
+    scan_control: &ScanControl<'_>,
+) -> Result<bool, LoadError> {
+    let mut changes = RowLoader::since(feed, TableSnapshot::Stored(snapshot.clone()), from)?;
+    let mut result = RowLoader::all(feed, TableSnapshot::Stored(snapshot.clone()))?;
+    let unsent = SentRows::default();
+    let next = |load: &mut RowLoader| {
+        load.next_batch(
+            feed,
+            &unsent,
+            DELETES_MAX,
+            Interleaving::Grouped,
+            scan_control,
+        )
+    };
+    let (mut deletes, mut rows) = (0, 0);
+    let (mut has_more_deletes, mut has_more_rows) = (true, true);
+    loop {
+        let is_cheaper = deletes > DELETES_MAX.max(rows);
+        if is_cheaper && has_more_rows {
+            let batch = next(&mut result)?;
+            rows += batch.rows.len();
+            has_more_rows = batch.more;
+        } else if !is_cheaper && has_more_deletes {
+            let batch = next(&mut changes)?;
+            deletes += batch.removed.len();
+            has_more_deletes = batch.more;
+        } else {
+            return Ok(is_cheaper);
+        }
+    }
 }
 
 /// Returns whether a resuming client may have had different permissions at `from`, because its memberships or its role

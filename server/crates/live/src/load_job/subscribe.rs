@@ -11,13 +11,13 @@ use kalam_state::Table;
 use kalam_store::Slice;
 
 use super::read_batches::live_after;
-use super::resume::{cannot_resume, permissions_changed_since, resync_message};
+use super::resume::{cannot_resume, is_reload_cheaper, permissions_changed_since, resync_message};
 use super::{
     JobContext, LoadOutcome, NextAction, Progress, Resync, SubscribeRequest, SubscriptionFailure,
 };
 use crate::feed::limit_window::check_limit;
 use crate::feed::outbound_queue::Slot;
-use crate::feed::read_snapshot_or_changes::{RowLoader, TableSnapshot};
+use crate::feed::read_snapshot_or_changes::{DELETES_MAX, RowLoader, TableSnapshot};
 use crate::feed::row_security::FeedPolicy;
 use crate::feed::{Feed, FeedKey, Subscriber};
 use crate::routing::FeedRegistration;
@@ -30,6 +30,26 @@ impl JobContext<'_> {
         request: &SubscribeRequest,
         resync: Option<Resync>,
     ) -> Result<LoadOutcome, SubscriptionFailure> {
+        loop {
+            let registration = self.register(slot, request)?;
+            let view = self.table_snapshot(&registration.feed)?;
+            if let Some((frames, next)) = self.start(&registration, view, resync)? {
+                return Ok(LoadOutcome::Subscribed {
+                    registration,
+                    frames,
+                    next,
+                });
+            }
+            self.scan_control.check_cancelled()?;
+        }
+    }
+
+    /// Compiles the query and joins its feed.
+    pub(super) fn register(
+        &self,
+        slot: Slot,
+        request: &SubscribeRequest,
+    ) -> Result<FeedRegistration, SubscriptionFailure> {
         let expanded = kalam_sql::expand_array_params(&request.sql, &request.params)?;
         let (sql, params) = expanded
             .as_ref()
@@ -46,24 +66,43 @@ impl JobContext<'_> {
             options,
             self.scan_control.now,
         ));
-        loop {
-            let registration = self.join(request, &parsed, params, &subscriber)?;
-            let view = self.table_snapshot(&registration.feed)?;
-            // A feed that is created after the outdated feeds of an altered table were closed gets no notification. The
-            // catalog reveals that case: it is published before they are closed, and before any row of the new schema
-            // is written.
-            if registration.feed.is_current(&self.live.catalog())
-                && self.is_policy_current(&registration.feed, &view)?
-            {
-                let (frames, next) = self.first_batch(&registration, view, options, resync)?;
-                return Ok(LoadOutcome::Subscribed {
-                    registration,
-                    frames,
-                    next,
-                });
-            }
-            self.scan_control.check_cancelled()?;
+        self.join(request, &parsed, params, &subscriber)
+    }
+
+    /// Reads the first frames from a snapshot that is newer than the registration. Returns `None` if the feed is
+    /// outdated, so that the subscription must register again.
+    pub(super) fn start(
+        &self,
+        registration: &FeedRegistration,
+        view: TableSnapshot,
+        resync: Option<Resync>,
+    ) -> Result<Option<Progress>, SubscriptionFailure> {
+        let (feed, options) = (&registration.feed, registration.subscriber.options);
+        // A feed that is created after the outdated feeds of an altered table were closed gets no notification. The
+        // catalog reveals that case: it is published before they are closed, and before any row of the new schema
+        // is written.
+        if !feed.is_current(&self.live.catalog()) || !self.is_policy_current(feed, &view)? {
+            return Ok(None);
         }
+        let snapshot = match &view {
+            TableSnapshot::Stored(snapshot) => Some(snapshot.clone()),
+            TableSnapshot::System(_) => None,
+        };
+        let (frames, next) = self.first_batch(registration, view, options, resync)?;
+        // A resume sends a delete for each changed row that fails the filter, because an older version may have matched.
+        if let (Some(sent), Some(snapshot)) = (options.from, snapshot)
+            && frames.len() > DELETES_MAX
+            && feed.predicate.is_some()
+            && self.client.protocol.has(Feature::Resync)
+            && is_reload_cheaper(feed, &snapshot, sent, &self.scan_control)?
+        {
+            let reason = ResyncReason::BelowResumeFloor;
+            let (view, resync) = (TableSnapshot::Stored(snapshot), Resync { reason, sent });
+            return self
+                .first_batch(registration, view, options, Some(resync))
+                .map(Some);
+        }
+        Ok(Some((frames, next)))
     }
 
     fn join(

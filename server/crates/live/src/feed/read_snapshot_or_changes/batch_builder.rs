@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kalam_link_core::Value;
-use kalam_model::{Restriction, Row, RowKey, SeqId, Timestamp};
+use kalam_model::{AllowedValues, Restriction, Row, RowKey, SeqId, Timestamp};
 use kalam_store::{Direction, Tombstone, key_encoding};
 
 use super::{
@@ -18,14 +18,24 @@ use crate::feed::sent_rows::SentRows;
 const SCAN_ROWS_MAX: usize = 100_000;
 
 /// The maximum number of deletes in one batch.
-const DELETES_MAX: usize = 1_000;
+pub(crate) const DELETES_MAX: usize = 1_000;
 
 /// The values that a query's filter lists for key columns, such as one conversation, by position in the key. An update never
 /// changes a key, so a client has never had a row with other values and needs no delete for it.
-struct KeyFilter(Vec<(usize, BTreeSet<RowKey>)>);
+pub(super) struct KeyFilter(Vec<(usize, BTreeSet<RowKey>)>);
 
 impl KeyFilter {
-    fn of(feed: &Feed) -> Self {
+    /// Returns the same lists as restrictions.
+    pub(super) fn restrictions(feed: &Feed) -> Vec<Restriction> {
+        let all = feed.restrictions();
+        let lists = feed.table().def.key_indexes().filter_map(|column| {
+            let allowed = AllowedValues::OneOf(Restriction::values(&all, column)?.to_vec());
+            Some(Restriction { column, allowed })
+        });
+        lists.collect()
+    }
+
+    pub(super) fn of(feed: &Feed) -> Self {
         let restrictions = feed.restrictions();
         let lists = feed
             .table()
@@ -37,6 +47,10 @@ impl KeyFilter {
                 Some((position, values.filter_map(Self::encode).collect()))
             });
         Self(lists.collect())
+    }
+
+    pub(super) fn allows_row(&self, feed: &Feed, row: &Row) -> bool {
+        self.0.is_empty() || self.allows(&key_of(feed, row))
     }
 
     fn allows(&self, key: &[Value]) -> bool {
@@ -104,9 +118,13 @@ impl<'a> BatchBuilder<'a> {
         scan_control: &ScanControl<'_>,
     ) -> Result<bool, LoadError> {
         let after = load.progress.deletes_after.max(load.progress.rows_after);
-        let tombstones = load
-            .view
-            .tombstones(self.feed, self.sent_rows, after, scan_control)?;
+        let tombstones = load.view.tombstones(
+            self.feed,
+            self.sent_rows,
+            &self.key_filter,
+            after,
+            scan_control,
+        )?;
         // Tombstones that did not fit belong to the next batch, and so do the rows after them.
         let horizon = if tombstones.len() == DELETES_MAX {
             tombstones.last().map(|tombstone| tombstone.seq)
@@ -121,6 +139,10 @@ impl<'a> BatchBuilder<'a> {
             // A hidden row that the client never had must not even affect where the batch ends (I16).
             if reads_hidden_rows && !self.feed.is_visible(&row) && !self.client_may_have(seq, &row)
             {
+                continue;
+            }
+            // The batch must be the same whether or not the load is narrowed by key, which hidden rows can decide (I16).
+            if load.progress.follows_older_rows() && !self.key_filter.allows_row(self.feed, &row) {
                 continue;
             }
             while let Some(tombstone) = tombstones.next_if(|tombstone| tombstone.seq < seq) {
@@ -168,10 +190,7 @@ impl<'a> BatchBuilder<'a> {
                 && self.feed.ttl_seconds().is_none()
                 && self.client_may_have(seq, &row)
             {
-                let key = key_of(self.feed, &row);
-                if self.key_filter.allows(&key) {
-                    return Ok(self.add_removed(seq, None, key));
-                }
+                return Ok(self.add_removed(seq, None, key_of(self.feed, &row)));
             }
             self.batch.last = Some(seq);
             return Ok(true);
@@ -191,9 +210,7 @@ impl<'a> BatchBuilder<'a> {
         let types = self.feed.table().layouts.key_types();
         let is_stream = self.feed.ttl_seconds().is_some();
         let key = key_encoding::decode_key(&tombstone.key, &types)?;
-        if !self.key_filter.allows(&key)
-            || (!is_stream && load.view.has_key(self.feed, &tombstone.key, self.now)?)
-        {
+        if !is_stream && load.view.has_key(self.feed, &tombstone.key, self.now)? {
             self.batch.last = Some(tombstone.seq);
             return Ok(true);
         }
@@ -220,6 +237,7 @@ impl TableSnapshot {
         &self,
         feed: &Feed,
         sent_rows: &SentRows,
+        key_filter: &KeyFilter,
         mut after: SeqId,
         scan_control: &ScanControl<'_>,
     ) -> Result<Vec<Tombstone>, LoadError> {
@@ -227,9 +245,10 @@ impl TableSnapshot {
             return Ok(Vec::new());
         };
         let reader = change_reader(snapshot, feed, scan_control.now);
-        if !feed.can_hide_rows() {
+        if !feed.can_hide_rows() && key_filter.0.is_empty() {
             return Ok(reader.tombstones(after, DELETES_MAX)?);
         }
+        let types = feed.table().layouts.key_types();
         let mut found = Vec::new();
         loop {
             let page = reader.tombstones(after, DELETES_MAX)?;
@@ -237,7 +256,10 @@ impl TableSnapshot {
             for tombstone in page {
                 scan_control.count_row()?;
                 after = tombstone.seq;
-                if found.len() < DELETES_MAX && sent_rows.has_deleted_row(feed, &tombstone) {
+                if found.len() < DELETES_MAX
+                    && (!feed.can_hide_rows() || sent_rows.has_deleted_row(feed, &tombstone))
+                    && key_filter.allows(&key_encoding::decode_key(&tombstone.key, &types)?)
+                {
                     found.push(tombstone);
                 }
             }
