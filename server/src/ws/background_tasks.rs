@@ -34,8 +34,19 @@ const LOADS_STARTED_MAX: usize = 64;
 /// Concurrently running loads per CPU. Loads spend more time waiting for the disk than computing.
 const LOADS_PER_CPU: usize = 2;
 
+/// Maximum subscriptions of one socket that resume as one load.
+const RESUMES_PER_LOAD_MAX: usize = 64;
+
+/// Maximum resumes that compete with other loads for a thread. The rest wait in arrival order, so that a wave of
+/// reconnects does not delay the established sockets.
+const RESUMES_ADMITTED_MAX: usize = 8;
+
+/// A job that has not started.
+type WaitingLoad = (LoadJob, Arc<LoadLimiter>);
+
 /// The server-wide limits on started and running loads.
 pub(super) struct LoadLimiter {
+    resumes: Arc<Semaphore>,
     started: Arc<Semaphore>,
     running: Arc<Semaphore>,
     memory: Arc<RequestMemory>,
@@ -47,6 +58,7 @@ impl LoadLimiter {
     pub(super) fn new(engine: &Arc<Engine>, memory: &Arc<RequestMemory>) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
+            resumes: Arc::new(Semaphore::new(RESUMES_ADMITTED_MAX)),
             started: Arc::new(Semaphore::new(LOADS_STARTED_MAX)),
             running: Arc::new(Semaphore::new(LOADS_PER_CPU * processors)),
             memory: Arc::clone(memory),
@@ -64,7 +76,8 @@ async fn permit(semaphore: &Arc<Semaphore>) -> OwnedSemaphorePermit {
 /// The outcome of a background task.
 pub(super) enum TaskOutcome {
     Authenticated(Result<ConnectionAuth, RequestError>),
-    Loaded(LoadResult),
+    /// The results of a load, and the jobs that it has left for a later one.
+    Loaded(Vec<LoadResult>, Vec<WaitingLoad>),
     /// A subscription could not start, because this node could not catch up with its cluster.
     Unavailable(String),
     QueryFinished(QueryResultFrame),
@@ -95,7 +108,7 @@ struct RunningTasks {
     queries: usize,
     loads: usize,
     /// Loads queued behind `LOADS_MAX`. There is at most one per subscription.
-    waiting: VecDeque<(LoadJob, Arc<LoadLimiter>)>,
+    waiting: VecDeque<WaitingLoad>,
 }
 
 impl BackgroundTasks {
@@ -145,8 +158,12 @@ impl BackgroundTasks {
         // Drop obsolete loads. Otherwise a client that keeps resubscribing with the same id could fill the memory with
         // them.
         running.waiting.retain(|(waiting, _)| waiting.is_needed());
+        let is_resume = job.is_resume();
         running.waiting.push_back((job, limiter));
-        running.start_loads();
+        // A resume starts at the next poll, together with the others that the socket has read by then.
+        if !is_resume {
+            running.start_loads();
+        }
     }
 
     fn running(&mut self) -> &mut RunningTasks {
@@ -185,25 +202,38 @@ impl RunningTasks {
             && let Some((job, limiter)) = self.waiting.pop_front()
         {
             self.loads += 1;
-            self.tasks.spawn(load(job, limiter));
+            let mut jobs = vec![job];
+            while jobs[0].is_resume()
+                && jobs.len() < RESUMES_PER_LOAD_MAX
+                && let Some(at) = self.waiting.iter().position(|(job, _)| job.is_resume())
+            {
+                jobs.extend(self.waiting.remove(at).map(|(job, _)| job));
+            }
+            self.tasks.spawn(load(jobs, limiter));
         }
     }
 
     fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<TaskOutcome> {
+        self.start_loads();
         let joined = ready!(self.tasks.poll_join_next(cx)).expect("at least one task is running");
-        let done = joined.unwrap_or_else(|error: JoinError| {
+        let mut done = joined.unwrap_or_else(|error: JoinError| {
             debug_assert!(
                 error.is_panic(),
                 "tasks are only aborted when their set is dropped"
             );
             TaskOutcome::Panicked
         });
+        if let TaskOutcome::Loaded(_, rest) = &mut done {
+            for waiting in rest.drain(..).rev() {
+                self.waiting.push_front(waiting);
+            }
+        }
         match done {
             TaskOutcome::Authenticated(_) => self.logins -= 1,
             TaskOutcome::QueryFinished(_)
             | TaskOutcome::TurnFinished(_)
             | TaskOutcome::MarkerSent(_) => self.queries -= 1,
-            TaskOutcome::Loaded(_) | TaskOutcome::Unavailable(_) => {
+            TaskOutcome::Loaded(..) | TaskOutcome::Unavailable(_) => {
                 self.loads -= 1;
                 self.start_loads();
             }
@@ -213,28 +243,40 @@ impl RunningTasks {
     }
 }
 
-async fn load(job: LoadJob, limiter: Arc<LoadLimiter>) -> TaskOutcome {
-    if let Some(engine) = &limiter.member
-        && job.starts_subscription()
+/// Runs one job, or several resumes, behind one read barrier and on one thread.
+async fn load(mut jobs: Vec<LoadJob>, limiter: Arc<LoadLimiter>) -> TaskOutcome {
+    let (user, is_resume) = (jobs[0].user().clone(), jobs[0].is_resume());
+    let member = limiter.member.clone();
+    if let Some(engine) = &member
+        && jobs[0].starts_subscription()
         && let Err(error) = engine
-            .catch_up_with(UserRows::of(job.user()), Duration::ZERO)
+            .catch_up_with(UserRows::of(&user), Duration::ZERO)
             .await
     {
         return TaskOutcome::Unavailable(error.to_string());
     }
-    let member = limiter
-        .member
-        .clone()
-        .map(|engine| (engine, job.user().clone()));
-    let (sql, params) = job.query().unwrap_or_default();
-    let reserving = limiter.memory.reserve_syntax(job.user(), sql, params);
-    let memory = match reserving.await {
-        Ok(memory) => memory,
-        Err(error) => return TaskOutcome::Loaded(job.reject(error.to_string())),
+    // The load ends with its first large query, because a second reservation could wait for the first.
+    let (mut memory, mut rejected, mut admitted) = (None, Vec::new(), 0);
+    while memory.is_none() && admitted < jobs.len() {
+        let (sql, params) = jobs[admitted].query().unwrap_or_default();
+        let reserved = limiter.memory.reserve_syntax(&user, sql, params).await;
+        match reserved {
+            Ok(reserved) => {
+                memory = reserved;
+                admitted += 1;
+            }
+            Err(error) => rejected.push(jobs.remove(admitted).reject(error.to_string())),
+        }
+    }
+    let postponed = jobs.split_off(admitted);
+    let admission = match is_resume {
+        true => Some(permit(&limiter.resumes).await),
+        false => None,
     };
     // A load keeps running for a while after its socket closes, so the blocking task owns the permits.
     let started_permit = permit(&limiter.started).await;
     let running_permit = permit(&limiter.running).await;
+    drop(admission);
     let load = tokio::task::spawn_blocking(move || {
         let _held = (started_permit, memory);
         let running_permit = Cell::new(Some(running_permit));
@@ -244,13 +286,15 @@ async fn load(job: LoadJob, limiter: Arc<LoadLimiter>) -> TaskOutcome {
             while_paused();
             running_permit.set(Some(runtime.block_on(permit(&limiter.running))));
         };
-        job.run_with(&pause, &Timestamp::now)
+        let (mut results, rest) = LoadJob::run_together(jobs, &pause, &Timestamp::now);
+        results.extend(rejected);
+        let rest = rest.into_iter().chain(postponed);
+        let rest = Vec::from_iter(rest.map(|job| (job, Arc::clone(&limiter))));
+        TaskOutcome::Loaded(results, rest)
     });
-    let outcome = load
-        .await
-        .map_or(TaskOutcome::Panicked, TaskOutcome::Loaded);
+    let outcome = load.await.unwrap_or(TaskOutcome::Panicked);
     // A load reads only this node's replica, which may have been deleted meanwhile.
-    if member.is_some_and(|(engine, user)| engine.store().remote_group_of(&user).is_some()) {
+    if member.is_some_and(|engine| engine.store().remote_group_of(&user).is_some()) {
         return TaskOutcome::Unavailable("the user's rows are now on other nodes".to_owned());
     }
     outcome

@@ -457,10 +457,12 @@ impl Socket {
     fn handle_outcome(&mut self, done: TaskOutcome) {
         match done {
             TaskOutcome::Authenticated(result) => self.finish_authentication(result),
-            TaskOutcome::Loaded(loaded) => {
+            TaskOutcome::Loaded(results, _) => {
                 // The load may have caught up with a revocation, and then has rows from after it.
                 self.handle_account_change();
-                self.conn.loaded(loaded, Timestamp::now());
+                for loaded in results {
+                    self.conn.loaded(loaded, Timestamp::now());
+                }
             }
             TaskOutcome::Unavailable(reason) | TaskOutcome::MarkerSent(Err(reason)) => {
                 self.close(close::TRY_AGAIN, &reason);

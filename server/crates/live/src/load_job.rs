@@ -4,6 +4,7 @@
 mod encode_frames;
 mod read_batches;
 pub(crate) mod resume;
+mod resume_together;
 mod subscribe;
 mod subscribe_derived;
 

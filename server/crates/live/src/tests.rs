@@ -1,6 +1,7 @@
 //! Tests of races between a connection, its load jobs and the writer. Each test controls the order of events.
 
 mod policies;
+mod resumes;
 
 use std::cell::Cell;
 use std::sync::Arc;

@@ -90,6 +90,7 @@ async fn obsolete_loads_are_removed_from_the_queue() {
     };
     conn.upgraded(identity, None);
     let nobody_loads = Arc::new(LoadLimiter {
+        resumes: Arc::new(Semaphore::new(0)),
         started: Arc::new(Semaphore::new(0)),
         running: Arc::new(Semaphore::new(0)),
         memory: Arc::new(kalam_executor::RequestMemory::new(

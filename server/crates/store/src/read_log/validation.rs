@@ -55,7 +55,8 @@ pub fn is_current(reader: &impl Reader, read: &SliceRead, as_of: SeqId) -> Resul
     Ok(!read.ranges.is_empty() && are_ranges_current(reader, &slice, &read.ranges, as_of)?)
 }
 
-fn has_changes_after(reader: &impl Reader, slice: &Slice, as_of: SeqId) -> Result<bool, Error> {
+/// Returns whether a slice may have changed after a sequence number. Not for STREAM tables.
+pub fn has_changes_after(reader: &impl Reader, slice: &Slice, as_of: SeqId) -> Result<bool, Error> {
     let (from, to) = hot_tier::seq_bounds(slice, (Bound::Excluded(as_of), Bound::Unbounded));
     Ok(reader.first(Family::Rows, &from..&to)?.is_some()
         || reader.first(Family::Tombstones, &from..&to)?.is_some()

@@ -412,7 +412,7 @@ impl SimulatedServer {
         match job.step {
             Step::Run { job, took_ms } => link.jobs.push(Job {
                 due: now.plus_ms(took_ms),
-                step: Step::Deliver(job.run()),
+                step: Step::Deliver(run(job, time)),
                 by_overflow,
             }),
             Step::Deliver(loaded) => {
@@ -484,6 +484,15 @@ impl Connection {
             self.ready.push(PeerOutput::Close { code, reason });
         }
     }
+}
+
+/// Runs a job on the path that a socket uses for it.
+fn run(job: LoadJob, time: Timestamp) -> LoadResult {
+    if !job.is_resume() {
+        return job.run();
+    }
+    let (mut results, _) = LoadJob::run_together(vec![job], &|meanwhile| meanwhile(), &|| time);
+    results.remove(0)
 }
 
 fn identity() -> Identity {
