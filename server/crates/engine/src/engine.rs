@@ -1,6 +1,7 @@
 //! [`Engine`], which starts and owns the components of a node, and is the entry point for reads and writes.
 
 mod admission;
+mod appends;
 mod bulk_appends;
 mod ddl;
 mod key_locks;
@@ -373,6 +374,7 @@ impl Engine {
         let count = |error: &Error| self.rejected_writes.count(error);
         let admitted = self.admit(&command, bytes, response_bytes).await;
         let _admission = admitted.inspect_err(count)?;
+        self.prepare_appends(&mut command);
         let applied = self.proposer.propose(GroupId::LOCAL, wrap(command)).await;
         let applied = applied.inspect_err(count)?;
         if let ApplyResult::Written(outcome) = &applied {

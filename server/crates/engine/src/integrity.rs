@@ -18,7 +18,7 @@ use kalam_segment::{block_on, read_in_parts};
 pub use report::{Report, Violation, ViolationKind};
 pub use scopes::StoredScopes;
 
-use kalam_store::index::{self, IndexEntries};
+use kalam_store::index::{self, IndexEntries, markers};
 use kalam_store::system_records::{SWEEPS, Sweep};
 use kalam_store::{
     Direction, Error, Family, Layouts, Reader as _, RowScan, Slice, SliceReader, Snapshot,
@@ -117,6 +117,9 @@ impl SliceCheck<'_> {
         sweep: Option<&Sweep>,
         (key, seq, row): (&RowKey, SeqId, &Row),
     ) -> Result<u64, Error> {
+        if self.is_marked(index, key, seq)? {
+            return Ok(1);
+        }
         let entries = IndexEntries::new(&self.slice, index.number);
         let deferred = sweep.and_then(|sweep| sweep.deferred);
         let is_deferred =
@@ -149,6 +152,20 @@ impl SliceCheck<'_> {
             report.add(ViolationKind::Index, Some(&index.name), Some(key), message);
         }
         Ok(found)
+    }
+
+    /// Returns whether a row version has a marker that searches can use instead of its postings.
+    fn is_marked(&self, index: &IndexDef, key: &RowKey, seq: SeqId) -> Result<bool, Error> {
+        if index.method.analyzer().is_none() {
+            return Ok(false);
+        }
+        let entries = IndexEntries::new(&self.slice, index.number);
+        let Some(marker) = entries.marker(self.snapshot, key)? else {
+            return Ok(false);
+        };
+        Ok(marker.seq == seq
+            && marker.weight <= markers::weight_of(self.snapshot, &self.slice)?
+            && hot_tier::get(self.snapshot, &self.slice, seq)?.is_some())
     }
 
     /// Returns whether a stored payload agrees with the row. The row in a covering entry is optional, and can have an older layout.

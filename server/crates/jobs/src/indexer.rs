@@ -6,6 +6,7 @@
 
 mod build;
 mod deferred_entries;
+mod marked_rows;
 mod stale_entries;
 
 use std::collections::BTreeMap;
@@ -96,7 +97,7 @@ impl Indexer {
 impl IndexWorker {
     fn run(&self) {
         let (mut next_sweep_at, mut suspended) = (Instant::now(), Suspended::new());
-        let mut term = None;
+        let (mut term, mut next_markers_at) = (None, Instant::now());
         while self.check_open().is_ok() {
             self.state.indexer.take_wake_up();
             let adopted = self.proposer.adopt_terms().remove(&RaftGroup::MAIN);
@@ -113,7 +114,8 @@ impl IndexWorker {
                 let added = self.add_deferred_entries();
                 added.and(self.sweep_if_due(&mut next_sweep_at))
             });
-            let mut sleep = worked.unwrap_or_else(|error| {
+            let marked = self.index_idle_rows_if_due(&mut next_markers_at);
+            let retry_delay = |error: Error| {
                 if is_interruption(&error) {
                     return RESUME_AFTER;
                 }
@@ -121,7 +123,10 @@ impl IndexWorker {
                     tracing::warn!(%error, "index maintenance failed and will be retried");
                 }
                 RETRY_AFTER
-            });
+            };
+            let mut sleep = worked
+                .unwrap_or_else(retry_delay)
+                .min(marked.unwrap_or_else(retry_delay));
             if !suspended.is_empty() {
                 sleep = sleep.min(RESUME_AFTER);
             }

@@ -154,6 +154,12 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         blocked: Vec<UserId>,
     },
+    /// Replaces the full-text markers of the slice's rows up to `last` with postings. Needs cluster level 20.
+    IndexMarkedRows {
+        table: TableNumber,
+        scope: Scope,
+        last: SeqId,
+    },
 }
 
 impl Command {
@@ -243,6 +249,9 @@ pub struct WriteCommand {
     /// Set if a client has numbered the write, which then also has a `request`. Needs cluster level 11.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writer_step: Option<Box<WriterStep>>,
+    /// Whether an update that extends a value is stored as an append. The proposer decides, as for `packs_rows`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub detects_appends: bool,
 }
 
 fn is_zero(seq: &SeqId) -> bool {
@@ -275,7 +284,8 @@ impl WriteCommand {
             .source_step
             .as_ref()
             .map_or(0, |_| SourceStep::ENCODED_BYTES_MAX);
-        let flag = usize::from(self.packs_rows) * ("packs_rows".len() + 2);
+        let flag = usize::from(self.packs_rows) * ("packs_rows".len() + 2)
+            + usize::from(self.detects_appends) * ("detects_appends".len() + 2);
         let writer = self.writer_step.as_deref().map(WriterStep::encoded_bytes);
         FRAME_BYTES
             + writes.chain(reads).chain(writer).sum::<usize>()

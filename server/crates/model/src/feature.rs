@@ -112,6 +112,7 @@ features! {
         StagingTables 18 21 "staging tables, without the write barrier and the history of a rewrite"
         ExpiredReaders 19 1 "asking the leader for the nodes whose read index has expired"
         ParameterBatches 20 1 "routing a batch of parameter rows to the leader of its group"
+        Appends 20 22 "markers and tails for growing texts"
         NormalizedOrderingKeys 20 22 "ordering keys that are equal across column types"
     }
 }

@@ -374,6 +374,12 @@ impl Applier {
             Command::EndDeferredIndexing { table, scope, last } => {
                 index::finish_deferred(batch, &Slice::new(table, &scope), last)
             }
+            Command::IndexMarkedRows { table, scope, last } => self.index_marked_rows(
+                batch,
+                &Slice::new(table, &scope),
+                last,
+                index::COMMAND_WEIGHT_MAX,
+            ),
             Command::Topic { topic, command } => self.apply_topic(batch, topic, command),
             Command::Presence(command) => self.apply_presence(batch, command),
             Command::Meta(command) => self.apply_meta(batch, command),

@@ -7,6 +7,7 @@
 //! number. The rest are *deferred*, and searches read the rows of that slice until a job has added them.
 
 mod entry_values;
+pub mod markers;
 
 use std::ops::{ControlFlow, Range};
 
@@ -19,7 +20,7 @@ pub use entry_values::{
     COMMAND_POSTINGS_MAX, COVERED_ROW_BYTES_MAX, TEXT_BYTES_MAX, VALUES_BYTES_MAX, entries_of,
     posting_weight, stored_entries_of, values_of,
 };
-pub(crate) use entry_values::{PostingCounts, postings, term_prefix};
+pub(crate) use entry_values::{PostingCounts, TERM_END, postings, term_prefix};
 
 use crate::cluster_records;
 use crate::db::{Family, Reader};

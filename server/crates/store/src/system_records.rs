@@ -97,6 +97,8 @@ pub const INDEX_COPIES: Space<(GroupId, TableNumber, IndexNumber), IndexDef> =
     Space::new(26, "index copy");
 /// The slices whose indexes may contain stale entries.
 pub const SWEEPS: Space<Slice, Sweep> = Space::new(27, "sweep");
+/// The slices whose full-text indexes may contain [markers](crate::index::markers).
+pub const MARKED_SLICES: Space<Slice, MarkedSlice> = Space::new(181, "marked slice");
 /// Saved queries and history, by account, list and name.
 pub const QUERIES: Space<(UserId, QueryList, String), SavedQuery> = Space::new(28, "saved query");
 /// The sequence number of the last change to a user's memberships, by membership table and user. The empty name stands
@@ -160,6 +162,15 @@ pub struct Sweep {
     /// The rows that may lack their full-text entries, which must be added first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deferred: Option<SeqRange>,
+}
+
+/// A slice with markers. The record lets the indexer find them, and saves other slices' searches a seek.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MarkedSlice {
+    pub table: TableNumber,
+    pub scope: Scope,
+    /// An upper bound on the total weight of the markers. It is too high after an index was dropped.
+    pub weight: u32,
 }
 
 /// The value of a dead row record. It is empty because the key holds all the information, and a struct so that fields

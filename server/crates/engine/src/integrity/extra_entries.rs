@@ -34,7 +34,13 @@ impl SliceCheck<'_> {
             let seqs = Vec::from_iter(page.iter().map(|entry| entry.seq));
             for (at, entry) in page.iter().enumerate() {
                 let row = block_on(lookup.by_seq(entry.seq, &seqs[at + 1..]))?;
-                if !row.is_some_and(|row| self.is_entry_of(index, entry, &row)) {
+                let is_expected = match index {
+                    Some(def) if self.is_marked(def, &entry.key, entry.seq)? => {
+                        entry.values.bytes == index::markers::VALUES
+                    }
+                    _ => row.is_some_and(|row| self.is_entry_of(index, entry, &row)),
+                };
+                if !is_expected {
                     let name = index.map(|index| index.name.as_str());
                     report.add(kind, name, Some(&entry.key), "the entry belongs to no row");
                 }

@@ -4,6 +4,7 @@
 
 mod all_users_jobs;
 mod api_keys_and_oidc;
+mod appends;
 mod apply_randomized;
 mod cold_tier;
 mod commit_failure;

@@ -26,6 +26,7 @@ impl Command {
             Self::AddSegment { begun, .. } => owns(&begun.folder.scope),
             Self::AbandonSegment { scope, .. }
             | Self::EndSweep { scope, .. }
+            | Self::IndexMarkedRows { scope, .. }
             | Self::EndDeferredIndexing { scope, .. } => owns(scope),
             Self::ChangeFileRecords { changes } => changes.iter().map(scope_of_change).all(owns),
             Self::SettleEntries { slices, .. } => slices.iter().all(|(scope, _)| owns(scope)),

@@ -11,11 +11,14 @@ use kalam_model::{
     Value,
 };
 use kalam_store::index::{
-    self, COMMAND_POSTINGS_MAX, IndexEntries, TEXT_BYTES_MAX, VALUES_BYTES_MAX,
+    self, COMMAND_POSTINGS_MAX, IndexEntries, TEXT_BYTES_MAX, VALUES_BYTES_MAX, markers,
 };
 use kalam_store::{Batch, Layouts, Slice, system_records};
 
 use super::{Applier, ApplyError, constraint_dependencies, policy_dependencies};
+
+/// The weight of the markers after which `IndexMarkedRows` stops. Their postings take a few milliseconds.
+pub(super) const COMMAND_WEIGHT_MAX: u32 = 32 << 10;
 
 /// Commands of the meta group.
 impl Applier {
@@ -238,8 +241,13 @@ impl Applier {
         for (scope, found) in slices {
             let slice = Slice::new(table, &scope);
             let entries = IndexEntries::new(&slice, index.number);
+            let has_markers =
+                index.method.analyzer().is_some() && markers::weight_of(batch, &slice)? > 0;
             for entry in found {
                 if entries.is_live(batch, &entry)? {
+                    if has_markers && entries.marker(batch, &entry.key)?.is_some() {
+                        continue;
+                    }
                     check_length(index, &entry, 0)?;
                     check_unique(batch, &entries, index, &entry, 0, |other| {
                         other != entry.seq
@@ -251,6 +259,36 @@ impl Applier {
             }
         }
         Ok(ApplyResult::Done)
+    }
+
+    /// Replaces the markers of the rows up to `last` with postings, until their weight reaches `budget`.
+    pub(super) fn index_marked_rows(
+        &self,
+        batch: &mut Batch,
+        slice: &Slice,
+        last: SeqId,
+        mut budget: u32,
+    ) -> Result<ApplyResult, ApplyError> {
+        let (mut result, mut remaining) = (ApplyResult::Done, 0);
+        if let Some(layouts) = self.schemas.get(&slice.table()) {
+            let indexes = self.indexes_of(slice.table()).iter();
+            for index in indexes.filter(|index| index.method.analyzer().is_some()) {
+                let entries = IndexEntries::new(slice, index.number);
+                for marker in entries.markers(batch)? {
+                    if marker.seq > last {
+                        remaining += marker.weight;
+                    } else if budget == 0 {
+                        remaining += marker.weight;
+                        result = ApplyResult::Unfinished;
+                    } else {
+                        budget = budget.saturating_sub(marker.weight);
+                        entries.index_marked_row(batch, index, layouts, &marker)?;
+                    }
+                }
+            }
+        }
+        markers::set_weight(batch, slice, remaining)?;
+        Ok(result)
     }
 }
 
@@ -291,6 +329,10 @@ pub(super) struct IndexWriter<'a> {
     first: SeqId,
     /// Entries that must be unique, each with the position of its index in `indexes`.
     exclusive: Vec<(usize, IndexEntry)>,
+    /// The positions of the indexes in which the row version that is added next already has a marker.
+    marked: Vec<usize>,
+    /// Whether a row has been marked that had no marker before.
+    pub has_new_markers: bool,
     /// Whether stale entries of old row versions were left behind.
     pub needs_sweep: bool,
     /// The rows whose full-text entries were left to a job.
@@ -331,6 +373,8 @@ impl<'a> IndexWriter<'a> {
             indexes,
             first,
             exclusive: Vec::new(),
+            marked: Vec::new(),
+            has_new_markers: false,
             needs_sweep: false,
             deferred: None,
             postings: PostingBudget::default(),
@@ -351,6 +395,9 @@ impl<'a> IndexWriter<'a> {
         row: &Row,
     ) -> Result<(), ApplyError> {
         for (position, (index, entries)) in self.indexes.iter().enumerate() {
+            if self.marked.contains(&position) {
+                continue;
+            }
             if let Some(rows) = &mut self.deferred
                 && can_skip_analysis(index, self.layouts.current(), row)
             {
@@ -382,13 +429,37 @@ impl<'a> IndexWriter<'a> {
                 }
             }
         }
+        self.marked.clear();
         Ok(())
     }
 
     /// Removes the entries of a row version. `old` is `None` if the row is in the cold tier and the command did not
     /// include it, in which case a sweep removes the entries later. A sweep also removes the postings of a large command.
-    pub fn remove(&mut self, batch: &mut Batch, key: &RowKey, old: Option<&Row>) {
-        for (index, entries) in &self.indexes {
+    ///
+    /// If the `next` version is an append, it gets markers instead of postings. The caller must [add](Self::add) it next.
+    pub fn remove(
+        &mut self,
+        batch: &mut Batch,
+        key: &RowKey,
+        old: Option<&Row>,
+        next: Option<(SeqId, &Row)>,
+    ) -> Result<(), ApplyError> {
+        for (position, (index, entries)) in self.indexes.iter().enumerate() {
+            if index.method.analyzer().is_some() && !index.analyzer_version.is_first() {
+                let marker = entries.marker(batch, key)?;
+                if let Some((old, (seq, new))) = old.zip(next)
+                    && let Some(text) = appended_text(index, self.layouts.current(), old, new)
+                    && entries.mark(batch, marker.as_ref(), (key, seq), text)?
+                {
+                    self.marked.push(position);
+                    self.has_new_markers |= marker.is_none();
+                } else if let Some(marker) = &marker {
+                    entries.unmark(batch, marker)?;
+                }
+                if marker.is_some() {
+                    continue;
+                }
+            }
             let weight = posting_weight(index, key);
             let room = self.postings.removals;
             let entries_max = room.checked_div(weight).unwrap_or(usize::MAX);
@@ -403,6 +474,7 @@ impl<'a> IndexWriter<'a> {
             }
             self.needs_sweep |= old_entries.next().is_some();
         }
+        Ok(())
     }
 
     /// Checks the unique indexes. Call it after the last mutation, so that rows can swap values. Of two duplicates, the
@@ -421,6 +493,27 @@ impl<'a> IndexWriter<'a> {
         }
         Ok(())
     }
+}
+
+/// Returns the new indexed text if it starts with the old one, and the update extends this or another text.
+fn appended_text<'a>(
+    index: &IndexDef,
+    table: &TableDef,
+    old: &Row,
+    new: &'a Row,
+) -> Option<&'a str> {
+    let extension = |column: usize| match (&old.0[column], &new.0[column]) {
+        (Value::Text(old), Value::Text(new)) if new.starts_with(old.as_str()) => {
+            Some((new.as_str(), new.len() > old.len()))
+        }
+        _ => None,
+    };
+    let (text, has_grown) = extension(index.positions(table).next()?)?;
+    (has_grown
+        || (0..new.0.len())
+            .filter_map(extension)
+            .any(|(_, has_grown)| has_grown))
+    .then_some(text)
 }
 
 /// Returns how much one entry counts towards [`COMMAND_POSTINGS_MAX`]. Only full-text entries count.

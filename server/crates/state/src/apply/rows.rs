@@ -33,6 +33,7 @@ pub(super) struct SliceWriter<'a> {
     /// The slice's segment that is being written, if any.
     pub pending_segment: Option<&'a PendingSegment>,
     pub omits_old_rows: bool,
+    pub detects_appends: bool,
     /// The segments in which the write has marked rows dead, by their last seq.
     pub touched: BTreeMap<SeqId, Segment>,
     /// An upper bound on the hot rows that the slice has gained.
@@ -63,6 +64,7 @@ impl<'a> SliceWriter<'a> {
             watched: false,
             pending_segment: None,
             omits_old_rows: false,
+            detects_appends: false,
             touched: BTreeMap::new(),
             gained: 0,
             has_incomplete_changes: false,
@@ -173,7 +175,8 @@ impl<'a> SliceWriter<'a> {
         seq: SeqId,
     ) -> Result<Option<ChangeKind>, ApplyError> {
         let key = self.key(&row)?;
-        let reads_old_row = self.needs_old_rows() || batch.may_have_segments();
+        let reads_old_row =
+            self.detects_appends || self.needs_old_rows() || batch.may_have_segments();
         let stored = if reads_old_row {
             hot_tier::get(batch, self.slice, old_seq)?
         } else {
@@ -186,7 +189,8 @@ impl<'a> SliceWriter<'a> {
         let bytes = self.encode(&row)?;
         let old = if reads_old_row {
             self.gained += u64::from(stored.is_none());
-            self.retire_version(batch, &key, old_seq, stored, cold_row)?
+            let next = self.detects_appends.then_some((seq, &row));
+            self.retire_version(batch, &key, old_seq, stored, cold_row, next)?
         } else {
             None
         };
@@ -229,7 +233,7 @@ impl<'a> SliceWriter<'a> {
             hot_tier::live_seq(batch, self.slice, &key)? == Some(old_seq),
             "I5: a hot row is not the live version of its key"
         );
-        let old = self.retire_version(batch, &key, old_seq, stored, cold_row)?;
+        let old = self.retire_version(batch, &key, old_seq, stored, cold_row, None)?;
         hot_tier::remove(batch, self.slice, old_seq, seq, &key);
         self.write_attachments(batch, &key, None)?;
         Ok(old.map(|old| ChangeKind::Delete { old_seq, old }))
@@ -261,7 +265,7 @@ impl<'a> SliceWriter<'a> {
     /// pending segment that will contain it (I14).
     ///
     /// Returns the old row if the table is watched. A hot row is decoded from storage, and a cold row is the one that
-    /// the command included.
+    /// the command included. `next` is the version that replaces it, if that may be stored as an append.
     fn retire_version(
         &mut self,
         batch: &mut Batch,
@@ -269,6 +273,7 @@ impl<'a> SliceWriter<'a> {
         seq: SeqId,
         stored: Option<Vec<u8>>,
         cold_row: Option<Row>,
+        next: Option<(SeqId, &Row)>,
     ) -> Result<Option<Row>, ApplyError> {
         if let Some(segment) = self
             .pending_segment
@@ -294,7 +299,7 @@ impl<'a> SliceWriter<'a> {
                 cold_row
             }
         };
-        self.indexes.remove(batch, key, old.as_ref());
+        self.indexes.remove(batch, key, old.as_ref(), next)?;
         self.has_incomplete_changes |= self.watched && old.is_none();
         Ok(old.filter(|_| self.watched))
     }

@@ -83,6 +83,8 @@ impl Applier {
             is_valid_segment_range(batch, &slice, pending.seqs)?,
             "I14: the slice has changed below a pending segment"
         );
+        // A marked row must be hot.
+        self.index_marked_rows(batch, &slice, pending.seqs.last, u32::MAX)?;
         let old = cold_tier::replace(batch, &slice, pending.seqs, segment)?;
         match segment {
             Some(segment) => cold_tier::row_sizes::put(batch, &slice, segment.name, row_sizes),

@@ -4,7 +4,7 @@
 //! older rows resyncs (I6).
 
 use kalam_model::{Feature, IndexDef, Scope, SeqId, TableNumber};
-use kalam_store::index::IndexEntries;
+use kalam_store::index::{IndexEntries, markers};
 use kalam_store::system_records::TRUNCATIONS;
 use kalam_store::{Batch, Slice, hot_tier, stream_table};
 
@@ -55,6 +55,7 @@ pub(super) fn clear_slice(
     for index in indexes {
         IndexEntries::new(slice, index.number).clear(batch)?;
     }
+    markers::set_weight(batch, slice, 0)?;
     Ok(())
 }
 

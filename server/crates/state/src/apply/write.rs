@@ -30,6 +30,7 @@ struct PendingEffects {
     members: Vec<MembershipChange>,
     messages: MessageWriter,
     packs_rows: bool,
+    detects_appends: bool,
     postings: PostingBudget,
     truncated: Vec<(TableNumber, Scope)>,
     usage: Vec<UsageChange>,
@@ -57,15 +58,7 @@ impl Applier {
             || command.job_step.is_some()
             || command.source_step.is_some();
         let mut streams = Vec::new();
-        let relayed_messages = (!self.group.is_main()).then(DeferredMessages::new);
-        let mut pending = PendingEffects {
-            messages: MessageWriter::new(
-                command.time,
-                self.deferred_messages.take().or(relayed_messages),
-            ),
-            packs_rows: command.packs_rows,
-            ..PendingEffects::default()
-        };
+        let mut pending = self.begin_effects(&command);
         let (mut writes, mut references) =
             (command.writes.into_iter(), ReferenceChecks::new(first));
         while let Some(write) = match writes.next() {
@@ -119,6 +112,19 @@ impl Applier {
             self.request_file_work(batch, task);
         }
         Ok(ApplyResult::Written(outcome))
+    }
+
+    fn begin_effects(&mut self, command: &WriteCommand) -> PendingEffects {
+        let relayed_messages = (!self.group.is_main()).then(DeferredMessages::new);
+        PendingEffects {
+            messages: MessageWriter::new(
+                command.time,
+                self.deferred_messages.take().or(relayed_messages),
+            ),
+            packs_rows: command.packs_rows,
+            detects_appends: command.detects_appends,
+            ..PendingEffects::default()
+        }
     }
 
     /// Stores the progress of the job or the source that a write belongs to. Returns false if the write must not be applied.
@@ -178,6 +184,7 @@ impl Applier {
         target.attachments = AttachmentWriter::new(layouts.current(), &scope, &slice);
         target.group = self.group;
         target.omits_old_rows = omits_old_rows;
+        target.detects_appends = pending.detects_appends;
         target.indexes.postings = pending.postings;
         if pending.packs_rows {
             target.pack_rows(batch)?;
@@ -212,6 +219,7 @@ impl Applier {
             return Err(Rejection::Stale.into());
         }
         target.indexes.check(batch)?;
+        self.effects.has_index_work |= target.indexes.has_new_markers;
         if target.indexes.needs_sweep || target.indexes.deferred.is_some() {
             request_sweep(batch, &slice, &scope, next, target.indexes.deferred)?;
             self.effects.has_index_work = true;

@@ -19,7 +19,7 @@ pub const COMMAND_POSTINGS_MAX: usize = 250_000;
 const KEY_BYTES_PER_POSTING: usize = 64;
 
 /// The byte after a term. No term contains it.
-const TERM_END: u8 = 0;
+pub(crate) const TERM_END: u8 = 0;
 
 /// The maximum encoded size of one row's indexed values.
 pub const VALUES_BYTES_MAX: usize = key_encoding::KEY_BYTES_MAX;

@@ -8,17 +8,18 @@ use crate::db::Family;
 use crate::error::Error;
 use crate::key_encoding::{BUCKET_BYTES, SCOPE_SHARED, TABLE_BYTES, joined, prefix_end};
 use crate::system_records::{
-    self, DEAD, DIRECTORIES, INDEX_COPIES, LAST_SEQ, PENDING_SEGMENTS, RESUME_FLOOR, SCHEMAS,
-    SEGMENTS, SWEEPS, TABLE_FLOORS, TRUNCATIONS,
+    self, DEAD, DIRECTORIES, INDEX_COPIES, LAST_SEQ, MARKED_SLICES, PENDING_SEGMENTS, RESUME_FLOOR,
+    SCHEMAS, SEGMENTS, SWEEPS, TABLE_FLOORS, TRUNCATIONS,
 };
 use crate::{topic, uploads};
 
 /// The tags of the spaces whose keys start with a slice, with a table number and a slice, and with a `GroupId`.
-pub(super) const SLICE_SPACES: [u8; 4] = [
+pub(super) const SLICE_SPACES: [u8; 5] = [
     SEGMENTS.tag(),
     DEAD.tag(),
     PENDING_SEGMENTS.tag(),
     SWEEPS.tag(),
+    MARKED_SLICES.tag(),
 ];
 pub(super) const TABLE_AND_SLICE_SPACES: [u8; 4] = {
     let [uploads, attachments, unattached] = uploads::SPACE_TAGS;

@@ -15,6 +15,7 @@ use kalam_model::{
 use kalam_search::Term;
 
 use crate::hot_tier::{Direction, KeyRange};
+use crate::index::markers::Marker;
 use crate::index::term_prefix;
 use crate::key_encoding;
 
@@ -35,6 +36,8 @@ pub(super) struct AccessPath<'a> {
     pub index: Option<&'a Arc<IndexDef>>,
     /// For a full-text index, its column and the terms whose postings are read. The terms precede `parts`.
     terms: Option<(usize, Vec<&'a Term>)>,
+    /// For a full-text index, the marked rows if there are any. They are candidates for every term.
+    pub markers: Option<Box<[Marker]>>,
     restrictions: &'a [Restriction],
     parts: Cow<'a, [PathColumn]>,
     /// The number of leading columns that are restricted to a list of values.
@@ -57,6 +60,7 @@ impl PathLayout {
         AccessPath {
             index: self.index.as_ref(),
             terms: None,
+            markers: None,
             restrictions,
             parts: Cow::Borrowed(&self.parts),
             fixed: self.fixed,
@@ -159,6 +163,7 @@ impl<'a> AccessPath<'a> {
             index,
             terms,
             restrictions,
+            markers: None,
             narrowing: fixed + usize::from(has_bounds),
             parts: parts.into(),
             fixed,

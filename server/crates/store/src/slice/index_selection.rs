@@ -14,7 +14,7 @@ mod visible_rows;
 use std::fmt;
 use std::sync::Arc;
 
-use kalam_model::{IndexDef, OrderColumn, Restriction, RuleRestrictions, SeqId};
+use kalam_model::{IndexDef, OrderColumn, Restriction, RowKey, RuleRestrictions, SeqId};
 
 pub use probes::Probes;
 
@@ -25,7 +25,8 @@ use super::top_n::{LoggedScan, TopNScan};
 use super::{RowRef, SliceReader};
 use crate::error::Error;
 use crate::hot_tier::{Direction, KeyRange};
-use crate::index::deferred_rows;
+use crate::index::markers::{self, Marker};
+use crate::index::{IndexEntries, deferred_rows};
 use crate::raft_groups;
 use crate::read_log::LoggedRange;
 use crate::read_log::validation::ready_index;
@@ -378,11 +379,16 @@ impl<'a> IndexSelector<'a> {
         let indexes = self.indexes.iter().filter(|index| index.fits(table));
         let indexed =
             indexes.flat_map(|index| AccessPath::of_index(table, index, self.restrictions));
-        for path in std::iter::once(self.key_path()).chain(indexed) {
+        for mut path in std::iter::once(self.key_path()).chain(indexed) {
             match path.index {
                 _ if !is_useful(&path) => {}
                 Some(index) if !self.reader.can_read(index)? => {
                     self.reader.lacks_index.get_or_init(|| ());
+                }
+                Some(index) if path.text_column().is_some() => {
+                    let markers = self.reader.markers(index)?;
+                    path.markers = (!markers.is_empty()).then(|| markers.into_boxed_slice());
+                    paths.push(path);
                 }
                 _ => paths.push(path),
             }
@@ -468,6 +474,9 @@ impl<'a> IndexSelector<'a> {
         let checked = self.reader.policy_filter().map(|filter| filter.columns());
         scan.has_one_verdict = checked.is_some_and(|own| own.iter().all(|at| path.fixes(*at)));
         scan.is_covering = self.is_covering(path);
+        if let Some(markers) = &path.markers {
+            scan.add_candidates(markers);
+        }
         scan
     }
 }
@@ -531,6 +540,18 @@ impl SliceReader {
             .into_iter()
             .map(Arc::new)
             .collect())
+    }
+
+    /// Returns the markers of a full-text index. A transaction depends on them, because an append adds no posting.
+    pub(super) fn markers(&self, index: &IndexDef) -> Result<Vec<Marker>, Error> {
+        if let Some(log) = self.read_log() {
+            log.add_range(&self.slice, || LoggedRange {
+                index: Some(index.number),
+                keys: KeyRange::with_prefix(&RowKey(markers::VALUES.to_vec())),
+                is_unique: false,
+            });
+        }
+        IndexEntries::new(&self.slice, index.number).markers(&self.snapshot)
     }
 
     /// Returns whether the snapshot has the entries of all of the slice's rows in this index.

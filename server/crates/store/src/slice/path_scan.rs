@@ -12,6 +12,7 @@ use super::{PolicyCheck, SliceReader};
 use crate::db::{Family, Reader as _};
 use crate::error::Error;
 use crate::hot_tier::{self, Direction, KeyRange, RangeScan};
+use crate::index::markers::Marker;
 use crate::row_cache::cached_key;
 use crate::snapshot::Snapshot;
 use crate::{index, key_encoding};
@@ -102,6 +103,26 @@ impl PathScan {
             policy_check: reader.key_check().cloned(),
             has_one_verdict: false,
             is_covering: false,
+        }
+    }
+
+    /// Makes a new scan over the postings of a term also return the marked rows, as if they contained that term. Their entries
+    /// exist only in this scan's snapshot, so the scan bypasses the cache.
+    #[cold]
+    pub fn add_candidates(&mut self, markers: &[Marker]) {
+        let (prefix, rest) = self.unread.start.split_at(self.prefix_bytes);
+        let term = rest.split(|byte| *byte == index::TERM_END).next();
+        let mut stored = [prefix, term.unwrap_or_default(), &[index::TERM_END]].concat();
+        let key_start = stored.len();
+        for Marker { key, seq, .. } in markers {
+            stored.truncate(key_start);
+            stored.extend_from_slice(&key.0);
+            if self.unread.contains(&stored) {
+                let value = index::entry_value(*seq, &key.0, &[]);
+                self.snapshot
+                    .set_pending(Family::Keys, &stored, Some(value.as_slice()));
+                self.space = None;
+            }
         }
     }
 

@@ -49,12 +49,19 @@ impl RankedRows {
         postings_max: usize,
     ) -> Result<Self, Error> {
         reader.record_whole_read();
+        let (is_readable, markers) = (reader.can_read(index)?, reader.markers(index)?);
+        let completed = if is_readable && !markers.is_empty() {
+            Some(Box::pin(scan_rows::with_postings_of(reader, index, query, &markers)).await?)
+        } else {
+            None
+        };
+        let source = completed.as_deref().unwrap_or(reader);
         let (mut keys, mut lists) = (KeyArena::new(postings_max), Vec::new());
         let (visible, wanted) = (reader.key_ranges(&[]), reader.key_ranges(restrictions));
         for (terms, positions) in query.scored_terms() {
-            lists.push((PostingList::new(reader, index, terms, &visible)?, positions));
+            lists.push((PostingList::new(source, index, terms, &visible)?, positions));
         }
-        if reader.can_read(index)? {
+        if is_readable {
             for (list, _) in &mut lists {
                 list.read(SAMPLE_ROWS, &mut keys).await?;
             }

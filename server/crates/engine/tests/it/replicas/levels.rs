@@ -60,6 +60,7 @@ fn record(level: u32) {
     let mut log = Vec::new();
     let mut generator = LogGenerator::new(level.into(), Fixture::at_level(level));
     generator.add_primary_key();
+    crate::appends::stream_answer(&mut generator, 60);
     for command in generator.generate(COMMANDS) {
         let encoded = command.encode();
         log.extend((encoded.len() as u32).to_be_bytes());
@@ -93,6 +94,8 @@ fn i11_the_limits_of_apply_are_unchanged() {
         (index::TEXT_BYTES_MAX, 1 << 20),
         (index::COMMAND_POSTINGS_MAX, 250_000),
         (index::posting_weight(&[0; 4 << 10]), 65),
+        (index::markers::SLICE_WEIGHT_MAX, 4 << 20),
+        (index::markers::WEIGHT_MIN, 2 << 10),
         (TopicDef::SOURCES_MAX, 256),
         (TopicDef::SOURCES_OF_TABLE_MAX, 64),
         (TopicDef::GROUPS_MAX, 256),

@@ -171,10 +171,7 @@ impl<'a> Transaction<'a> {
             request: None,
             as_of,
             reads,
-            job_step: None,
-            source_step: None,
-            packs_rows: false,
-            writer_step: None,
+            ..WriteCommand::default()
         };
         match self.db.engine.write(command).await.unwrap() {
             ApplyResult::Written(outcome) => Some(outcome.first_seq),

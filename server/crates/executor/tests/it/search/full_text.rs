@@ -54,11 +54,16 @@ fn search_query(random: &mut Random) -> String {
 fn writes(random: &mut Random) -> String {
     let statement = |_| {
         let (room, id, body) = (random.below(4), random.below(40), text(random, &WORDS));
+        let upsert = |body: &str| {
+            format!(
+                "INSERT INTO @ VALUES ({room}, {id}, {room}, nullif('{body}', '')) ON CONFLICT (room, id) DO UPDATE SET body = excluded.body;"
+            )
+        };
         match random.below(8) {
             0 => format!("DELETE FROM @ WHERE room = {room} AND id = {id};"),
-            _ => format!(
-                "INSERT INTO @ VALUES ({room}, {id}, {room}, nullif('{body}', '')) ON CONFLICT (room, id) DO UPDATE SET body = excluded.body;"
-            ),
+            // The second statement appends, often in the middle of a word.
+            1 | 2 => upsert(&String::from_iter(body.chars().take(2))) + &upsert(&body),
+            _ => upsert(&body),
         }
     };
     (0..60).map(statement).collect()

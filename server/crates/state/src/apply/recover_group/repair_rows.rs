@@ -337,6 +337,11 @@ impl Rewriter<'_> {
             if filled.is_some() {
                 for index in &repair.indexes {
                     let entries = IndexEntries::new(slice, index.number);
+                    if index.method.analyzer().is_some()
+                        && let Some(marker) = entries.marker(&*self.batch, &key)?
+                    {
+                        entries.unmark(self.batch, &marker)?;
+                    }
                     for values in entries_of(index, &repair.table.def, &stored) {
                         entries.remove(self.batch, &values, &key);
                     }

@@ -38,7 +38,9 @@ fn first_tracked_write(family: Family, key: &[u8]) -> Option<Write> {
     };
     match space {
         1..=5 | 7..=16 | 18..=20 | 22..=27 | 29..=32 | 35 | 36 | 41 | 54 => None,
-        60 | 61 | 64..=67 | 93 | 96 | 117 | 118 | 131 | 135 | 138 | 150 | 151 | 171 | 172 => None,
+        60 | 61 | 64..=67 | 93 | 96 | 117 | 118 | 131 | 135 | 138 | 150 | 151 | 171 | 172 | 181 => {
+            None
+        }
         // An erasure finds segments and message offsets by the user's name. Accounts are marked explicitly.
         6 | 17 | 34 => Some(Write::RangeDelete),
         // Messages, OIDC subjects and email addresses are never overwritten.

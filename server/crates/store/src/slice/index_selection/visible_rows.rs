@@ -110,6 +110,9 @@ impl IndexSelector<'_> {
             let (index, prefixes) = (path.index_number(), path.prefixes());
             let ranges = prefixes.iter().map(|prefix| (index, path.range(prefix)));
             entries.ranges.extend(ranges);
+            for marker in path.markers.as_deref().unwrap_or_default() {
+                entries.listed.insert(marker.seq, RowRef::from(marker.seq));
+            }
         }
         Ok(Some(entries))
     }
