@@ -50,6 +50,7 @@ impl SliceCheck<'_> {
 
     fn compare(&self, report: &mut Report, check_row: &CheckRow<'_>) -> Result<(), Error> {
         self.check_tiers(report)?;
+        hot_tier::check_bases(self.snapshot, &self.slice)?;
         let sweep = SWEEPS.get(self.snapshot, &self.slice)?;
         let ready = Vec::from_iter(self.indexes_in(IndexState::Ready));
         let (mut keys, mut entries) = (0, vec![0; ready.len()]);

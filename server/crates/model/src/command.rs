@@ -3,6 +3,7 @@
 //! Timestamps, ids and defaults are evaluated before a command is created, so that applying it is deterministic (I2).
 
 mod assign_to_groups;
+mod omitted_prefixes;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -10,6 +11,8 @@ use std::ops::Range;
 use kalam_link_core::{SeqId, UserId};
 use kalam_search::AnalyzerVersion;
 use serde::{Deserialize, Serialize};
+
+pub use omitted_prefixes::OmittedPrefixes;
 
 use crate::all_users_job::{AllUsersCommand, JobStep};
 use crate::api_key::ApiKey;
@@ -252,6 +255,9 @@ pub struct WriteCommand {
     /// Whether an update that extends a value is stored as an append. The proposer decides, as for `packs_rows`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub detects_appends: bool,
+    /// The updates whose rows are incomplete until [`OmittedPrefixes::restore`]. Needs cluster level 20.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub omitted: Vec<OmittedPrefixes>,
 }
 
 fn is_zero(seq: &SeqId) -> bool {
@@ -287,8 +293,13 @@ impl WriteCommand {
         let flag = usize::from(self.packs_rows) * ("packs_rows".len() + 2)
             + usize::from(self.detects_appends) * ("detects_appends".len() + 2);
         let writer = self.writer_step.as_deref().map(WriterStep::encoded_bytes);
+        let omitted = self.omitted.iter().map(OmittedPrefixes::encoded_bytes);
         FRAME_BYTES
-            + writes.chain(reads).chain(writer).sum::<usize>()
+            + writes
+                .chain(reads)
+                .chain(writer)
+                .chain(omitted)
+                .sum::<usize>()
             + request
             + step
             + source

@@ -165,7 +165,7 @@ pub fn hot_rows(
         });
         hot.seqs.last = seq;
         hot.rows += 1;
-        hot.bytes += row.len() as u64;
+        hot.bytes += hot_tier::row_bytes(row)? as u64;
         Ok(if enough(hot) {
             ControlFlow::Break(())
         } else {
@@ -248,6 +248,7 @@ pub fn replace(
     let old = take_segments(batch, slice, seqs)?;
     let hot = hot_part(seqs, &old);
     let (from, to) = hot_tier::seq_bounds(slice, hot.first..=hot.last);
+    hot_tier::delete_bases(batch, slice, &from..&to)?;
     batch.clear(Family::Rows, from..to)?;
     if let Some(new) = new {
         SEGMENTS.put(batch, &(slice.clone(), new.seqs.last), new);

@@ -1,6 +1,7 @@
 //! The hot tier: live rows by sequence number, their primary key entries, and tombstones of deleted rows.
 
 mod key_range;
+mod tails;
 
 use std::ops::{Bound, ControlFlow, Deref, Range, RangeBounds};
 
@@ -8,12 +9,14 @@ use kalam_link_core::SeqId;
 use kalam_model::{RowKey, SLOTS, Scope, SeqRange, Slot, TableNumber};
 
 pub use key_range::KeyRange;
+pub use tails::{BASE_BYTES_MIN, StoredVersion, check_bases};
+pub(crate) use tails::{delete_bases, is_base, row_bytes};
 
 use crate::db::{Family, Reader};
 use crate::error::Error;
 use crate::key_encoding::{self, Slice};
 use crate::read_log::LoggedRange;
-use crate::snapshot::{Cursor, Item, Snapshot};
+use crate::snapshot::{BorrowedValue, Cursor, Item, Snapshot};
 use crate::stream_table::Entry;
 use crate::write_batch::Batch;
 
@@ -88,7 +91,11 @@ pub fn keys_of_seqs(
 
 /// Returns the bytes of a live row.
 pub fn get(reader: &impl Reader, slice: &Slice, seq: SeqId) -> Result<Option<Vec<u8>>, Error> {
-    reader.get(Family::Rows, &slice.seq_key(seq))
+    let key = slice.seq_key(seq);
+    match reader.get(Family::Rows, &key) {
+        Ok(Some(tail)) if tails::is_tail(&tail) => tails::join(reader, &key, &tail).map(Some),
+        other => other,
+    }
 }
 
 /// Passes the bytes of a live row to `decode`.
@@ -98,7 +105,16 @@ pub fn read<T>(
     seq: SeqId,
     decode: impl FnOnce(&[u8]) -> Result<T, Error>,
 ) -> Result<Option<T>, Error> {
-    reader.read(Family::Rows, &slice.seq_key(seq), decode)
+    let key = slice.seq_key(seq);
+    reader.read(Family::Rows, &key, |value| {
+        let joined;
+        decode(if tails::is_tail(value) {
+            joined = tails::join(reader, &key, value)?;
+            joined.as_slice()
+        } else {
+            value
+        })
+    })
 }
 
 /// Returns the bytes of several live rows, in the order of `seqs`.
@@ -108,7 +124,15 @@ pub(crate) fn get_many<'a>(
     seqs: &[SeqId],
 ) -> Result<Vec<Option<impl Deref<Target = [u8]> + 'a>>, Error> {
     let keys: Vec<_> = seqs.iter().map(|seq| slice.seq_key(*seq)).collect();
-    snapshot.get_many(Family::Rows, &keys)
+    let mut rows = snapshot.get_many(Family::Rows, &keys)?;
+    for (row, key) in rows.iter_mut().zip(&keys) {
+        if let Some(value) = row
+            && tails::is_tail(value)
+        {
+            *value = BorrowedValue::Shared(tails::join(snapshot, key, value)?.into());
+        }
+    }
+    Ok(rows)
 }
 
 /// Inserts a row. The caller must have checked that its key is unused.
@@ -145,7 +169,7 @@ pub fn insert_new(
     Ok(is_free)
 }
 
-/// Replaces a row version with a new one that has the same key.
+/// Replaces a row version with a new one that has the same key. The caller handles its base, through [`StoredVersion`].
 pub fn replace(
     batch: &mut Batch,
     slice: &Slice,
@@ -159,11 +183,15 @@ pub fn replace(
 }
 
 /// Removes a row version, but not its primary key entry.
-pub fn remove_version(batch: &mut Batch, slice: &Slice, seq: SeqId) {
+pub fn remove_version(batch: &mut Batch, slice: &Slice, seq: SeqId) -> Result<(), Error> {
+    if let Some(stored) = StoredVersion::get(batch, slice, seq)? {
+        stored.delete_base(batch, slice);
+    }
     batch.delete(Family::Rows, slice.seq_key(seq));
+    Ok(())
 }
 
-/// Removes a row and leaves a tombstone.
+/// Removes a row and leaves a tombstone. The caller [deletes its base](StoredVersion::delete_base).
 pub fn remove(batch: &mut Batch, slice: &Slice, old_seq: SeqId, delete_seq: SeqId, key: &RowKey) {
     batch.delete(Family::Rows, slice.seq_key(old_seq));
     batch.delete(Family::Keys, slice.index_key(key));
@@ -300,6 +328,13 @@ pub(crate) fn visit_table(
     while let Some(slot) = slots.next(reader)? {
         let range = key_encoding::prefix_range(&key_encoding::table_prefix(slot, table));
         reader.scan(family, &range.start..&range.end, &mut |key, value| {
+            if is_base(value) {
+                return Ok(ControlFlow::Continue(()));
+            }
+            let joined = tails::is_tail(value)
+                .then(|| tails::join(reader, key, value))
+                .transpose()?;
+            let value = joined.as_deref().unwrap_or(value);
             // A row of another table type parses as an entry of one row.
             for row in Entry::parse(key_encoding::seq_of(key)?, value)?.rows() {
                 let (seq, row) = row?;
@@ -435,7 +470,12 @@ impl RangeScan {
 }
 
 /// A lazy scan over a slice's hot rows in sequence number order.
-pub struct Scan(RangeScan);
+pub struct Scan {
+    rows: RangeScan,
+    snapshot: Snapshot,
+    /// The current row, if it is stored as a tail.
+    joined: Vec<u8>,
+}
 
 impl Scan {
     #[must_use]
@@ -446,14 +486,22 @@ impl Scan {
         direction: Direction,
     ) -> Self {
         let bounds = seq_bounds(slice, seqs);
-        Self(RangeScan::new(snapshot, Family::Rows, bounds, direction))
+        Self {
+            rows: RangeScan::new(snapshot, Family::Rows, bounds, direction),
+            snapshot: snapshot.clone(),
+            joined: Vec::new(),
+        }
     }
 
     /// Returns the next row's sequence number and bytes.
     #[allow(clippy::should_implement_trait)] // the result borrows from the scan
     #[inline]
     pub fn next(&mut self) -> Result<Option<(SeqId, &[u8])>, Error> {
-        match self.0.next()? {
+        match self.rows.next()? {
+            Some((key, tail)) if tails::is_tail(tail) => {
+                self.joined = tails::join(&self.snapshot, key, tail)?;
+                Ok(Some((key_encoding::seq_of(key)?, self.joined.as_slice())))
+            }
             Some((key, row)) => Ok(Some((key_encoding::seq_of(key)?, row))),
             None => Ok(None),
         }
@@ -481,7 +529,7 @@ impl Iterator for KeyScan {
 
 /// Returns the inclusive start key and exclusive end key for a range of sequence numbers.
 pub(crate) fn seq_bounds(slice: &Slice, seqs: impl RangeBounds<SeqId>) -> (Vec<u8>, Vec<u8>) {
-    let end = || key_encoding::prefix_end(slice.prefix());
+    let end = || tails::end_of_rows(slice);
     let after = |seq: SeqId| {
         seq.0
             .checked_add(1)

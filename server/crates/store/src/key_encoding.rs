@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! rows        slot | table | scope | seq                              -> row
+//!             slot | table | scope | highest seq | seq                -> base of a growing row
 //! keys        slot | table | scope | primary key                      -> version | seq
 //!             slot | index | scope | values | primary key             -> version | seq | length of the primary key
 //! tombstones  slot | table | scope | delete seq                       -> version | old seq | primary key

@@ -7,6 +7,7 @@ use kalam_model::{SLOTS, Scope, SeqId, Slot, TableNumber};
 
 use crate::db::Family;
 use crate::error::Error;
+use crate::hot_tier;
 use crate::key_encoding::{self, Slice};
 use crate::snapshot::Snapshot;
 use crate::system_records::{DEAD, EmptyKey, SEGMENTS};
@@ -134,12 +135,12 @@ impl SliceLister {
             let prefix = key_encoding::joined(&self.space, Slice::new(table, &scope).prefix());
             (self.next, self.slot) = (key_encoding::prefix_end(&prefix), slot);
             let mut count = 0;
-            while cursor
-                .item()?
-                .is_some_and(|(found, _)| found.starts_with(&prefix))
+            while let Some((found, value)) = cursor.item()?
+                && found.starts_with(&prefix)
             {
-                count += 1;
-                if count < count_max {
+                let is_base = self.family == Family::Rows && hot_tier::is_base(value);
+                count += u64::from(!is_base);
+                if !is_base && count < count_max {
                     cursor.next();
                 } else {
                     cursor.seek(&self.next);

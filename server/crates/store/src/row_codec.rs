@@ -12,6 +12,7 @@
 //! decoded without the others, directly into an Arrow builder.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use kalam_link_core::{BytesEncoding, DataType, Decimal, Value, append_cell, cell};
 use kalam_model::{Row, RowKey};
@@ -186,6 +187,17 @@ pub fn key_of(layouts: &Layouts, bytes: &[u8]) -> Result<Option<RowKey>, Error> 
     }
     let values = decode_columns(layouts, bytes, layouts.key_indexes())?;
     Ok(key_encoding::encode_key(&values.iter().collect::<Vec<_>>()))
+}
+
+/// Returns where the variable-length values are in a row's bytes. The list is empty for an older schema version.
+pub(crate) fn variable_ranges(layouts: &Layouts, bytes: &[u8]) -> Result<Vec<Range<usize>>, Error> {
+    let stored = StoredRow::parse(layouts, bytes)?;
+    if stored.layout.def.schema_version != layouts.current().schema_version {
+        return Ok(Vec::new());
+    }
+    let start = bytes.len() - stored.data.len();
+    let range = |index: usize| start + stored.end(index)..start + stored.end(index + 1);
+    Ok((0..stored.layout.var_columns).map(range).collect())
 }
 
 /// A stored row, split into its areas.

@@ -1,7 +1,8 @@
 //! Prepares the updates that may extend a value, such as the tokens of a streamed answer. `apply` recognises the appends among
 //! them, because it reads the old rows anyway.
 
-use kalam_model::{Feature, Mutation, TableWrite, WriteCommand};
+use kalam_model::{Feature, Mutation, Row, TableWrite, WriteCommand};
+use kalam_store::{Slice, hot_tier, row_codec};
 
 use super::Engine;
 
@@ -13,11 +14,36 @@ impl Engine {
             .iter()
             .any(|write| self.may_gain_from_appends(write))
             && self.supports(Feature::Appends);
+        // A single node logs no commands.
+        if command.detects_appends && self.proposer.cluster().is_some() {
+            self.shorten_updates(command);
+        }
+    }
+
+    /// An update stays complete unless this node can read its old row. Its replica of a user group may be absent or partial (I22).
+    fn shorten_updates(&self, command: &mut WriteCommand) {
+        let (catalog, snapshot) = (self.catalog(), self.store.snapshot());
+        command.omit_prefixes(|write, old_seq, row| {
+            let table = catalog.table_by_number(write.table)?;
+            if !is_large(row) || table.def.schema_version != write.schema_version {
+                return None;
+            }
+            let slice = Slice::new(write.table, &write.scope);
+            let decode = |bytes: &[u8]| row_codec::decode(&table.layouts, bytes);
+            hot_tier::read(&snapshot, &slice, old_seq, decode).ok()?
+        });
     }
 
     fn may_gain_from_appends(&self, write: &TableWrite) -> bool {
-        let is_update = |mutation: &Mutation| matches!(mutation, Mutation::Update { .. });
-        write.mutations.iter().any(is_update) && self.has_full_text_index(write)
+        let rows = write
+            .mutations
+            .iter()
+            .filter_map(|mutation| match mutation {
+                Mutation::Update { row, .. } => Some(row),
+                _ => None,
+            });
+        let mut rows = rows.peekable();
+        rows.peek().is_some() && (rows.any(is_large) || self.has_full_text_index(write))
     }
 
     fn has_full_text_index(&self, write: &TableWrite) -> bool {
@@ -30,4 +56,8 @@ impl Engine {
                 .any(|index| index.method.analyzer().is_some())
         })
     }
+}
+
+fn is_large(row: &Row) -> bool {
+    row.memory_bytes() >= hot_tier::BASE_BYTES_MIN
 }

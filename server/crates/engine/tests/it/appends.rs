@@ -11,7 +11,7 @@ use kalam_model::{
     WriteCommand,
 };
 use kalam_store::index::{IndexEntries, markers};
-use kalam_store::{Family, RawWrite, Slice, Sync, hot_tier};
+use kalam_store::{Family, RawWrite, Slice, Sync, hot_tier, row_codec};
 
 use crate::log_generator::LogGenerator;
 use crate::support::{
@@ -85,12 +85,16 @@ impl Answer {
         }
     }
 
-    /// Returns the command that stores the expected values.
+    /// Returns the command that stores the expected values, as a cluster replicates it.
     fn upsert(&self, fixture: &Fixture) -> Command {
         let (old, row) = (None, self.row());
-        let command = self.command(match self.seq(fixture) {
+        let mut command = self.command(match self.seq(fixture) {
             Some(old_seq) => Mutation::Update { old_seq, old, row },
             None => Mutation::Insert { row },
+        });
+        command.omit_prefixes(|_, seq, _| {
+            let decode = |bytes: &[u8]| row_codec::decode(&self.table.layouts, bytes);
+            hot_tier::read(&fixture.store.snapshot(), &self.slice, seq, decode).unwrap()
         });
         Command::Write(command)
     }
@@ -227,6 +231,7 @@ fn a_flush_leaves_only_the_postings_of_a_growing_row() {
         row_sizes: Vec::new(),
     };
     assert_eq!(fixture.commit([add]), [ApplyResult::Done]);
+    hot_tier::check_bases(&fixture.store.snapshot(), &answer.slice).unwrap();
     assert_eq!(answer.entries(&fixture), 500);
 }
 
@@ -240,4 +245,54 @@ fn an_append_beyond_the_weight_of_a_slice_writes_postings() {
     answer.texts[0] += "w1 w2";
     generator.apply(answer.upsert(&generator.fixture));
     assert_eq!(answer.entries(&generator.fixture), 2);
+}
+
+/// Streams pieces of 8 bytes into a row that also has a `context`. Returns the bytes in the write-ahead log, and the size of the
+/// largest command.
+fn logged_bytes(answer_bytes: usize, context_bytes: usize) -> (usize, usize) {
+    // Upper bounds on RocksDB's framing.
+    const COMMIT_BYTES: usize = 21;
+    const WRITE_BYTES: usize = 6;
+    let mut generator = LogGenerator::new(1, Fixture::new());
+    let mut answer = Answer::create(&mut generator, &[]);
+    answer.texts[2] = "c".repeat(context_bytes);
+    generator.apply(answer.upsert(&generator.fixture));
+    let (mut fixture, mut logged, mut largest) = (generator.fixture, 0, 0);
+    while answer.texts[0].len() < answer_bytes {
+        answer.texts[0] += "a token ";
+        let command = answer.upsert(&fixture);
+        largest = command.encode().len().max(largest);
+        logged += COMMIT_BYTES;
+        for write in raw_writes(&mut fixture, command) {
+            logged += WRITE_BYTES + write.key.len() + write.value.map_or(0, |value| value.len());
+        }
+    }
+    answer.check(&fixture);
+    (logged, largest)
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_answer_of_100_kb_logs_at_most_15_mb() {
+    let (logged, command) = logged_bytes(100_000, 0);
+    assert!(logged <= 15_000_000 && command <= 350, "{logged} {command}");
+}
+
+#[test]
+fn an_append_does_not_rewrite_the_other_columns() {
+    let (logged, command) = logged_bytes(4_000, 20_000);
+    assert!(logged <= 500_000 && command <= 350, "{logged} {command}");
+}
+
+#[test]
+fn i10_a_repeated_append_is_stale() {
+    let (mut fixture, mut answer) = marked_answer();
+    answer.texts[0] += "end";
+    let command = answer.upsert(&fixture);
+    let applied = fixture.commit([command.clone(), command]);
+    assert_eq!(
+        applied[1],
+        ApplyResult::Rejected(kalam_model::Rejection::Stale)
+    );
+    answer.check(&fixture);
 }

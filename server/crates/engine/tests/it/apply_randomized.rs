@@ -137,7 +137,8 @@ fn random_command(
         let slice = model.slices.get(scope).unwrap_or(&empty);
         let mutations = (0..1 + random.below(3)).map(|_| {
             let key = i64::try_from(random.below(KEYS)).unwrap();
-            let body = format!("{}", random.below(100));
+            // Of two bodies, the longer one extends the other. Most are long enough for a tail.
+            let body = "é".repeat(1_000 + 2 * random.below(100) as usize);
             match random.below(4) {
                 0 | 1 => insert(key, &body),
                 2 => update(some_seq(random, slice, key, model), key, &body),
@@ -146,7 +147,10 @@ fn random_command(
         });
         table_write(table.def.number, scope, mutations.collect())
     });
-    write(at(time), parts.collect())
+    WriteCommand {
+        detects_appends: !time.is_multiple_of(4),
+        ..write(at(time), parts.collect())
+    }
 }
 
 fn assert_same(
@@ -165,6 +169,7 @@ fn assert_same(
     );
     let snapshot = fixture.store.snapshot();
     let slice = Slice::new(table.def.number, scope);
+    hot_tier::check_bases(&snapshot, &slice).unwrap();
     for key in 0..i64::try_from(KEYS).unwrap() {
         let live = hot_tier::live_seq(&snapshot, &slice, &row_key(key)).unwrap();
         assert_eq!(

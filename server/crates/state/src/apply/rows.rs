@@ -6,6 +6,7 @@ use kalam_model::{
     ChangeKind, Feature, IndexDef, Mutation, PendingSegment, RaftGroup, Rejection, Row, RowKey,
     Segment, SeqId, SeqRange, TableKind, TableNumber, WriteOutcome,
 };
+use kalam_store::hot_tier::StoredVersion;
 use kalam_store::key_encoding::KEY_BYTES_MAX;
 use kalam_store::stream_table::PackWriter;
 use kalam_store::{
@@ -175,18 +176,27 @@ impl<'a> SliceWriter<'a> {
         seq: SeqId,
     ) -> Result<Option<ChangeKind>, ApplyError> {
         let key = self.key(&row)?;
+        // A database in the format without segments has no bases either.
         let reads_old_row =
             self.detects_appends || self.needs_old_rows() || batch.may_have_segments();
         let stored = if reads_old_row {
-            hot_tier::get(batch, self.slice, old_seq)?
+            StoredVersion::get(batch, self.slice, old_seq)?
         } else {
             None
         };
         match &stored {
-            Some(stored) if row_codec::key_of(self.layouts, stored)?.as_ref() == Some(&key) => {}
+            Some(stored)
+                if row_codec::key_of(self.layouts, &stored.row)?.as_ref() == Some(&key) => {}
             _ => self.require_live(batch, &key, old_seq)?,
         }
-        let bytes = self.encode(&row)?;
+        let mut bytes = self.encode(&row)?;
+        match &stored {
+            Some(stored) if self.detects_appends => {
+                bytes = stored.encode_next(batch, self.slice, self.layouts, seq, bytes)?;
+            }
+            Some(stored) => stored.delete_base(batch, self.slice),
+            None => {}
+        }
         let old = if reads_old_row {
             self.gained += u64::from(stored.is_none());
             let next = self.detects_appends.then_some((seq, &row));
@@ -218,10 +228,11 @@ impl<'a> SliceWriter<'a> {
         key: Option<RowKey>,
         seq: SeqId,
     ) -> Result<Option<ChangeKind>, ApplyError> {
-        let stored = hot_tier::get(batch, self.slice, old_seq)?;
+        let stored = StoredVersion::get(batch, self.slice, old_seq)?;
         let key = match &stored {
             Some(stored) => {
-                row_codec::key_of(self.layouts, stored)?.ok_or_else(|| self.malformed())?
+                stored.delete_base(batch, self.slice);
+                row_codec::key_of(self.layouts, &stored.row)?.ok_or_else(|| self.malformed())?
             }
             None => {
                 let key = key.ok_or(Rejection::Stale)?;
@@ -271,7 +282,7 @@ impl<'a> SliceWriter<'a> {
         batch: &mut Batch,
         key: &RowKey,
         seq: SeqId,
-        stored: Option<Vec<u8>>,
+        stored: Option<StoredVersion>,
         cold_row: Option<Row>,
         next: Option<(SeqId, &Row)>,
     ) -> Result<Option<Row>, ApplyError> {
@@ -284,7 +295,7 @@ impl<'a> SliceWriter<'a> {
         let old = match stored {
             Some(stored) => self
                 .needs_old_rows()
-                .then(|| row_codec::decode(self.layouts, &stored))
+                .then(|| row_codec::decode(self.layouts, &stored.row))
                 .transpose()?,
             None if cold_row.is_none() && !self.omits_old_rows => {
                 return Err(Rejection::Stale.into());

@@ -10,7 +10,7 @@ use kalam_model::{
 };
 use kalam_store::idempotent_requests::writer_records;
 use kalam_store::index::request_sweep;
-use kalam_store::{Batch, Layouts, Slice, idempotent_requests};
+use kalam_store::{Batch, Layouts, Slice, hot_tier, idempotent_requests, row_codec};
 
 use super::connectors::advance_source;
 use super::foreign_keys::ReferenceChecks;
@@ -40,7 +40,7 @@ impl Applier {
     pub(super) fn write(
         &mut self,
         batch: &mut Batch,
-        command: WriteCommand,
+        mut command: WriteCommand,
     ) -> Result<ApplyResult, ApplyError> {
         if let Some(replayed) = check_request(batch, &command)? {
             return Ok(replayed);
@@ -48,6 +48,7 @@ impl Applier {
         if !self.record_progress(batch, &command)? {
             return Ok(ApplyResult::Done);
         }
+        self.restore_prefixes(batch, &mut command)?;
         self.check_purge_markers(batch, &command)?;
         if first_stale_read(batch, |_| command.as_of, &command.reads)?.is_some() {
             return Err(Rejection::Stale.into());
@@ -112,6 +113,33 @@ impl Applier {
             self.request_file_work(batch, task);
         }
         Ok(ApplyResult::Written(outcome))
+    }
+
+    /// Completes the shortened updates, so that constraints, quotas, topics and subscribers see whole rows.
+    fn restore_prefixes(
+        &self,
+        batch: &Batch,
+        command: &mut WriteCommand,
+    ) -> Result<(), ApplyError> {
+        for omitted in &command.omitted {
+            let write = command
+                .writes
+                .get_mut(omitted.write)
+                .ok_or(Rejection::Stale)?;
+            let (table, layouts) = (write.table, self.check_schema(write)?);
+            let slice = Slice::new(table, &write.scope);
+            let Some(Mutation::Update { old_seq, row, .. }) =
+                write.mutations.get_mut(omitted.mutation)
+            else {
+                return Err(Rejection::Malformed { table }.into());
+            };
+            let old = hot_tier::read(batch, &slice, *old_seq, |bytes| {
+                row_codec::decode(&layouts, bytes)
+            })?;
+            old.and_then(|old| omitted.restore(row, &old))
+                .ok_or(Rejection::Stale)?;
+        }
+        Ok(())
     }
 
     fn begin_effects(&mut self, command: &WriteCommand) -> PendingEffects {

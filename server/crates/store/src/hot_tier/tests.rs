@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
-use kalam_link_core::Value;
+use kalam_link_core::{DataType, Value};
+use kalam_model::Row;
 use kalam_testkit::short_or_long;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -8,7 +9,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::db::Store;
 use crate::list_slices::{SliceLister, SlicesWith};
-use crate::testing::{commit, user};
+use crate::testing::{commit, table, user};
+use crate::{Layouts, cold_tier, row_codec};
 
 const TABLE: TableNumber = TableNumber(7);
 
@@ -55,6 +57,36 @@ fn insert_all(store: &Store, slice: &Slice, seqs: &[u64]) {
     });
 }
 
+fn assert_only_row(snapshot: &Snapshot, slice: &Slice, seq: SeqId, row: &[u8]) {
+    check_bases(snapshot, slice).unwrap();
+    assert_eq!(get(snapshot, slice, seq).unwrap().as_deref(), Some(row));
+    assert_eq!(
+        read(snapshot, slice, seq, |own| Ok(own == row)).unwrap(),
+        Some(true)
+    );
+    assert_eq!(
+        get_many(snapshot, slice, &[seq]).unwrap()[0].as_deref(),
+        Some(row)
+    );
+    for direction in [Direction::Forward, Direction::Reverse] {
+        assert_eq!(
+            scanned(snapshot, slice, .., direction),
+            [(seq.0, row.to_vec())]
+        );
+    }
+    let mut visited = Vec::new();
+    visit_table(snapshot, Family::Rows, TABLE, &mut |_, own| {
+        visited.push(own == row);
+        Ok(ControlFlow::Continue(()))
+    })
+    .unwrap();
+    assert_eq!(visited, [true]);
+    let run = cold_tier::hot_rows(snapshot, slice, SeqRange::ALL, |_| false);
+    assert_eq!(run.unwrap().unwrap().bytes, row.len() as u64);
+    let listed = SliceLister::new(TABLE, SlicesWith::HotRows).count_page(snapshot, 9);
+    assert_eq!(listed.unwrap()[0].count, 1);
+}
+
 #[derive(Clone, Debug)]
 enum Step {
     Insert(usize, i64),
@@ -77,6 +109,34 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(short_or_long(20, 100)))]
+
+    /// The sizes cross the minimum of a base, and the limit of 16-bit offsets.
+    #[test]
+    fn every_reader_sees_the_whole_row_after_appends(
+        first in prop_oneof![Just(1_900_usize), Just(65_000)],
+        steps in vec((0_usize..3, 0_usize..12), 1..40),
+    ) {
+        let (store, ann) = (Store::open_in_memory().unwrap(), slice("ann"));
+        let layouts = Layouts::new(vec![table(&[DataType::Text; 3])]);
+        let mut texts = ["a".to_owned(), "b".repeat(first), String::new()];
+        let encode = |texts: &[String; 3]| {
+            row_codec::encode(&layouts, &Row(texts.clone().map(Value::Text).into())).unwrap()
+        };
+        commit(&store, |batch| insert(batch, &ann, SeqId(1), &row_key(1), encode(&texts)));
+        for (old, (column, length)) in (1..).zip(steps) {
+            if length == 0 {
+                texts[(column + 1) % 3].pop();
+            }
+            texts[column] += &"é東".repeat(1 + 2 * length);
+            let (seq, row) = (SeqId(old + 1), encode(&texts));
+            commit(&store, |batch| {
+                let stored = StoredVersion::get(batch, &ann, SeqId(old)).unwrap().unwrap();
+                let value = stored.encode_next(batch, &ann, &layouts, seq, row.clone()).unwrap();
+                replace(batch, &ann, SeqId(old), seq, &row_key(1), value);
+            });
+            assert_only_row(&store.snapshot(), &ann, seq, &row);
+        }
+    }
 
     #[test]
     fn i5_hot_rows_are_a_map_with_one_version_per_key(

@@ -8,6 +8,7 @@ use crate::hot_tier::{self, Direction};
 use crate::stream_table;
 
 /// A scan over hot rows in sequence number order.
+#[allow(clippy::large_enum_variant)] // a box would add an allocation to every scan
 pub(super) enum HotRows {
     Range(hot_tier::Scan),
     Stream {

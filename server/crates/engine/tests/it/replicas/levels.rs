@@ -88,6 +88,7 @@ fn i11_each_recorded_log_produces_its_recorded_state() {
 fn i11_the_limits_of_apply_are_unchanged() {
     let limits = [
         (hot_tier::PURGE_KEYS_MAX, 10_000),
+        (hot_tier::BASE_BYTES_MIN, 2 << 10),
         (key_encoding::KEY_BYTES_MAX, 4 << 10),
         (index::VALUES_BYTES_MAX, 4 << 10),
         (index::COVERED_ROW_BYTES_MAX, 1 << 10),

@@ -328,7 +328,7 @@ impl Rewriter<'_> {
             let filled = self.with_defaults(user, &stored);
             let row = filled.as_ref().unwrap_or(&stored);
             let Some(key) = self.usable_key(slice, row)? else {
-                self.retire(slice, segment, seq);
+                self.retire(slice, segment, seq)?;
                 self.displace(user, seq, row)?;
                 continue;
             };
@@ -346,7 +346,7 @@ impl Rewriter<'_> {
                         entries.remove(self.batch, &values, &key);
                     }
                 }
-                self.retire(slice, segment, seq);
+                self.retire(slice, segment, seq)?;
                 self.insert(repair.table, slice, &key, row)?;
             } else if repair.needs_keys {
                 hot_tier::put_key(self.batch, slice, &key, seq);
@@ -392,11 +392,17 @@ impl Rewriter<'_> {
     }
 
     /// Removes a row version. It needs no tombstone, because no subscriber resumes from before a recovery.
-    fn retire(&mut self, slice: &Slice, segment: Option<SeqId>, seq: SeqId) {
+    fn retire(
+        &mut self,
+        slice: &Slice,
+        segment: Option<SeqId>,
+        seq: SeqId,
+    ) -> Result<(), kalam_store::Error> {
         match segment {
             Some(name) => cold_tier::mark_dead(self.batch, slice, name, seq),
-            None => hot_tier::remove_version(self.batch, slice, seq),
+            None => hot_tier::remove_version(self.batch, slice, seq)?,
         }
+        Ok(())
     }
 
     /// Stores a row in the table for displaced rows. Its former sequence number becomes its hidden key.
