@@ -31,7 +31,7 @@ fn owner(family: Family, key: &[u8]) -> Option<Owner> {
             &[130, high, low, ..] | &[11 | 12 | 14 | 15 | 26 | 31, 1, high, low, ..],
         ) => Some(Owner::Group(RaftGroup(u16::from_be_bytes([high, low])))),
         _ if !replicated_keys::contains(family, key) => None,
-        (Family::Meta, [space, ..]) if ![17, 18, 19, 22, 27].contains(space) => {
+        (Family::Meta, [space, ..]) if ![17, 18, 19, 22, 27, 181].contains(space) => {
             Some(Owner::Group(RaftGroup::MAIN))
         }
         _ => {
