@@ -1,41 +1,107 @@
-// Follows each answer on its own WebSocket. Prints the median delay, the 99th percentile and the number of tokens.
+// Follows and checks each answer on its own WebSocket, and reports the delays of the tokens.
 import { once } from "node:events";
 import { Auth, createClient } from "kalam-link";
 import { WebSocket } from "ws";
-import { now, numbers, settings } from "./model.mjs";
+import { dueMs, now, receive, respond, settings } from "./model.mjs";
 
-const delays = [];
+/** Comparing the whole text after every update would be a large part of the measured CPU time. */
+const UPDATES_PER_COMPARISON = 32;
 
-function receive(text) {
-  const time = now();
-  for (const due of text.split(" ").slice(0, -1))
-    delays.push(time - Number(due));
-  if (delays.length < settings.answers * settings.tokens) return;
-  const sorted = Float64Array.from(delays).sort();
-  const percentile = (share) => sorted[Math.floor(share * sorted.length)];
-  console.log(
-    JSON.stringify([percentile(0.5), percentile(0.99), delays.length]),
-  );
-}
+const services = settings.urls?.map((url) =>
+  createClient({ url, auth: Auth.jwt(settings.token) }),
+);
 
-const service =
-  settings.url &&
-  createClient({ url: settings.url, auth: Auth.jwt(settings.token) });
-for (const number of numbers) {
-  if (service) {
-    const live = service
-      .connectAs(`user${number}`)
-      .live("SELECT answer FROM turns WHERE id = 1");
+/** Calls `show` with the whole answer after each update. Returns a function that disconnects. */
+async function subscribe(id, number, show) {
+  if (services) {
+    const client = services[number % services.length].connectAs(
+      `user${number}`,
+    );
+    const live = client.live(`SELECT * FROM turns WHERE id = ${id}`);
     await live.ready();
-    let length = 0;
-    live.onRows(([{ answer }]) => {
-      receive(answer.slice(length));
-      length = answer.length;
-    });
-  } else {
-    const socket = new WebSocket(`ws+unix:${settings.socket}:/${number}`);
-    socket.on("message", (text) => receive(String(text)));
-    await once(socket, "open");
+    live.onRows(([{ answer }]) => show(answer));
+    return () => client.disconnect();
   }
+  const socket = new WebSocket(`${settings.gateway}/${id}/${number}`);
+  await once(socket, "message");
+  let answer = "";
+  socket.on("message", (text) => {
+    answer += text;
+    show(answer);
+  });
+  return () => socket.close();
 }
-console.log("ready");
+
+/** Returns the memory in use. `external` includes the memory of WebAssembly. */
+function memory() {
+  // The second collection accounts for the buffers that the first has freed.
+  globalThis.gc();
+  globalThis.gc();
+  const { heapUsed, external, rss } = process.memoryUsage();
+  return { retained: heapUsed + external, rss };
+}
+
+function summarize(delays) {
+  const at = (sorted, share) => sorted[Math.floor(share * sorted.length)];
+  const quarter = Math.ceil(delays.length / 4);
+  const growth =
+    at(delays.slice(-quarter).sort(), 0.5) -
+    at(delays.slice(0, quarter).sort(), 0.5);
+  delays.sort();
+  return { median: at(delays, 0.5), p99: at(delays, 0.99), growth };
+}
+
+/** Follows the answers of one load. Returns the functions that disconnect. */
+async function follow(load) {
+  const delays = new Float64Array(load.answers * load.tokens);
+  const disconnects = [];
+  let [count, updates] = [0, 0];
+  let finish;
+  const finished = new Promise((resolve) => {
+    finish = resolve;
+  });
+  for (let number = 0; number < load.answers; number += 1) {
+    let [index, length] = [0, 0];
+    const show = (answer) => {
+      if (answer.length === length) return;
+      const tokens = (answer.length - load.prefix) / load.width;
+      updates += 1;
+      const compares =
+        tokens === load.tokens || updates % UPDATES_PER_COMPARISON === 0;
+      if (
+        !Number.isInteger(tokens) ||
+        tokens <= index ||
+        tokens > load.tokens ||
+        (compares && answer !== load.text.slice(number, number + answer.length))
+      ) {
+        // The client would catch an exception.
+        console.error(`answer ${number} is wrong after token ${index}`);
+        process.exit(1);
+      }
+      length = answer.length;
+      for (const time = now(); index < tokens; index += 1)
+        delays[count++] = time - dueMs(load, number, index);
+      if (count === delays.length) finish();
+    };
+    disconnects.push(await subscribe(load.id, number, show));
+  }
+  const before = load.lockstep && memory();
+  respond("ready");
+  const start = await receive();
+  await finished;
+  if (before) {
+    const { retained, rss } = memory();
+    respond({
+      updates,
+      retained: retained - before.retained,
+      rss: rss - before.rss,
+    });
+  } else respond({ updates, ...summarize(delays.map((time) => time - start)) });
+  return disconnects;
+}
+
+for (let disconnects = []; ; ) {
+  const load = await receive();
+  await Promise.all(disconnects.map((disconnect) => disconnect()));
+  disconnects = await follow(load);
+}

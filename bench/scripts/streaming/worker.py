@@ -5,30 +5,31 @@ import json
 import sys
 import time
 from collections.abc import AsyncIterator
+from typing import Any
 
 from kalam_link import AsyncClient
 
-settings = json.loads(sys.argv[1])
 
-
-async def model(start: float) -> AsyncIterator[str]:
-    for index in range(settings["tokens"]):
-        due = start + index / settings["rate"]
-        await asyncio.sleep(due - time.monotonic())
-        yield f"{due * 1000:.0f} "
+async def model(load: dict[str, Any], number: int, start: float) -> AsyncIterator[str]:
+    begin = number
+    for index in range(load["tokens"]):
+        await asyncio.sleep(start + (index + 2 * number / load["answers"]) / load["rate"] - time.monotonic())
+        end = number + load["prefix"] + (index + 1) * load["width"]
+        yield load["text"][begin:end]
+        begin = end
 
 
 async def main() -> None:
-    service = AsyncClient(settings["url"], token=settings["token"])
-    users = [service.as_user(f"user{number}") for number in range(settings["answers"])]
-    for user in users:
-        await user.query("UPDATE turns SET answer = ''")
-    print("ready", flush=True)
-    sys.stdin.readline()
-    start, before = time.monotonic(), time.process_time()
-    answers = (user.stream_into("turns", {"id": 1}, "answer", model(start + n / len(users))) for n, user in enumerate(users))
-    await asyncio.gather(*answers)
-    print(time.process_time() - before, flush=True)
+    messages = map(json.loads, sys.stdin)
+    settings = next(messages)
+    service = AsyncClient(settings["urls"][0], token=settings["token"])
+    for load in messages:
+        users = [service.as_user(f"user{number}") for number in range(load["answers"])]
+        print('"ready"', flush=True)
+        start = next(messages) / 1_000
+        answers = (user.stream_into("turns", {"id": load["id"]}, "answer", model(load, n, start)) for n, user in enumerate(users))
+        await asyncio.gather(*answers)
+        print('"done"', flush=True)
 
 
 asyncio.run(main())

@@ -1,0 +1,56 @@
+// Streams each answer to Redis, or directly to the gateway. Like KalamDB's clients, it gathers tokens for 50 ms.
+import { once } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
+import { WebSocket } from "ws";
+import { connectRedis, settings, work } from "./model.mjs";
+
+const PAUSE_MS = 50;
+
+/** Gives each answer its own stream and its own pauses. */
+function streamPerAnswer(redis) {
+  return work(async ({ id }, number, tokens) => {
+    const key = `/${id}/${number}`;
+    let unwritten = "";
+    let writing;
+    const catchUp = async () => {
+      while (unwritten) {
+        const text = unwritten;
+        unwritten = "";
+        await Promise.all([
+          redis.xadd(key, "*", "text", text),
+          sleep(PAUSE_MS),
+        ]);
+      }
+      writing = undefined;
+    };
+    for await (const token of tokens) {
+      unwritten += token;
+      writing ??= catchUp();
+    }
+    await writing;
+  });
+}
+
+/** Sends the new text of all answers as one message per tick. */
+function oneTimer(send) {
+  const unwritten = new Map();
+  setInterval(() => {
+    if (unwritten.size > 0) send(JSON.stringify([...unwritten]));
+    unwritten.clear();
+  }, PAUSE_MS);
+  return work(async ({ id }, number, tokens) => {
+    const key = `/${id}/${number}`;
+    for await (const token of tokens)
+      unwritten.set(key, (unwritten.get(key) ?? "") + token);
+  });
+}
+
+if (settings.stack === "relay") {
+  const socket = new WebSocket(`${settings.gateway}/worker`);
+  await once(socket, "open");
+  await oneTimer((batch) => socket.send(batch));
+} else {
+  const redis = await connectRedis();
+  if (settings.stack === "redis") await streamPerAnswer(redis);
+  else await oneTimer((batch) => redis.xadd("answers", "*", "batch", batch));
+}
