@@ -17,6 +17,10 @@ if [ "$(uname -s)" = Darwin ]; then
     # On macOS, a plain fsync does not flush the drive's write cache.
     export CXXFLAGS="${CXXFLAGS:-} -DHAVE_FULLFSYNC" MACOSX_DEPLOYMENT_TARGET=12.0
 fi
+# RocksDB chooses its CRC32C at compile time. Only C++ gets the flag, so the clients still run on any x86-64 CPU.
+if [ "$(uname -m)" = x86_64 ]; then
+    export CXXFLAGS="${CXXFLAGS:-} -msse4.2"
+fi
 cargo build --locked --profile dist --package kalam-server
 # The shell embeds the Python package's native module, which `kalam dev` installs.
 cargo build --locked --profile dist --package kalam-python
