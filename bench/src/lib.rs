@@ -158,6 +158,7 @@ async fn measure(run: Run, shell: Option<PathBuf>) -> Result<ExitCode, Failure> 
         durability: run.durability,
         peers: Vec::with_capacity(run.peer.len()),
         etcd: run.etcd,
+        without: run.without,
         recorder: Recorder::default(),
     };
     // These scenarios run last, so fail now instead of after all the others.

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use kalam_cli_common::bench_args::Activity;
 use tempfile::TempDir;
 
 use crate::Failure;
@@ -35,6 +36,8 @@ pub struct RunPlan {
     pub peers: Vec<Peer>,
     /// The etcd binary to compare clusters with.
     pub etcd: Option<PathBuf>,
+    /// The activity that X2 leaves out.
+    pub without: Option<Activity>,
     pub recorder: Recorder,
 }
 

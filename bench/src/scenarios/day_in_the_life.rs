@@ -1,6 +1,7 @@
 //! X2: an hour of mixed traffic on a large database. The scenario checks every delivery, and records how latency, memory and
 //! disk use develop.
 
+mod latencies;
 mod load_history;
 mod subscriber;
 mod traffic;
@@ -10,11 +11,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::try_join;
 use hdrhistogram::Histogram;
+use kalam_cli_common::bench_args::Activity;
 use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use self::latencies::Latencies;
 use self::subscriber::Deliveries;
 use self::traffic::Traffic;
 use crate::Failure;
@@ -38,6 +42,20 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
 
 const MIB: f64 = 1_048_576.0;
 
+/// It does not depend on the duration, so that a shorter run has the same traffic.
+const RECONNECT_INTERVAL: Duration = Duration::from_secs(600);
+
+/// The plotted gauges of the server, each with the name of its timeline.
+const GAUGES: [(&str, &str); 4] = [
+    ("kalamdb_store_block_cache_bytes", "block cache [MiB]"),
+    ("kalamdb_store_memtable_bytes", "memtables [MiB]"),
+    ("kalamdb_store_table_reader_bytes", "file indexes [MiB]"),
+    (
+        "kalamdb_store_pending_compaction_bytes",
+        "compaction backlog [MiB]",
+    ),
+];
+
 const SETTINGS: [(&str, &str); 6] = [
     ("KALAMDB_ACCOUNTS_GUESTS", "true"),
     ("KALAMDB_ACCOUNTS_SELF_SERVICE", "true"),
@@ -58,6 +76,8 @@ struct Scale {
     conversations: usize,
     messages_per_second: f64,
     duration: Duration,
+    reconnect_interval: Duration,
+    without: Option<Activity>,
 }
 
 impl Scale {
@@ -67,13 +87,20 @@ impl Scale {
             .unless_trial(plan.rows as usize, online * 5)
             .max(online);
         let subscriptions = accounts.div_ceil(online).min(plan.subscriptions).max(2);
+        let duration = plan.duration * plan.unless_trial(DURATION_FACTOR, 3);
         Self {
             accounts,
             online,
             conversations: subscriptions - 1,
             messages_per_second: plan.rate.unwrap_or(plan.unless_trial(1_000.0, 50.0)),
-            duration: plan.duration * plan.unless_trial(DURATION_FACTOR, 3),
+            duration,
+            reconnect_interval: plan.unless_trial(RECONNECT_INTERVAL, duration / PERIODS),
+            without: plan.without,
         }
+    }
+
+    fn includes(self, activity: Activity) -> bool {
+        self.without != Some(activity)
     }
 }
 
@@ -83,6 +110,8 @@ struct Sample {
     slowest_resume_ms: f64,
     memory_mib: f64,
     disk_mib: f64,
+    /// Values that are only plotted, each with the name of its timeline.
+    details: Vec<(&'static str, f64)>,
 }
 
 pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
@@ -119,9 +148,10 @@ pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
         accounts: &accounts,
         scale,
         start,
+        commits: Latencies::new()?,
     };
     let work = async {
-        let sampling = take_samples(&server, directory.path(), &deliveries, start, scale);
+        let sampling = take_samples(&server, directory.path(), &deliveries, &traffic);
         let (written, samples) = try_join(traffic.run(backups.path()), sampling).await?;
         let cpu = server.cpu()? - cpu_before;
         let total = written.messages + written.appends;
@@ -129,7 +159,8 @@ pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
             Ok(deliveries.count.load(Ordering::Relaxed))
         })
         .await?;
-        wait_for_count("messages in the rollup", written.messages, async || {
+        let rolled_up = written.messages * u64::from(scale.includes(Activity::Rollup));
+        wait_for_count("messages in the rollup", rolled_up, async || {
             count_rolled_up(&mut root).await
         })
         .await?;
@@ -154,15 +185,28 @@ async fn take_samples(
     server: &ServerProcess,
     directory: &Path,
     deliveries: &Deliveries,
-    start: Instant,
-    scale: Scale,
+    traffic: &Traffic<'_>,
 ) -> Result<Vec<Sample>, Failure> {
     let (count, mut samples) = (PERIODS * SAMPLES_PER_PERIOD, Vec::new());
+    let mut client = Client::connect(server.port).await?;
+    let mut previous = (server.cpu()?, Instant::now());
     for number in 1..=count {
-        sleep_until(start + scale.duration * number / count).await;
+        sleep_until(traffic.start + traffic.scale.duration * number / count).await;
+        let mut details = read_gauges(&mut client).await?;
+        let (cpu, commits) = (server.cpu()?, traffic.commits.take());
+        details.extend([
+            ("commit p99 [ms]", p99_ms(&commits)),
+            ("slowest commit [ms]", commits.max() as f64 / 1e3),
+            (
+                "server CPU [cores]",
+                (cpu - previous.0).div_duration_f64(previous.1.elapsed()),
+            ),
+        ]);
+        previous = (cpu, Instant::now());
         let directory = directory.to_owned();
         samples.push(Sample {
-            latency: deliveries.take_latency(),
+            latency: deliveries.latency.take(),
+            details,
             slowest_resume_ms: deliveries.slowest_resume.swap(0, Ordering::Relaxed) as f64 / 1e3,
             memory_mib: server.memory_mib()?,
             disk_mib: tokio::task::spawn_blocking(move || bytes_in(&directory)).await?? as f64
@@ -170,6 +214,21 @@ async fn take_samples(
         });
     }
     Ok(samples)
+}
+
+async fn read_gauges(client: &mut Client) -> Result<Vec<(&'static str, f64)>, Failure> {
+    let (status, response) = client.send("GET", "/metrics", Bytes::new()).await?;
+    let (text, mut gauges) = (str::from_utf8(&response)?, Vec::new());
+    for (metric, timeline) in GAUGES {
+        let value = text.lines().find_map(|line| line.strip_prefix(metric));
+        let value = value.ok_or_else(|| format!("/metrics returned {status} without {metric}"))?;
+        gauges.push((timeline, value.trim().parse::<f64>()? / MIB));
+    }
+    Ok(gauges)
+}
+
+fn p99_ms(latency: &Histogram<u64>) -> f64 {
+    latency.value_at_quantile(0.99).max(1) as f64 / 1e3
 }
 
 async fn count_rolled_up(root: &mut Client) -> Result<u64, Failure> {
@@ -208,7 +267,6 @@ fn summarize(
             .try_for_each(|sample| all.add(&sample.latency))?;
         Ok::<_, Failure>(all)
     };
-    let p99_ms = |latency: &Histogram<u64>| latency.value_at_quantile(0.99).max(1) as f64 / 1e3;
     let memory = |samples: &[Sample]| {
         samples
             .iter()
@@ -232,6 +290,10 @@ fn summarize(
         ("RSS [MiB]".to_owned(), series(&|sample| sample.memory_mib)),
         ("disk [MiB]".to_owned(), series(&|sample| sample.disk_mib)),
     ]);
+    for &(name, value) in samples.iter().flat_map(|sample| &sample.details) {
+        let timeline = measurement.timelines.entry(name.to_owned());
+        timeline.or_default().push(value);
+    }
     Ok(measurement
         .latency(&merged(samples)?)
         .metric(

@@ -6,7 +6,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use clap::{Args as ClapArgs, Subcommand};
+use clap::{Args as ClapArgs, Subcommand, ValueEnum};
 
 /// Default addresses of the peers.
 const STACK_PORT: u16 = 3_000;
@@ -95,12 +95,28 @@ pub struct Run {
     /// Also run the cluster scenarios on three nodes of this etcd binary, which the benchmark starts
     #[arg(long, value_name = "FILE")]
     pub etcd: Option<PathBuf>,
+    /// Leave an activity out of X2
+    #[arg(long, value_enum, value_name = "NAME")]
+    pub without: Option<Activity>,
     /// Save the report as JSON
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
     /// Save the report as an HTML page with charts
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
+}
+
+/// A part of X2's traffic, which a run can leave out to find its cost.
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Activity {
+    Appends,
+    Reads,
+    Guests,
+    Erasures,
+    Backup,
+    Reconnects,
+    Flushes,
+    Rollup,
 }
 
 fn rate(text: &str) -> Result<f64, String> {

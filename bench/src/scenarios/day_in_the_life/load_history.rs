@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use futures::future::try_join_all;
+use kalam_cli_common::bench_args::Activity;
 use serde_json::json;
 
 use super::Scale;
@@ -13,6 +14,7 @@ use crate::row_marker::TEXT;
 
 /// The flush policy's number of hot rows. Users start with different numbers, so that flushes are spread over the run.
 const FLUSH_ROWS: usize = 100;
+const UNREACHED_FLUSH_ROWS: usize = 100_000;
 
 /// The number of cold messages of each online user.
 const COLD_ROWS: usize = 20;
@@ -24,10 +26,15 @@ const OFFLINE_ROWS: usize = 2;
 const CONNECTIONS: usize = 64;
 
 pub(super) async fn run(mut root: Client, port: u16, scale: Scale) -> Result<(), Failure> {
+    let flush_rows = if scale.includes(Activity::Flushes) {
+        FLUSH_ROWS
+    } else {
+        UNREACHED_FLUSH_ROWS
+    };
     let tables = format!(
         "CREATE NAMESPACE day;
         CREATE USER TABLE day.messages (conversation INT, number INT, body TEXT, sent_at TIMESTAMP DEFAULT NOW(),
-          PRIMARY KEY (conversation, number)) WITH (FLUSH_POLICY = 'rows:{FLUSH_ROWS}');
+          PRIMARY KEY (conversation, number)) WITH (FLUSH_POLICY = 'rows:{flush_rows}');
         CREATE USER TABLE day.answers (id INT PRIMARY KEY, number INT, body TEXT);
         CREATE SHARED TABLE day.totals (conversation INT PRIMARY KEY, messages BIGINT)"
     );
@@ -69,6 +76,10 @@ pub(super) async fn run(mut root: Client, port: u16, scale: Scale) -> Result<(),
         INSERT INTO day.totals SELECT conversation, count(*) FROM batch GROUP BY 1
         ON CONFLICT (conversation) DO UPDATE SET messages = totals.messages + EXCLUDED.messages";
     root.sql(rollup, json!([])).await?;
+    if !scale.includes(Activity::Rollup) {
+        root.sql("DROP SCHEDULE day.rollup; DROP TOPIC day.sent", json!([]))
+            .await?;
+    }
     Ok(())
 }
 

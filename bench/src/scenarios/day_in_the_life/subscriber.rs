@@ -1,18 +1,19 @@
-//! The online users of X2. Each has a socket, checks every row that it receives, and reconnects once per period.
+//! The online users of X2. Each has a socket, checks every row that it receives, and reconnects at a fixed interval.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use hdrhistogram::Histogram;
+use kalam_cli_common::bench_args::Activity;
 use kalam_link_core::codec::DeltaDecoder;
 use serde_json::{Value as Json, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{PERIODS, Scale};
+use super::Scale;
+use super::latencies::Latencies;
 use crate::Failure;
 use crate::create_accounts::Accounts;
 use crate::row_marker::{Marker, now_ns};
@@ -31,8 +32,8 @@ pub(super) struct Deliveries {
     pub reconnects: AtomicU64,
     /// The longest time that a reconnect has taken to resume all its subscriptions, in µs.
     pub slowest_resume: AtomicU64,
-    /// The time from the planned start of each message to its live delivery, in µs.
-    latency: Mutex<Histogram<u64>>,
+    /// The time from the planned start of each message to its live delivery.
+    pub latency: Latencies,
 }
 
 impl Deliveries {
@@ -41,15 +42,8 @@ impl Deliveries {
             count: AtomicU64::new(0),
             reconnects: AtomicU64::new(0),
             slowest_resume: AtomicU64::new(0),
-            latency: Mutex::new(Histogram::new(3)?),
+            latency: Latencies::new()?,
         })
-    }
-
-    /// Returns the latencies since the last call.
-    pub fn take_latency(&self) -> Histogram<u64> {
-        let mut latency = self.latency.lock().unwrap_or_else(PoisonError::into_inner);
-        let empty = Histogram::new_from(&latency);
-        std::mem::replace(&mut latency, empty)
     }
 }
 
@@ -73,9 +67,12 @@ pub(super) async fn start_all(
     let mut connected = stream::iter(0..scale.online)
         .map(&connect)
         .buffer_unordered(CONNECTING_MAX);
-    let (mut tasks, period) = (JoinSet::new(), scale.duration / PERIODS);
+    let (mut tasks, period) = (JoinSet::new(), scale.reconnect_interval);
     while let Some((user, subscriber, connection)) = connected.try_next().await? {
         let first_session = period.mul_f64((user + 1) as f64 / scale.online as f64);
+        let first_session = scale
+            .includes(Activity::Reconnects)
+            .then_some(first_session);
         tasks.spawn(async move {
             let Err(failure) = subscriber.run(connection, first_session, period).await;
             Failure::from(format!("user{user}: {failure}"))
@@ -110,9 +107,15 @@ impl Subscriber {
     async fn run(
         mut self,
         mut connection: Connection,
-        first_session: Duration,
+        first_session: Option<Duration>,
         period: Duration,
     ) -> Result<Infallible, Failure> {
+        let Some(first_session) = first_session else {
+            loop {
+                let message = connection.socket.receive().await?;
+                self.handle(&mut connection, &message).await?;
+            }
+        };
         let mut session_end = Instant::now() + first_session;
         loop {
             while let Ok(message) = timeout_at(session_end, connection.socket.receive()).await {
@@ -181,12 +184,8 @@ impl Subscriber {
         let seq = match message["type"].as_str() {
             Some("change") => {
                 if let Some(marker) = Marker::find(bytes) {
-                    let mut latency = self
-                        .deliveries
-                        .latency
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner);
-                    latency.record(now_ns().saturating_sub(marker.sent_ns) / 1_000)?;
+                    let latency = Duration::from_nanos(now_ns().saturating_sub(marker.sent_ns));
+                    self.deliveries.latency.record(latency)?;
                 }
                 &message["seq"]
             }

@@ -6,10 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use hyper::StatusCode;
+use kalam_cli_common::bench_args::Activity;
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep_until};
 
 use super::Scale;
+use super::latencies::Latencies;
 use crate::Failure;
 use crate::create_accounts::Accounts;
 use crate::http_client::{Client, body};
@@ -46,6 +48,8 @@ pub(super) struct Traffic<'a> {
     pub accounts: &'a Accounts,
     pub scale: Scale,
     pub start: Instant,
+    /// The time from sending each message to its acknowledgement.
+    pub commits: Latencies,
 }
 
 impl Traffic<'_> {
@@ -97,15 +101,20 @@ impl Traffic<'_> {
                 target: user as u64,
             };
             client.authorize(&self.accounts.authorization_of(user)?);
+            let started = Instant::now();
             client
                 .sql_body(body(INSERT, json!([conversation, number, marker.text()])))
                 .await?;
+            self.commits.record(started.elapsed())?;
             sent += 1;
         }
         Ok(sent as u64)
     }
 
     async fn stream_answers(&self, streamer: usize, streamers: usize) -> Result<u64, Failure> {
+        if !self.scale.includes(Activity::Appends) {
+            return Ok(0);
+        }
         let (mut client, mut sent) = (Client::connect(self.port).await?, 0);
         let users = Vec::from_iter((streamer..self.scale.online).step_by(streamers));
         for time in self.schedule(MESSAGES_PER_APPEND, streamer, streamers) {
@@ -125,6 +134,9 @@ impl Traffic<'_> {
 
     /// Reads a conversation of each of the first `users` users. Two such readers run, for the online users and for all.
     async fn read_pages(&self, users: usize) -> Result<(), Failure> {
+        if !self.scale.includes(Activity::Reads) {
+            return Ok(());
+        }
         let mut client = Client::connect(self.port).await?;
         for (number, time) in self.schedule(MESSAGES_PER_READ, 0, 2).enumerate() {
             sleep_until(time).await;
@@ -138,6 +150,9 @@ impl Traffic<'_> {
 
     /// Each guest sends a message, and every second guest then deletes their account.
     async fn sign_up_and_delete_guests(&self) -> Result<(), Failure> {
+        if !self.scale.includes(Activity::Guests) {
+            return Ok(());
+        }
         let mut client = Client::connect(self.port).await?;
         for (number, time) in self.schedule(MESSAGES_PER_GUEST, 0, 1).enumerate() {
             sleep_until(time).await;
@@ -150,7 +165,7 @@ impl Traffic<'_> {
                 .ok_or("a guest has no token")?;
             client.authorize(&format!("Bearer {token}"));
             client.sql(INSERT, json!([-1, 1, TEXT])).await?;
-            if number % 2 == 0 {
+            if number % 2 == 0 && self.scale.includes(Activity::Erasures) {
                 let (status, response) = client
                     .send("POST", "/v1/api/auth/delete", Bytes::from("{}"))
                     .await?;
@@ -163,6 +178,9 @@ impl Traffic<'_> {
     }
 
     async fn back_up(&self, directory: &Path) -> Result<(), Failure> {
+        if !self.scale.includes(Activity::Backup) {
+            return Ok(());
+        }
         sleep_until(self.start + self.scale.duration / 2).await;
         let directory = std::path::absolute(directory)?
             .display()
