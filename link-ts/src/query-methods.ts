@@ -126,7 +126,7 @@ export class Queries<D = any> {
     // All calls wait for the same promise, so they reach the queue in their order.
     await loadCore(this.#context.platform.loadModule);
     return this.#call(
-      ...this.#forUser(sql, encoded, total),
+      ...this.#forUser(sql, encoded, total, options),
       isOrdered(sql),
       options,
     );
@@ -222,7 +222,13 @@ export class Queries<D = any> {
     const { sql, hasExecute } = inTransaction(
       statements,
       (one) => {
-        const [sql, own] = this.#forUser(one, encoded, values.length, true);
+        const [sql, own] = this.#forUser(
+          one,
+          encoded,
+          values.length,
+          options,
+          true,
+        );
         if (own !== encoded) params = own;
         return sql;
       },
@@ -437,6 +443,7 @@ export class Queries<D = any> {
     sql: string,
     params: string | undefined,
     total: number,
+    options?: QueryOptions,
     isChecked = false,
   ): [string, string | undefined] {
     if (!this.#impersonation) return [sql, params];
@@ -446,6 +453,8 @@ export class Queries<D = any> {
     if (statement === undefined)
       throw invalid("impersonation requires one complete statement");
     if (
+      // An older client may have used the id for this statement, and the server compares the SQL of a retry.
+      options?.requestId ||
       total >= USER_PARAMETER_MAX ||
       !/^(select|with|insert|update|delete|call)\b/i.test(statement) ||
       !(isChecked || renumbered(statement, 0, total))
