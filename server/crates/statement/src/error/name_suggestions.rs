@@ -7,7 +7,8 @@ pub fn nearest(wanted: &str, candidates: impl Iterator<Item = String>) -> Option
     if wanted.len() > IDENTIFIER_BYTES_MAX {
         return None;
     }
-    let distance_max = (wanted.chars().count() / 3).min(4);
+    let length = wanted.chars().count();
+    let distance_max = (length / 3).min(4);
     // A shared namespace does not make two names similar: `system.users` is not a misspelling of `system.queries`.
     let distance_max_to =
         |candidate: &str| match (wanted.split_once('.'), candidate.split_once('.')) {
@@ -17,6 +18,7 @@ pub fn nearest(wanted: &str, candidates: impl Iterator<Item = String>) -> Option
             _ => distance_max,
         };
     candidates
+        .filter(|candidate| candidate.chars().count().abs_diff(length) <= distance_max)
         .map(|candidate| (distance(wanted, &candidate), candidate))
         .filter(|(distance, candidate)| *distance <= distance_max_to(candidate))
         .min()
