@@ -193,6 +193,7 @@ measure: setup-rust ui
 # Release binaries must run on other machines, so they link RocksDB statically. Setting RUSTFLAGS, even to an empty
 # value, removes the rpath to the prebuilt library.
 release: setup-rust ui
+	CXXFLAGS="$$CXXFLAGS $(if $(filter x86_64,$(shell uname -m)),-msse4.2)" \
 	ROCKSDB_COMPILE=1 RUSTFLAGS="$$RUSTFLAGS" cargo build --release --locked --package kalam-server --package kalam-cli --package kalam-bench --package kalam-python
 	@echo "built kalamdb-server, kalam and kalam-bench in $(CARGO_TARGET_DIR)/release"
 
