@@ -31,12 +31,13 @@ const VIOLATIONS_MAX: usize = 3;
 const SCHEMA: &str = "
     CREATE USER TABLE folders (id INT PRIMARY KEY);
     CREATE USER TABLE notes (id BIGINT PRIMARY KEY, body TEXT, folder INT DEFAULT 0 REFERENCES folders, price INT);
-    CREATE INDEX ON notes (body);
+    CREATE INDEX ON notes (body); CREATE INDEX ON notes USING fulltext (body);
     CREATE USER TABLE docs (id INT PRIMARY KEY, f FILE);
     CREATE USER TABLE events (id BIGINT PRIMARY KEY, body TEXT);
     CREATE TOPIC news; ALTER TOPIC news ADD SOURCE events ON INSERT;
     CREATE SHARED TABLE posts (id BIGINT PRIMARY KEY, body TEXT, author TEXT DEFAULT CURRENT_USER(), price INT)
         WITH (OWNER_COLUMN = 'author', ON_PURGE = 'DELETE');
+    CREATE INDEX ON posts USING fulltext (body);
     CREATE POLICY own ON posts USING (author = CURRENT_USER());
     CREATE SHARED TABLE likes (id BIGINT PRIMARY KEY REFERENCES posts ON DELETE CASCADE, body TEXT, price INT)
         WITH (ACCESS_LEVEL = 'PUBLIC', WRITE_LEVEL = 'PUBLIC');
@@ -87,6 +88,8 @@ struct Stress {
     database: Database,
     users: Vec<Mutex<User>>,
     banned: User,
+    /// The client of root, which streams on behalf of the users.
+    worker: kalam_link::Client,
     /// Each maintenance operation holds this lock.
     jobs: Mutex<()>,
     /// The price of the stable rows in each table, which every conversion raises by one. A schema change holds the lock.
@@ -147,6 +150,7 @@ impl Stress {
         }
         let stress = Self {
             banned: User::create(&database, "banned").await,
+            worker: database.connect("root", &database.root).await,
             database,
             users,
             jobs: Mutex::default(),

@@ -93,6 +93,22 @@ impl Database {
         Ok(response["access_token"].as_str().unwrap().to_owned())
     }
 
+    /// Connects a client that knows every node. The name determines its first node.
+    pub async fn connect(&self, name: &str, token: &str) -> kalam_link::Client {
+        let mut urls = self.urls.clone();
+        urls.rotate_left(name.bytes().map(usize::from).sum::<usize>() % self.urls.len());
+        let builder = urls[1..]
+            .iter()
+            .fold(kalam_link::Client::builder(&urls[0]), |builder, url| {
+                builder.url(url)
+            });
+        builder
+            .auth(kalam_link::Auth::jwt(token))
+            .connect()
+            .await
+            .unwrap()
+    }
+
     /// Runs an idempotent statement, and returns its rows.
     pub async fn rows(&self, token: &str, sql: &str) -> Checked<Value> {
         let body = json!({"sql": sql});
@@ -202,7 +218,7 @@ async fn send(request: RequestBuilder) -> Value {
     )
 }
 
-fn if_successful(what: &str, response: Value) -> Checked<Value> {
+pub fn if_successful(what: &str, response: Value) -> Checked<Value> {
     match &response["error"] {
         Value::Null => Ok(response),
         error => Err(format!("{what}: {error}")),

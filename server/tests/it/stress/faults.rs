@@ -43,7 +43,10 @@ async fn recover_groups(stress: &Stress) -> Checked {
     let database = &stress.database;
     let (_jobs, _prices) = (stress.jobs.lock().await, stress.prices.lock().await);
     let mut nodes = database.nodes.lock().await;
-    let mut users = join_all(stress.users.iter().map(|user| user.lock())).await;
+    let mut users = Vec::new();
+    for user in &stress.users {
+        users.push(user.lock().await);
+    }
     wait_until_healthy(stress).await?;
     nodes[0].assert_replicas_agree(nodes.len()).await;
     let replicas = nodes[0].wait_until_balanced().await.remove(&1).unwrap();

@@ -2,16 +2,17 @@
 
 use serde_json::{Value, json};
 
-use super::database::until;
+use super::database::{if_successful, until};
 use super::schema_changes::{reset_prices, verify_prices};
-use super::traffic::number;
+use super::traffic::{compare, number, parse_rows, select};
 use super::{Checked, Operation, Stress, expect_equal, operations};
 use crate::cluster::cold_tier::files;
 
 pub const OPERATIONS: &[Operation] = operations![
     flush,
     compact,
-    back_up_and_restore,
+    restore_user,
+    restore_database,
     purge,
     write_for_all_users,
     consume
@@ -28,7 +29,36 @@ async fn compact(stress: &Stress) -> Checked {
     stress.database.administer("STORAGE COMPACT ALL").await
 }
 
-async fn back_up_and_restore(stress: &Stress) -> Checked {
+/// Restores a backup into a separate server, which must have one user's rows and accept writes.
+async fn restore_database(stress: &Stress) -> Checked {
+    let (database, directory) = (&stress.database, tempfile::tempdir().unwrap());
+    let (path, user) = (directory.path().to_str().unwrap(), stress.user().await);
+    database
+        .rows(&database.root, &format!("BACKUP DATABASE TO '{path}'"))
+        .await?;
+    let (name, tables) = (user.name.clone(), user.rows.clone());
+    drop(user);
+    let copy = crate::backup::restored(&[path], &Vec::new()).await;
+    let run = async |sql: &str| {
+        Checked::Ok(if_successful(sql, copy.sql(sql).await)?["results"][0]["rows"].take())
+    };
+    for (table, expected) in tables {
+        let sql = format!("EXECUTE AS USER '{name}' ({})", select(table));
+        compare(&sql, &parse_rows(&run(&sql).await?), &expected)?;
+        run(&format!(
+            "EXECUTE AS USER '{name}' (INSERT INTO {table} (id) VALUES ({}))",
+            stress.next_id()
+        ))
+        .await?;
+    }
+    expect_equal(
+        "CHECK DATABASE of the copy",
+        run("CHECK DATABASE").await?,
+        json!([]),
+    )
+}
+
+async fn restore_user(stress: &Stress) -> Checked {
     let (database, directory) = (&stress.database, tempfile::tempdir().unwrap());
     let (path, user) = (
         directory.path().display(),

@@ -1,19 +1,22 @@
 //! The users of the stress test, with their writes, reads and live queries. The row with the id 0 is *stable*: nobody deletes it.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
-use kalam_link::{Auth, Client, Live};
+use kalam_link::{Client, Live};
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
 use super::database::{Database, until};
-use super::{Checked, Operation, Stress, expect_equal, operations};
+use super::{Checked, Operation, Stress, USERS, expect_equal, operations};
 
 pub const OPERATIONS: &[Operation] = operations![
     insert,
     insert_burst,
     append,
+    stream_answers,
     upsert,
     delete,
     call_procedure,
@@ -55,12 +58,7 @@ impl User {
         let token = database.create_user(name).await.unwrap();
         let stable = "BEGIN; INSERT INTO folders VALUES (0); INSERT INTO notes VALUES (0, 'stable', 0, 0); COMMIT";
         database.write(&token, stable).await.unwrap();
-        let mut urls = database.urls.clone();
-        urls.rotate_left(name.bytes().map(usize::from).sum::<usize>() % database.urls.len());
-        let builder = urls[1..]
-            .iter()
-            .fold(Client::builder(&urls[0]), |builder, url| builder.url(url));
-        let client = builder.auth(Auth::jwt(&token)).connect().await.unwrap();
+        let client = database.connect(name, &token).await;
         let mut live = Vec::new();
         for table in TABLES {
             live.push(client.live(select(table), &[]).await.unwrap());
@@ -79,14 +77,7 @@ impl User {
     pub async fn verify(&mut self, database: &Database) -> Checked {
         for table in TABLES {
             let stored = database.rows(&self.token, &select(table)).await?;
-            let stored = Rows::from_iter(
-                stored
-                    .as_array()
-                    .unwrap()
-                    .iter()
-                    .map(|row| entry(&row[0], &row[1])),
-            );
-            let expected = self.rows.insert(table, stored).unwrap();
+            let expected = self.rows.insert(table, parse_rows(&stored)).unwrap();
             compare(
                 &format!("{table} of {}", self.name),
                 &self.rows[table],
@@ -136,7 +127,15 @@ impl User {
     }
 }
 
-fn select(table: &str) -> String {
+pub fn parse_rows(rows: &Value) -> Rows {
+    rows.as_array()
+        .unwrap()
+        .iter()
+        .map(|row| entry(&row[0], &row[1]))
+        .collect()
+}
+
+pub fn select(table: &str) -> String {
     format!("SELECT id, body FROM {table} WHERE id > 0")
 }
 
@@ -151,7 +150,7 @@ pub fn number(value: &Value) -> u64 {
         .unwrap_or_else(|| value.as_str().unwrap().parse().unwrap())
 }
 
-fn compare(what: &str, actual: &Rows, expected: &Rows) -> Checked {
+pub fn compare(what: &str, actual: &Rows, expected: &Rows) -> Checked {
     let only_in = |one: &Rows, other: &Rows| {
         Vec::from_iter(
             one.clone()
@@ -233,6 +232,42 @@ async fn append(stress: &Stress) -> Checked {
     let expected = changed.len() as u64;
     changed.into_iter().for_each(|(_, body)| body.push('+'));
     expect_equal(&sql, count, expected)
+}
+
+/// Streams into a row of two users, through one client. Each text grows long enough to be stored as a tail.
+async fn stream_answers(stress: &Stress) -> Checked {
+    let (table, first) = (
+        stress.pick(&TABLES),
+        stress.below(USERS as u64 - 1) as usize,
+    );
+    let users = [
+        stress.users[first].lock().await,
+        stress.users[first + 1].lock().await,
+    ];
+    let streams = users.map(async |mut user| {
+        let Some(id) = user.rows[table].keys().next_back().copied() else {
+            return Ok(());
+        };
+        let chunks = Vec::from_iter([250, 50, 2, 2, 2].map(|count| "tokén ".repeat(count)));
+        let text = until(async || {
+            let key = json!({"id": id}).as_object().unwrap().clone();
+            let stream = stress
+                .worker
+                .stream_into(("default", table), key, "body")
+                .on_behalf_of(&user.name);
+            let paced = futures::stream::iter(chunks.clone())
+                .then(|chunk| sleep(Duration::from_millis(60)).map(|()| chunk));
+            match stream.write(paced).await {
+                // A stream does not retry a first write without a response.
+                Err(error @ kalam_link::Error::Unreachable { .. }) => Err(error.to_string()),
+                other => Ok(other.map_err(|error| error.to_string())),
+            }
+        });
+        expect_equal("the streamed text", text.await??, chunks.concat())?;
+        user.table(table).insert(id, chunks.concat());
+        Ok(())
+    });
+    join_all(streams).await.into_iter().collect()
 }
 
 async fn upsert(stress: &Stress) -> Checked {
@@ -322,10 +357,17 @@ async fn read_all(stress: &Stress) -> Checked {
 
 async fn read_by_index(stress: &Stress) -> Checked {
     let (user, table) = (stress.user().await, stress.pick(&TABLES));
-    let sql = format!("SELECT count(*)::int FROM {table} WHERE body = 'new'");
+    let (condition, matches) = stress.pick::<(&str, fn(&str) -> bool)>(&[
+        ("body = 'new'", |body| body == "new"),
+        ("text_match(body, 'new')", |body| body.starts_with("new")),
+        ("text_match(body, 'tokén')", |body| {
+            body.starts_with("tokén")
+        }),
+    ]);
+    let sql = format!("SELECT count(*)::int FROM {table} WHERE {condition}");
     let expected = user.rows[table]
         .values()
-        .filter(|body| *body == "new")
+        .filter(|body| matches(body))
         .count();
     expect_equal(
         &sql,
