@@ -168,4 +168,11 @@ fn the_slot_of_a_dropped_shared_table_is_erased_once() {
         .unwrap();
     assert!(!has_secret(dir.path()));
     assert!(slots(2).is_empty());
+
+    let entry = joined(&dropped.entries_prefix(kalam_model::IndexNumber(3)), SECRET);
+    change(&store, |batch| {
+        batch.put(Family::Keys, entry.clone(), Vec::new())
+    });
+    assert_eq!(slots(2), BTreeSet::from([dropped.slot()]));
+    assert!(slots(3).is_empty());
 }

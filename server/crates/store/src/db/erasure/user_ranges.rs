@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 
 use kalam_model::topic::TopicNumber;
-use kalam_model::{Scope, Slot, TableNumber, UserId};
+use kalam_model::{IndexNumber, Scope, Slot, TableNumber, UserId};
 use rocksdb::{ReadOptions, properties};
 
 use crate::db::reclaim::garbage::{KeySpan, count_markers};
@@ -47,18 +47,37 @@ impl Store {
         &self,
         existing: &BTreeSet<u32>,
     ) -> Result<BTreeSet<Slot>, Error> {
+        let dropped = Vec::from_iter(
+            self.numbers(TABLE_COUNTER)?
+                .filter(|one| !existing.contains(one)),
+        );
         let mut slots = BTreeSet::new();
-        for number in self
-            .numbers(TABLE_COUNTER)?
-            .filter(|one| !existing.contains(one))
-        {
-            let slice = Slice::new(TableNumber(number), &Scope::Shared);
+        for (position, number) in dropped.iter().enumerate() {
+            let slice = Slice::new(TableNumber(*number), &Scope::Shared);
+            if self.has_entries(&slice, &dropped[position + 1..])? {
+                slots.insert(slice.slot());
+            }
             for (family, prefix) in prefixes_of(&slice) {
                 let used = self.if_used(family, key_encoding::prefix_range(&prefix))?;
                 slots.extend(used.map(|_| slice.slot()));
             }
         }
         Ok(slots)
+    }
+
+    /// Returns whether a slice has entries under one of these ascending index numbers. They can outlast its rows.
+    fn has_entries(&self, slice: &Slice, numbers: &[u32]) -> Result<bool, Error> {
+        let Some((first, last)) = numbers.first().zip(numbers.last()) else {
+            return Ok(false);
+        };
+        let [start, last] = [first, last].map(|number| slice.entries_prefix(IndexNumber(*number)));
+        let (lower, upper) = numbers.split_at(numbers.len() / 2);
+        Ok(self
+            .if_used(Family::Keys, start..key_encoding::prefix_end(&last))?
+            .is_some()
+            && (lower.is_empty()
+                || self.has_entries(slice, lower)?
+                || self.has_entries(slice, upper)?))
     }
 
     /// Returns all numbers that a counter has issued.
