@@ -37,6 +37,10 @@ impl SocketId {
 
 /// A command that inserts or deletes the presence rows of sockets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "it is only used inside `Command`, which holds a write anyway"
+)]
 pub enum PresenceCommand {
     /// Applies a write, and records `socket` as the owner of the presence rows that it inserts.
     Write {
