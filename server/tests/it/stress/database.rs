@@ -193,7 +193,8 @@ impl Database {
 pub fn is_uncertain(response: &Value) -> bool {
     UNCERTAIN
         .iter()
-        .any(|code| response["error"]["code"] == *code)
+        // The login route has its own error format.
+        .any(|code| response["error"]["code"] == *code || response["error"] == code.to_lowercase())
 }
 
 /// Repeats a check until it passes. Returns its last violation if that takes too long.

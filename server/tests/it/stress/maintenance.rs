@@ -190,6 +190,10 @@ async fn verify_erasure(stress: &Stress) -> Checked {
     let values = regex::bytes::RegexSet::new(stress.purged.borrow().iter()).unwrap();
     let nodes = stress.database.nodes.lock().await;
     until(async || {
+        // A Raft log keeps its entries for a day otherwise.
+        for node in nodes.iter().filter(|_| nodes.len() > 1) {
+            node.sql("CLUSTER SNAPSHOT").await;
+        }
         let mut contents = nodes.iter().flat_map(|node| files(&node.data()));
         let holder = contents.find(|(_, bytes)| values.is_match(bytes));
         expect_equal(
