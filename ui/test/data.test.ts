@@ -1,3 +1,5 @@
+// @tier slow
+
 import { expect, test } from "vitest";
 import { CHAT } from "./support/chat";
 import { Fixture } from "./support/fixture";

@@ -1,3 +1,5 @@
+// @tier slow
+
 // The overview, and the words on table access, which are compared with what a signed-in user can really do.
 import { execFileSync } from "node:child_process";
 import type { KalamError } from "kalam-link";

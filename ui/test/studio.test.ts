@@ -1,3 +1,5 @@
+// @tier slow
+
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";

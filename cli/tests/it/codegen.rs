@@ -3,6 +3,7 @@
 use crate::import_export_harness::Node;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn generated_code_is_deterministic() {
     let node = Node::start();
     node.rows(

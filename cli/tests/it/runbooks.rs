@@ -64,6 +64,7 @@ fn restore() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restore_drill() {
     check("restore-drill");
 }

@@ -1,3 +1,5 @@
+// @tier slow
+
 import { join } from "node:path";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";

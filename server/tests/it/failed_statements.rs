@@ -70,6 +70,7 @@ async fn a_failure_on_the_postgres_listener_is_logged_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_log_is_bounded_and_is_erased_with_its_user() {
     let node = start().await;
     for _ in 0..1_001 {

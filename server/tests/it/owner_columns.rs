@@ -546,6 +546,7 @@ async fn blocked_rows_keep_no_other_rows_and_are_not_lost_to_a_cascade() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_purge_erases_the_files_of_a_dropped_or_rewritten_table() {
     for change in [
         "DROP TABLE docs",

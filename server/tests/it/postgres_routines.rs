@@ -33,6 +33,7 @@ async fn routines_and_triggers_match_postgres() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i21_routines_and_triggers_match_postgres_in_a_split_cluster() {
     let nodes = TestNode::start_cluster(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "2")]).await;
     check(&nodes[1], Protocol::Extended, ["user", "shared"]).await;

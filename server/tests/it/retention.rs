@@ -33,6 +33,7 @@ const STREAM_SCHEMA: &str = "
     STORAGE FLUSH TABLE devices";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn old_rows_and_their_files_expire() {
     let node = TestNode::start().await;
     check(std::slice::from_ref(&node)).await;
@@ -45,6 +46,7 @@ async fn old_rows_and_their_files_expire() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn old_rows_expire_in_a_split_cluster() {
     let nodes = TestNode::start_cluster(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "2")]).await;
     check(&nodes).await;

@@ -85,6 +85,7 @@ async fn triggers_keep_invariants_under_concurrent_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i21_the_rules_hold_on_every_node_of_a_split_cluster() {
     let settings = [RESULT_CACHE, ("KALAMDB_CLUSTER_INITIAL_GROUPS", "1")];
     let nodes = TestNode::start_nodes::<4>(&settings).await;

@@ -125,6 +125,7 @@ async fn a_replayed_transaction_keeps_its_numbers_and_notices_a_rename() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_nodes_of_a_cluster_share_counters_and_names() {
     let mut cluster = TestCluster::start(3, &[]).await;
     let set_up = "CREATE SHARED TABLE t (id SERIAL PRIMARY KEY, n BIGINT); CREATE VIEW v AS SELECT id FROM t";

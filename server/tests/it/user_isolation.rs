@@ -120,6 +120,7 @@ const FORMS: &[&str] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i8_the_same_sql_returns_only_each_users_own_rows() {
     assert!(FORMS.len() >= 80);
     let orders = |protocol| [(protocol, ["alice", "bob"]), (protocol, ["bob", "alice"])];

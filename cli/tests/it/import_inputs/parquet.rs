@@ -101,6 +101,7 @@ async fn a_list_or_decimal_that_would_change_is_rejected() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_segment_imports_with_every_type() {
     let table = Table::with(EVERY_TYPE);
     table.sql(

@@ -77,6 +77,7 @@ async fn a_schema_change_that_was_not_executed_is_sent_to_another_server() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_request_leaves_a_server_that_stops_responding() {
     let (_first, mut second, client) = two_servers(Auth::none()).await;
     let (response, ()) = join!(client.query("SELECT 1", &[]), async {

@@ -9,6 +9,7 @@ use crate::harness::TestNode;
 const LARGE_ROWS: usize = 60;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn revocation_closes_an_unread_socket_without_sending_newer_rows() {
     let node = TestNode::start().await;
     let board =

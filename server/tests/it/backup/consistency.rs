@@ -79,6 +79,7 @@ async fn i3_backups_to_a_directory_are_consistent_and_private() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i3_backups_to_s3_are_consistent_and_a_restored_server_never_uses_the_bucket() {
     let (original, s3) = (
         ServerProcess::start(&SETTINGS).await,

@@ -35,6 +35,7 @@ async fn assert_rejected(backups: &Path, expected: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_flipped_byte_in_any_file_is_found() {
     // The restart writes the rows to SST files.
     let server = server_with_notes(&[]).await.stop_and_start_again().await;

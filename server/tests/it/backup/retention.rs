@@ -59,6 +59,7 @@ fn assert_no_unused_files(destination: &Path) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_backup_after_a_small_change_copies_little() {
     let (server, dir) = (
         ServerProcess::start(&[]).await,
@@ -95,6 +96,7 @@ async fn a_backup_after_a_small_change_copies_little() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_schedule_keeps_its_newest_backups_and_all_others() {
     let dir = tempfile::tempdir().unwrap();
     let (destination, source) = (quoted(dir.path()), dir.path().to_str().unwrap());

@@ -11,6 +11,7 @@ const NOT_NULL_ROUNDS: u64 = 12;
 const INDEXED_ROWS: u64 = 30_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_null_from_another_node_never_ends_up_in_a_not_null_column() {
     let nodes = TestNode::start_cluster(&[]).await;
     for node in &nodes {

@@ -12,6 +12,7 @@ fn insert(ids: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i2_every_node_has_the_same_entries_and_results() {
     let cluster = TestCluster::start(3, &[]).await;
     let follower = &cluster.nodes[cluster.follower().await];

@@ -64,6 +64,7 @@ async fn on_paused_node<T>(node: &ClusterProcess, request: impl Future<Output = 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn sessions_start_and_end_on_all_nodes() {
     let cluster = TestCluster::start(3, &[]).await;
     let (leader, follower) = (
@@ -119,6 +120,7 @@ async fn sessions_start_and_end_on_all_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn api_keys_and_provider_tokens_work_and_are_revoked_on_all_nodes() {
     let issuer = Issuer::start().await;
     let mut provider = issuer.setting();

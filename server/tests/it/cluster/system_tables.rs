@@ -25,6 +25,7 @@ async fn id_from(session: &Session, query: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn activity_on_one_node_is_listed_and_killed_from_another() {
     let mut cluster = TestCluster::start(3, &[]).await;
     let setup = format!(

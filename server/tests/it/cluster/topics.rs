@@ -71,6 +71,7 @@ async fn call_route(node: &ClusterProcess, route: &str, body: Value) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn leases_hold_on_all_nodes_and_long_polls_outlast_the_leader() {
     let mut cluster = TestCluster::start(3, &[]).await;
     let leader = cluster.leader().await;

@@ -63,6 +63,7 @@ async fn an_error_for_one_object_does_not_pause_the_bucket() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_5xx_or_429_pauses_the_bucket_until_it_is_checked() {
     let pause = async |status: u16| {
         let (bucket, node) = start("s3").await;
@@ -200,6 +201,7 @@ async fn a_name_that_ends_with_a_dot_gets_a_directory_of_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_listing_may_take_longer_than_the_timeout_of_a_request() {
     let bucket = MockBucket::start().await;
     let node = TestNode::start_with(&[("KALAMDB_STORAGE_BUCKET_TIMEOUT_MS", "5000")]).await;

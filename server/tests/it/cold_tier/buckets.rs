@@ -158,6 +158,7 @@ async fn i14_rows_in_a_bucket_are_read_changed_and_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn slow_responses_and_transient_errors_are_tolerated() {
     let bucket = Bucket::start().await;
     let node = bucket.node().await;
@@ -172,6 +173,7 @@ async fn slow_responses_and_transient_errors_are_tolerated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_reset_request_is_retried_even_after_several_seconds() {
     let (bucket, node) = (Bucket::start().await, TestNode::start().await);
     run(&node, &[&bucket.create]).await;
@@ -218,11 +220,13 @@ async fn check_outage(fault: Fault) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn writes_continue_while_a_bucket_returns_500() {
     check_outage(Fault::Errors(u32::MAX)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn writes_continue_while_a_bucket_is_unresponsive() {
     check_outage(Fault::Silence).await;
 }

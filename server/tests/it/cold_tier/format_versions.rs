@@ -129,6 +129,7 @@ async fn i11_credentials_and_manifests_of_format_2_are_readable() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i11_the_first_index_upgrades_to_format_3_whose_entries_stay_readable() {
     const FIND: &str = "SELECT id FROM t WHERE n = 1 AND body > 'G'";
     for version in [1, 2, 3] {
@@ -163,6 +164,7 @@ async fn i11_the_first_index_upgrades_to_format_3_whose_entries_stay_readable() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i11_the_first_policy_topic_key_or_provider_upgrades_to_format_4() {
     let first_uses = [
         (1, "CREATE POLICY all_rows ON rooms USING (true)"),
@@ -334,6 +336,7 @@ async fn i11_the_first_truncate_or_quota_upgrades_to_format_7() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i11_the_first_constraint_serial_column_or_rename_upgrades_to_format_8() {
     for (sql, version) in [
         ("CREATE TABLE x (id INT PRIMARY KEY, n INT NOT NULL)", 7),
@@ -407,6 +410,7 @@ async fn i11_constraints_serial_columns_and_renames_of_format_8_are_readable() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i11_the_first_policy_on_any_column_privilege_or_job_upgrades_to_format_9() {
     for (sql, version) in [
         ("CREATE POLICY p ON teams USING (id > 0)", 8),
@@ -635,6 +639,7 @@ async fn i11_packs_and_covering_indexes_of_format_15_are_readable() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i11_each_feature_of_format_16_upgrades_the_database() {
     for (sql, version) in [
         ("CREATE POLICY p ON s USING (true)", 15),

@@ -27,6 +27,7 @@ async fn start(create_storage: &str) -> TestNode {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i15_a_build_resumes_after_an_outage_of_its_bucket() {
     let bucket = MockBucket::start().await;
     let node = start(&bucket.create_storage("s3")).await;
@@ -56,6 +57,7 @@ async fn i15_a_build_resumes_after_an_outage_of_its_bucket() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_build_that_waits_for_its_disk_can_be_killed_dropped_or_finished() {
     let dir = tempfile::tempdir().unwrap();
     let (disk, moved) = (dir.path().join("disk"), dir.path().join("away"));

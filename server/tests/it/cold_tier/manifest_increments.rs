@@ -56,6 +56,7 @@ async fn start() -> ServerProcess {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn changes_to_cold_rows_write_increments_that_recovery_reads() {
     let mut server = start().await;
     let directory = directory(&server);
@@ -86,6 +87,7 @@ async fn changes_to_cold_rows_write_increments_that_recovery_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_manifest_absorbs_corrupt_and_large_increments_and_a_flush_leaves_none() {
     let server = start().await;
     let directory = directory(&server);

@@ -22,6 +22,7 @@ fn parse(field: &Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_compacted_topic_equals_its_table_after_crashes() {
     let (mut server, kafka) = (ServerProcess::start(&[]).await, MockKafka::start(3).await);
     server

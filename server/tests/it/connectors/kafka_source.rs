@@ -51,6 +51,7 @@ async fn check_events(root: &Session, count: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i23_a_source_survives_kills_without_a_duplicate_or_a_gap() {
     let kills: u64 = short_or_long(4, 50);
     let (mut server, kafka) = (ServerProcess::start(&[]).await, MockKafka::start(3).await);

@@ -23,6 +23,7 @@ const SCHEMA: &str = "
         ON CONFLICT (device) DO UPDATE SET total = sums.total + EXCLUDED.total";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i23_schedules_are_exact_after_a_crash_and_a_restore() {
     let mut server = ServerProcess::start(&[]).await;
     create(&server.session()).await;

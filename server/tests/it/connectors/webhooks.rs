@@ -70,6 +70,7 @@ async fn changes_to_cold_rows_arrive_and_no_secret_is_shown_or_stored() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_failing_user_or_endpoint_blocks_no_other_and_a_redirect_is_a_failure() {
     let ((_server, root, receiver), hanging) = (start(&[], "").await, Receiver::start().await);
     receiver.respond(|user, _| if user == "ann" { 307 } else { 204 });
@@ -126,6 +127,7 @@ async fn a_message_is_skipped_after_max_attempts_and_can_be_replayed_to_a_new_ur
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn retry_after_delays_the_requests_of_all_users() {
     let (_server, root, receiver) = start(&[], ", MAX_ATTEMPTS = 2").await;
     let mut first = Some(429);

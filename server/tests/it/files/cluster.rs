@@ -155,6 +155,7 @@ async fn every_node_uploads_to_a_bucket_and_serves_the_links_of_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_upload_that_was_lost_with_its_node_does_not_block_the_replacement() {
     let mut cluster = TestCluster::start(3, &[]).await;
     cluster[0].sql_ok(USER_TABLE).await;

@@ -8,6 +8,7 @@ use crate::backup::s3_server::S3Server;
 use crate::harness::{ServerProcess, TestResponse, assert_no_violations};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn files_of_any_number_of_parts_return_unchanged_from_a_directory_and_a_bucket() {
     let bucket = S3Server::start().await;
     for (schema, part) in [

@@ -129,6 +129,7 @@ fn apply_retention(data: &Path, hours: u64) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i20_a_crash_after_any_step_leaves_no_row_without_a_file_and_no_file_without_a_row() {
     for storage in ["local", "far"] {
         let (bucket, mut server) = (

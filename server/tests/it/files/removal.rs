@@ -9,6 +9,7 @@ use super::{
 use crate::backup::s3_server::S3Server;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i20_every_way_of_removing_a_value_deletes_its_file() {
     let (node, ann, bob) = start(
         "CREATE USER TABLE parents (id INT PRIMARY KEY)",
@@ -58,6 +59,7 @@ async fn i20_every_way_of_removing_a_value_deletes_its_file() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_truncation_spares_unattached_files_and_those_of_later_rows() {
     let (node, ann, _) = start(USER_TABLE, &[KEEP_NOTHING]).await;
     // The search for orphans needs more than one page.

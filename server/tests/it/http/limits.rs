@@ -304,6 +304,7 @@ async fn expensive_rankings_are_stopped_and_leave_the_server_responsive() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i13_a_stream_that_times_out_is_aborted() {
     let node = TestNode::start_with(&[("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "1000")]).await;
     let body = json!({"sql": "SELECT value FROM generate_series(1, 1000000000000)"});

@@ -56,7 +56,6 @@ async fn wait_until_empty(node: &TestNode, directory: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn a_sort_spills_only_if_it_does_not_fit_and_leaves_no_files() {
     let node = TestNode::start_with(&[SMALL_MEMORY, LONG_TIMEOUT]).await;
     let directory = node.data().join("spill");

@@ -144,6 +144,7 @@ async fn i5_a_draft_is_discarded_if_another_write_touches_its_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn drafted_writes_reach_subscribers_and_are_idempotent() {
     let server = start().await;
     let features = "?serialization=json&compression=none&features=resync,seq";

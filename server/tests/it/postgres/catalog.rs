@@ -49,6 +49,7 @@ struct QueryResult {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn catalog_queries_return_the_same_results_as_in_postgres() {
     let mut server = PostgresServer::spawn();
     let node = TestNode::start().await;

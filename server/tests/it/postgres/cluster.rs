@@ -8,6 +8,7 @@ use crate::harness::{PgClient, Protocol, TestNode, eventually};
 const TRY_LOCK: &str = "SELECT pg_try_advisory_lock(1)";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn every_node_serves_current_rows_schemas_snapshots_and_credentials() {
     let nodes = TestNode::start_nodes::<4>(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "1")]).await;
     eventually("the placement", async || nodes[0].sql("root", "SELECT node_id::INT FROM system.cluster_groups GROUP BY 1 HAVING max(group_id) = 0").await["results"][0]["rows"][0][0].as_u64()).await;
@@ -116,6 +117,7 @@ async fn advisory_locks_exclude_administrators_on_one_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_new_leader_keeps_the_advisory_locks() {
     let nodes = TestNode::start_cluster(&[]).await;
     let (mut holder, mut other) = (

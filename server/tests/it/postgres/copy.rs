@@ -220,6 +220,7 @@ async fn dates_and_times_are_read_in_unambiguous_forms() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_import_and_an_update_can_have_any_number_of_full_text_entries() {
     let (node, mut client) = start("CREATE TABLE notes (id INT PRIMARY KEY, seen BOOLEAN, body TEXT); CREATE INDEX ON notes USING fulltext (body)").await;
     let words = String::from_iter((0..500).map(|number| format!("w{number} ")));

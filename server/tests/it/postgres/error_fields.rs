@@ -67,6 +67,7 @@ async fn failures(client: &Client, sql: &str) -> [(SqlState, Option<ErrorPositio
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn sqlstates_and_syntax_positions_match_postgresql() {
     let mut server = PostgresServer::spawn();
     let nodes = TestNode::start_cluster(&[]).await;
@@ -88,6 +89,7 @@ async fn sqlstates_and_syntax_positions_match_postgresql() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn responses_have_error_fields_and_notices() {
     let nodes = TestNode::start_cluster(&[]).await;
     nodes[0].sql_ok(ROOT, SETUP).await;

@@ -186,6 +186,7 @@ async fn users_of_supabase_get_the_same_rows_and_errors() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn users_of_supabase_get_the_same_rows_and_errors_in_a_split_cluster() {
     compare_users(
         &TestNode::start_cluster(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "1")]).await,
@@ -195,6 +196,7 @@ async fn users_of_supabase_get_the_same_rows_and_errors_in_a_split_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn imported_accounts_have_live_queries_and_can_be_purged() {
     let (source, node) = (
         Source::start(include_str!("import/teams.sql")).await,
@@ -270,6 +272,7 @@ async fn imported_accounts_have_live_queries_and_can_be_purged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_table_with_missing_rules_stays_closed_and_check_says_so() {
     let (source, node) = (
         Source::start(include_str!("import/unusual.sql")).await,
@@ -383,6 +386,7 @@ async fn an_interrupted_import_resumes_and_notices_changed_rows() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_source_can_require_tls_and_a_password() {
     let (address, dir) = (
         kalam_testkit::unused_address(),

@@ -67,6 +67,7 @@ async fn concurrent_writers_take_turns() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn each_node_of_a_split_cluster_has_its_own_locks() {
     let nodes = TestNode::start_cluster(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "1")]).await;
     nodes[0].sql_ok("root", SETUP).await;
@@ -202,6 +203,7 @@ async fn a_deadlock_becomes_one_conflict() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn validation_decides_after_a_wait_has_expired() {
     let node = TestNode::start_with(&[("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "10000")]).await;
     node.sql_ok("root", SETUP).await;

@@ -175,6 +175,7 @@ async fn the_rate_limit_applies_but_never_to_a_rollback() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_idle_connection_takes_less_than_20_kb() {
     let count: u64 = short_or_long(800, 10_000);
     let address = unused_address();

@@ -38,6 +38,7 @@ async fn run_and_roll_back(client: &mut PgClient, sql: &str) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_repeated_statement_responds_like_a_new_one() {
     let (node, root) = start(TABLES).await;
     node.sql_ok("root", "STORAGE FLUSH TABLE t").await;

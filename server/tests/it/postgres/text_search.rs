@@ -94,7 +94,6 @@ fn query(rng: &mut SeededRng, configuration: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
 async fn text_search_matches_postgres() {
     let (mut server, node) = (PostgresServer::spawn(), TestNode::start().await);
     let (postgres, kalam) = (

@@ -32,6 +32,7 @@ async fn calls_that_are_resent_after_a_crash_spend_each_credit_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn calls_that_are_resent_to_a_new_leader_spend_each_credit_once() {
     let mut cluster = TestCluster::start(3, SETTINGS).await;
     split_after_rejections(&cluster[0]).await;

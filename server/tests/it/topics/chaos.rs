@@ -130,6 +130,7 @@ async fn write(mut sessions: watch::Receiver<Session>, writer: u64, size: Size) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i17_no_message_is_lost_or_reordered_when_workers_and_server_are_killed() {
     let size = size();
     let total = size.users * size.changes_per_user;

@@ -120,6 +120,7 @@ async fn i17_acknowledgements_and_the_start_of_a_group_survive_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_wait_outlasts_the_statement_timeout_and_does_not_block_other_queries() {
     let node = start_with(&[("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "2000")]).await;
     let worker = connect(&node).await;

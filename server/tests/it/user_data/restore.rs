@@ -375,6 +375,7 @@ async fn a_restore_from_a_storage_brings_back_the_rows_of_a_lost_file() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_restore_can_add_more_postings_than_one_statement() {
     let node = TestNode::start().await;
     set_up(&node).await;

@@ -46,6 +46,7 @@ async fn a_restore_brings_back_cold_arrays() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_split_cluster_sends_arrays() {
     let nodes = TestNode::start_cluster(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "2")]).await;
     let writes = [

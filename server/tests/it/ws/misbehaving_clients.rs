@@ -20,6 +20,7 @@ const CLOSES: [u16; 5] = [1002, 1003, 1007, 1008, 1009];
 const ALL: &str = "SELECT * FROM app.t";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn misbehaving_clients_get_errors_and_do_not_harm_the_server() {
     let server = ServerProcess::start(&[]).await;
     server.sql_ok("CREATE NAMESPACE app").await;

@@ -281,6 +281,7 @@ fn row_seqs(value: &Value, names: &[&str], found: &mut BTreeSet<u64>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i8_subscriptions_of_every_form_send_each_user_only_their_own_rows() {
     let node = node().await;
     let mut all_seqs = [seqs(&node, "alice").await, seqs(&node, "bob").await];

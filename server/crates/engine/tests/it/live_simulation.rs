@@ -65,6 +65,7 @@ fn i6_publishing_before_the_commit_is_detected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn i6_a_delete_that_is_lost_on_resume_is_detected() {
     assert_detected(Bug::LostDeleteOnResume);
 }

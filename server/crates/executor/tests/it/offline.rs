@@ -69,6 +69,7 @@ async fn the_simulation_detects_rejections_that_are_not_stored() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_simulation_detects_results_that_are_saved_within_a_commit() {
     assert_detected(Bug::CommitsSplit, "was never a result").await;
 }

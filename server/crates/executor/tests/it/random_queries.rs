@@ -25,16 +25,19 @@ const UNINDEXED: &str = "bare";
 const INDEXED: &str = "indexed";
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn both_engines_agree_with_and_without_indexes() {
     check(0, Rows::Hot).await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i15_both_engines_agree_over_hot_cold_and_dead_rows() {
     check(1 << 32, Rows::HotAndCold).await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn uncommitted_rows_give_the_same_results_as_committed_rows() {
     check(2 << 32, Rows::HalfUncommitted).await;
 }

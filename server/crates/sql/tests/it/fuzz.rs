@@ -163,6 +163,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn random_text_never_panics(text in "\\PC{0,80}") {
         exercise(&text);
     }

@@ -45,6 +45,7 @@ fn chain(count: usize, term: impl Fn(usize) -> String, operator: &str) -> String
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_conditions_are_parsed() {
     for operator in [" OR ", " AND "] {
         let condition = chain(10_000, |n| format!("id = {n}"), operator);
@@ -80,6 +81,7 @@ fn a_balanced_condition_keeps_its_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_lists_are_parsed() {
     let rows = chain(20_000, |n| format!("({n}, 'text', NULL, 1.5)"), ", ");
     assert_eq!(outcome(format!("INSERT INTO t VALUES {rows}")), "ok");
@@ -99,6 +101,7 @@ fn long_lists_are_parsed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn chains_of_other_operators_are_bounded() {
     for operator in [" + ", " || ", " - ", " = ", " :: ", " -> "] {
         let term = |n: usize| {
@@ -288,6 +291,7 @@ fn set_operations_and_tables_are_bounded() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_size_of_a_statement_is_bounded() {
     let list = |bytes: usize| format!("SELECT {}1", "1,".repeat(bytes / 2));
     assert_eq!(outcome(list(CODE_BYTES_MAX - 100)), "ok");

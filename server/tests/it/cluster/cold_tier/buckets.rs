@@ -139,6 +139,7 @@ async fn i14_a_failover_at_each_step_of_a_flush_leaves_no_missing_or_orphaned_fi
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_lease_and_the_replaced_files_pass_from_a_single_node_to_its_cluster_and_back() {
     let (bucket, address) = (MockBucket::start().await, unused_address());
     let mut node = ClusterProcess::new(&address, std::slice::from_ref(&address), NO_CACHE);

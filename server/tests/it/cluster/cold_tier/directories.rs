@@ -132,6 +132,7 @@ async fn i14_a_follower_serves_cold_rows_and_a_wiped_volume_is_refilled() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_file_is_lost_only_if_every_node_confirms_that_it_has_no_intact_copy() {
     let mut cluster = TestCluster::start(3, NO_CACHE).await;
     run(&cluster[0], &[TABLE, &insert(1, 10), FLUSH]).await;
@@ -266,6 +267,7 @@ async fn each_node_needs_its_own_directory_for_a_filesystem_storage() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn new_nodes_vote_only_when_they_have_the_files_of_a_former_single_node() {
     check_new_voters(NO_CACHE).await;
 }

@@ -38,6 +38,7 @@ fn restart_with(node: &mut ClusterProcess, variable: &str, value: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_cluster_forms_only_when_all_nodes_have_the_same_secret_and_peers() {
     let peers = [(); 3].map(|()| unused_address());
     let mut nodes = Vec::from_iter(

@@ -110,6 +110,7 @@ fn unusable_files_stop_the_start_with_their_name_and_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn changed_files_are_reloaded_and_broken_ones_are_ignored() {
     let files = Certificates::new();
     let mut server = ClusterProcess::new("", &[], &[]);

@@ -25,6 +25,7 @@ const OTHERS: [&str; 11] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i16_hidden_rows_do_not_affect_any_response() {
     let nodes = [
         TestNode::start_with(&[RESULT_CACHE]).await,

@@ -26,6 +26,7 @@ const OTHERS: [&str; 6] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i16_hidden_versions_do_not_affect_any_response() {
     let nodes = [TestNode::start().await, TestNode::start().await];
     for seed in 0..by_form(1, 4, 100) {
@@ -40,6 +41,7 @@ async fn i16_hidden_versions_do_not_affect_any_response() {
 
 /// The twins use the same cluster, one after the other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i16_hidden_versions_do_not_affect_any_response_on_three_nodes() {
     let nodes = start_cluster().await;
     for seed in 1_000..by_form(1_001, 1_001, 1_100) {

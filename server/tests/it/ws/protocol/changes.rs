@@ -285,6 +285,7 @@ async fn i6_concurrent_writers_are_seen_in_commit_order() {
 
 /// A slow subscriber loses nothing. Rows that overflow its queue are sent in their latest state (I7).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i7_a_stalled_subscriber_gets_the_latest_state_and_delays_nobody() {
     let node = prepared(&[BOARD]).await;
     let mut slow = Client::open(&node, "root").await;

@@ -237,6 +237,7 @@ async fn an_unresponsive_peer_is_closed() {
 
 /// While the server cannot send, it does not read either, so the lack of input does not mean that the peer is dead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn i7_a_peer_that_does_not_read_for_a_while_is_not_closed() {
     use std::time::{Duration, Instant};
     // 20 MB, which is more than the OS socket buffers hold.

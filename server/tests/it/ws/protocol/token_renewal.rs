@@ -93,6 +93,7 @@ async fn a_socket_closes_when_its_token_expires() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_new_token_keeps_the_socket_and_its_subscriptions() {
     let node = node().await;
     let expiring = token(&node, "root", SOON).await;
@@ -115,6 +116,7 @@ async fn a_new_token_keeps_the_socket_and_its_subscriptions() {
 
 /// A client without `auth_expiring` stays connected for as long as its account is unchanged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn clients_that_cannot_renew_outlive_their_token() {
     let node = node().await;
     let expiring = token(&node, "root", SOON).await;

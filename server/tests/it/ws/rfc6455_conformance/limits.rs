@@ -9,6 +9,7 @@ use crate::ws::raw_client::{CONTINUATION, Frame, PING, RawSocket, Received, TEXT
 const MESSAGE_BYTES_MAX: usize = 1_048_576;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn autobahn_9_large_messages() {
     let mut cases = Vec::new();
     for (number, form) in [1, 2].into_iter().zip(MessageFormat::BOTH) {

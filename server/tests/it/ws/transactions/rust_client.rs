@@ -36,6 +36,7 @@ async fn debit(tx: Transaction, id: usize) -> Result<bool, Error> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn conflicting_debits_on_three_nodes_book_each_credit_once() {
     let nodes = TestNode::start_cluster(&[]).await;
     let schema = "CREATE TABLE accounts (id INT PRIMARY KEY, credits INT); CREATE TABLE ledger (id INT PRIMARY KEY);

@@ -72,6 +72,7 @@ fn record(level: u32) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn i11_each_recorded_log_produces_its_recorded_state() {
     if std::env::var("KALAMDB_RECORD_LEVEL") == Ok(CLUSTER_LEVEL.to_string()) {
         record(CLUSTER_LEVEL);

@@ -427,6 +427,7 @@ async fn large_constants_reduce_the_batch_size() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i13_an_unread_stream_ends_with_an_error() {
     let db = limited(Limits {
         statement_timeout_ms: 2_000,

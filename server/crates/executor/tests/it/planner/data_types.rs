@@ -53,6 +53,7 @@ async fn every_type_keeps_its_name_and_format() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn literals_of_every_type_compare() {
     let db = table_with_every_type().await;
     let root = caller("root", Role::System);
@@ -104,6 +105,7 @@ async fn literals_of_every_type_compare() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn parameters_of_every_type_compare() {
     let db = table_with_every_type().await;
     let root = caller("root", Role::System);

@@ -16,6 +16,7 @@ fn open_with_low_limits() -> Db {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn i13_runaway_queries_end_with_a_typed_error() {
     let db = open_with_low_limits();
     let alice = caller("alice", Role::User);
@@ -54,6 +55,7 @@ async fn i13_runaway_queries_end_with_a_typed_error() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn i13_large_statements_are_planned_or_rejected() {
     let db = Db::open();
     let root = caller("root", Role::System);
@@ -194,6 +196,7 @@ async fn i13_repeating_a_large_row_does_not_create_oversized_batches() {
 
 /// Rows that do not fit into one batch move to later batches, and none is lost or duplicated.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn joins_return_the_same_results_for_large_and_small_rows() {
     let db = large().await;
     let root = caller("root", Role::System);

@@ -434,6 +434,7 @@ fn assert_no_mismatches(mismatches: &[String]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn expressions_match_datafusion_or_need_the_planner() {
     let Fixture {
         db,

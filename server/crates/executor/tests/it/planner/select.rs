@@ -493,6 +493,7 @@ async fn with_nulls() -> Db {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn in_subquery_is_unknown_if_a_null_could_match() {
     let db = with_nulls().await;
     let root = caller("root", Role::System);

@@ -70,6 +70,7 @@ fn writes(random: &mut Random) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i15_an_index_finds_the_same_rows_as_a_scan() {
     let (dbs, mut random) = (open(), Random::new(1));
     create(&dbs[0], "t").await;
@@ -114,6 +115,7 @@ async fn i15_an_index_finds_the_same_rows_as_a_scan() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i15_an_index_includes_the_writes_during_its_build() {
     let (dbs, mut random) = (open(), Random::new(7));
     create(&dbs[0], "t").await;
@@ -195,6 +197,7 @@ async fn scores_are_those_of_bm25() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i16_hidden_rows_change_neither_rows_nor_scores() {
     for policy in POLICIES {
         let (dbs, mut random, mut results) = (open(), Random::new(3), BTreeSet::new());
@@ -238,6 +241,7 @@ async fn i16_hidden_rows_change_neither_rows_nor_scores() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i15_an_outdated_index_changes_neither_rows_nor_scores() {
     for policy in POLICIES {
         let (outdated, current, mut random) = (open(), open(), Random::new(4));

@@ -16,6 +16,7 @@ fn insert(ids: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i15_a_large_write_is_searchable_before_and_after_its_entries_are_added() {
     let db = Db::on_disk();
     db.run(
@@ -62,6 +63,7 @@ async fn i15_a_large_write_is_searchable_before_and_after_its_entries_are_added(
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i15_below_level_9_a_large_insert_is_rejected() {
     let db = Db::open();
     db.set_cluster_level(8);
@@ -73,6 +75,7 @@ async fn i15_below_level_9_a_large_insert_is_rejected() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i15_a_large_delete_is_swept() {
     let db = Db::open();
     db.run(&root(), &format!("{TABLE}; {INDEX}")).await;

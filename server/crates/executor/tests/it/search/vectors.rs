@@ -83,6 +83,7 @@ async fn compare(db: &Db, caller: &kalam_model::Caller, random: &mut Random, fil
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i15_the_index_finds_the_nearest_rows_after_every_kind_of_change() {
     let mut random = Random::new(1);
     let db = setup(&mut random, 17).await;
@@ -102,6 +103,7 @@ async fn i15_the_index_finds_the_nearest_rows_after_every_kind_of_change() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i16_hidden_rows_neither_shorten_nor_change_the_result() {
     for policy in POLICIES {
         let mut random = Random::new(2);
@@ -233,6 +235,7 @@ fn clustered_vector(random: &mut Random) -> Json {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn i15_changes_are_appended_to_cached_codes_that_older_snapshots_still_use() {
     let (db, mut random) = (Db::on_disk(), Random::new(7));
     let query = clustered_vector(&mut random);
