@@ -84,6 +84,8 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
   /** The columns of `schema`, and those that rows have without being selected. */
   #columns: readonly Column[] = [];
   #rows: T[] = [];
+  /** A copy of each updated row for its next patch, because the application may assign to the row itself. */
+  readonly #originals = new WeakMap<Row, Row>();
   #schema: readonly Field[] = [];
   /** The cached array that `rows` returns. Every edit invalidates it. */
   #snapshot: readonly T[] | undefined;
@@ -269,12 +271,16 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
     let row = this.#convert(given);
     if (suffixes) {
       // React detects a change by the identity of the object.
-      const patched: Row = { ...(old as Row), ...(row as Row) };
+      const patched: Row = {
+        ...this.#originals.get(old as Row),
+        ...(row as Row),
+      };
       for (const [name, suffix] of Object.entries(suffixes))
         patched[name] = (patched[name] as string) + suffix;
       row = patched as T;
     }
     if (kind !== 1) {
+      this.#originals.set(row as Row, { ...(row as Row) });
       rows[index] = row;
       return { kind: "replace", index, row, old };
     }

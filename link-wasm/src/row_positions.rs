@@ -15,7 +15,8 @@ const PATCHED_BYTES_MIN: usize = 512;
 /// The rows of the host's array, with their sort positions.
 #[derive(Debug, Default)]
 pub struct RowPositions {
-    positions: Vec<(Position, Arc<Row>)>,
+    /// A row is kept once it has been replaced. Only then does the host have an unmodified copy to patch.
+    positions: Vec<(Position, Option<Arc<Row>>)>,
     version: u64,
     /// Whether the host has received the initial array.
     is_initialized: bool,
@@ -49,7 +50,7 @@ impl RowPositions {
                         out.push(',');
                     }
                     out.push_str(row.as_json());
-                    self.positions.push((position.clone(), Arc::clone(row)));
+                    self.positions.push((position.clone(), None));
                 }
             }
         }
@@ -61,7 +62,7 @@ impl RowPositions {
 }
 
 fn append_edit(
-    positions: &mut Vec<(Position, Arc<Row>)>,
+    positions: &mut Vec<(Position, Option<Arc<Row>>)>,
     rows: &LiveRows,
     change: &RowChange,
     out: &mut String,
@@ -82,14 +83,14 @@ fn append_edit(
         // The row was added and removed since the host's last update.
         (RowChange::Removed { .. }, Err(_)) => {}
         (RowChange::Put { row, .. }, Ok(index)) => {
-            let old = std::mem::replace(&mut positions[index].1, Arc::clone(row));
-            match patch(rows, old.as_json(), row.as_json()) {
+            let old = positions[index].1.replace(Arc::clone(row));
+            match old.and_then(|old| patch(rows, old.as_json(), row.as_json())) {
                 Some(patch) => write_edit(out, 3, index, Some(&patch)),
                 None => write_edit(out, 2, index, Some(row.as_json())),
             }
         }
         (RowChange::Put { row, .. }, Err(index)) => {
-            positions.insert(index, (position.clone(), Arc::clone(row)));
+            positions.insert(index, (position.clone(), None));
             write_edit(out, 1, index, Some(row.as_json()));
         }
     }

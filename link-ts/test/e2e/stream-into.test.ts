@@ -338,10 +338,13 @@ test("an unavailable group delays no other group", async () => {
 
 test("a large live row is patched into a new object with converted values", async () => {
   await root.query(`CREATE TABLE app.patched (id INT PRIMARY KEY, body TEXT, n BIGINT);
-    INSERT INTO app.patched VALUES (1, repeat('x', 600), 1)`);
+    INSERT INTO app.patched VALUES (1, repeat('x', 600), 0)`);
   const live = root.live("SELECT * FROM app.patched");
   onTestFinished(() => live.close());
-  const [old] = await live.ready();
+  await live.ready();
+  await root.query("UPDATE app.patched SET n = 1");
+  await until(async () => live.rows[0]?.n === 1n, "the first update");
+  const old = Object.assign(live.rows[0] as object, { id: "modified" });
   await root.query(`UPDATE app.patched SET body = body || 'é"', n = 10`);
   await expect
     .poll(() => live.rows[0], { timeout: 10_000 })
