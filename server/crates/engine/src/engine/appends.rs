@@ -6,6 +6,10 @@ use kalam_store::{Slice, hot_tier, row_codec};
 
 use super::Engine;
 
+/// The most rows of a shortened command. Its old rows are read without yielding, and a bulk update must keep the size by which
+/// a cluster decides to draft it.
+const SHORTENED_ROWS_MAX: u64 = 1_024;
+
 impl Engine {
     /// Lets `apply` store appends, if that can save work and every member supports it.
     pub(super) fn prepare_appends(&self, command: &mut WriteCommand) {
@@ -15,7 +19,10 @@ impl Engine {
             .any(|write| self.may_gain_from_appends(write))
             && self.supports(Feature::Appends);
         // A single node logs no commands.
-        if command.detects_appends && self.proposer.cluster().is_some() {
+        if command.detects_appends
+            && self.proposer.cluster().is_some()
+            && command.row_count() <= SHORTENED_ROWS_MAX
+        {
             self.shorten_updates(command);
         }
     }
