@@ -27,6 +27,15 @@ pub struct Socket {
 
 impl Socket {
     pub async fn connect(port: u16, authorization: &str) -> Result<Self, Failure> {
+        Self::connect_with(port, authorization, "").await
+    }
+
+    /// Connects with further `options` in the query string, each of which starts with `&`.
+    pub async fn connect_with(
+        port: u16,
+        authorization: &str,
+        options: &str,
+    ) -> Result<Self, Failure> {
         let stream = TcpStream::connect(("127.0.0.1", port)).await?;
         stream.set_nodelay(true)?;
         let mut socket = Self {
@@ -35,7 +44,7 @@ impl Socket {
             taken: 0,
             out: Vec::new(),
         };
-        let request = websocket_frame::upgrade(authorization);
+        let request = websocket_frame::upgrade(authorization, options);
         socket.stream.write_all(request.as_bytes()).await?;
         socket.taken = loop {
             socket.read().await?;

@@ -7,10 +7,10 @@ pub const CLOSE: u8 = 8;
 pub const PING: u8 = 9;
 pub const PONG: u8 = 10;
 
-/// Builds an upgrade request for `/v1/ws` that enables the current protocol features.
-pub fn upgrade(authorization: &str) -> String {
+/// Builds an upgrade request for `/v1/ws` that enables the current protocol features. `options` extends its query string.
+pub fn upgrade(authorization: &str, options: &str) -> String {
     format!(
-        "GET /v1/ws?serialization=json&compression=none&features=resync,pong,seq&deltas=true HTTP/1.1\r\n\
+        "GET /v1/ws?serialization=json&compression=none&features=resync,pong,seq&deltas=true{options} HTTP/1.1\r\n\
          Host: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
          Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nAuthorization: {authorization}\r\n\r\n"
     )

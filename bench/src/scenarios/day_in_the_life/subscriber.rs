@@ -8,9 +8,10 @@ use std::time::Duration;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use kalam_cli_common::bench_args::Activity;
 use kalam_link_core::codec::DeltaDecoder;
+use kalam_link_core::session::HeartbeatOptions;
 use serde_json::{Value as Json, json};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Scale;
 use super::latencies::Latencies;
@@ -95,6 +96,19 @@ struct Connection {
     loading: usize,
 }
 
+impl Connection {
+    /// Waits for the next message. Like the SDKs, it pings an idle server, which then reports its progress.
+    async fn receive(&mut self) -> Result<Vec<u8>, Failure> {
+        let idle = Duration::from_millis(HeartbeatOptions::default().idle_ms);
+        loop {
+            match timeout(idle, self.socket.receive()).await {
+                Ok(message) => return message,
+                Err(_) => self.socket.enqueue_message(r#"{"type":"ping"}"#),
+            }
+        }
+    }
+}
+
 struct Subscriber {
     port: u16,
     authorization: String,
@@ -112,13 +126,13 @@ impl Subscriber {
     ) -> Result<Infallible, Failure> {
         let Some(first_session) = first_session else {
             loop {
-                let message = connection.socket.receive().await?;
+                let message = connection.receive().await?;
                 self.handle(&mut connection, &message).await?;
             }
         };
         let mut session_end = Instant::now() + first_session;
         loop {
-            while let Ok(message) = timeout_at(session_end, connection.socket.receive()).await {
+            while let Ok(message) = timeout_at(session_end, connection.receive()).await {
                 self.handle(&mut connection, &message?).await?;
             }
             drop(connection);
@@ -140,7 +154,8 @@ impl Subscriber {
 
     /// Opens a socket, and waits until all subscriptions are live.
     async fn connect(&mut self) -> Result<Connection, Failure> {
-        let mut socket = Socket::connect(self.port, &self.authorization).await?;
+        let mut socket =
+            Socket::connect_with(self.port, &self.authorization, "&progress=true").await?;
         for (id, subscription) in self.subscriptions.iter().enumerate() {
             let (sql, params) = if self.is_for_answers(id) {
                 ("SELECT * FROM day.answers", json!([]))
@@ -164,7 +179,7 @@ impl Subscriber {
             loading: self.subscriptions.len(),
         };
         while connection.loading > 0 {
-            let message = connection.socket.receive().await?;
+            let message = connection.receive().await?;
             self.handle(&mut connection, &message).await?;
         }
         Ok(connection)
@@ -176,6 +191,16 @@ impl Subscriber {
             message = json!(connection.deltas.decode(str::from_utf8(bytes)?)?);
         }
         let unexpected = || format!("unexpected message: {message}");
+        if message["type"] == "pong" {
+            return Ok(());
+        }
+        if message["type"] == "progress" {
+            for (id, seq) in message["seqs"].as_object().ok_or_else(unexpected)? {
+                self.subscriptions[id.parse::<usize>()?].resume_point =
+                    Some(seq.as_u64().ok_or_else(unexpected)?);
+            }
+            return Ok(());
+        }
         let id: usize = message["subscription_id"]
             .as_str()
             .ok_or_else(unexpected)?
