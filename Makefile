@@ -26,7 +26,7 @@ $(SETUP) setup-image: setup-%:
 # The npm package takes a minute to build, so it is rebuilt only when its sources change. LINK stands for all its files.
 LINK := link-ts/dist/wasm/kalam_link_wasm_bg.wasm
 LINK_SOURCES := Cargo.toml Cargo.lock rust-toolchain.toml package-lock.json LICENSE link-core/Cargo.toml link-wasm/Cargo.toml \
-	link-ts/build.mjs link-ts/package.json link-ts/tsconfig.json $(shell find link-ts/src link-wasm/src link-wasm/link-npm link-core/src)
+	link-ts/build.mjs link-ts/order-functions.mjs link-ts/package.json link-ts/tsconfig.json $(shell find link-ts/src link-wasm/src link-wasm/link-npm link-core/src)
 
 $(LINK): $(LINK_SOURCES) | setup-ui
 	@echo "Building the JavaScript client and its WebAssembly module."

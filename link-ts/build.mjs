@@ -11,7 +11,9 @@ import { homedir } from "node:os";
 import { dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { gzipSync } from "node:zlib";
+import { minify } from "terser";
 import { build } from "tsup";
+import { nameFunctionsBySimilarity } from "./order-functions.mjs";
 
 const here = dirname(fileURLToPath(import.meta.url));
 const wasm = join(here, "wasm");
@@ -22,6 +24,8 @@ const target = resolve(
   process.env.CARGO_TARGET_DIR ?? join(homedir(), ".cache/kalamdb/target"),
 );
 const MODULE = "kalam_link_wasm";
+// Node prints the whole source line of an uncaught error.
+const LINE_LENGTH = 1_000;
 // The WebAssembly features that Rust's target enables by default. All recent runtimes support them.
 const FEATURES = [
   "--enable-bulk-memory",
@@ -85,20 +89,21 @@ function compile(directory, features = []) {
     ...["--one-caller-inline-max-function-size", "30"],
     ...[wasmFile(directory), "-o", wasmFile(directory)],
   ]);
-  shortenNames(directory);
+  reorderAndShortenNames(directory);
 }
 
-/** Shortens the names of the module's imports and exports, which a bundle has twice, and many of which end with a hash. */
-function shortenNames(directory) {
+/**
+ * Moves similar functions together, and shortens the names of the module's imports and exports, which a bundle has twice,
+ * and many of which end with a hash. Both steps share one run of wasm-opt, which takes seconds to start.
+ */
+function reorderAndShortenNames(directory) {
+  const file = wasmFile(directory);
+  writeFileSync(file, nameFunctionsBySimilarity(readFileSync(file)));
   const report = execFileSync(process.execPath, [
     optimizer,
+    "--reorder-functions-by-name",
     ...["--minify-imports-and-exports-and-modules", ...FEATURES],
-    ...[
-      "--strip-target-features",
-      wasmFile(directory),
-      "-o",
-      wasmFile(directory),
-    ],
+    ...["--strip-target-features", file, "-o", file],
   ]);
   const { imports, exports } = JSON.parse(report);
   const imported = new Map(imports.map(([, name, short]) => [name, short]));
@@ -154,26 +159,51 @@ const packagedWasm = {
   },
 };
 
+/** Joins the lines into which `lineLimit` splits the packed wasm, because they compress badly. */
+const joinPacked = {
+  name: "join-packed",
+  renderChunk: (code) => ({
+    code: code.replace(
+      /"(?:[\w+/=]*\\\n){10,}[\w+/=]*"/,
+      (text) => `\n${text.replaceAll("\\\n", "")}\n`,
+    ),
+  }),
+};
+
 const gzippedSize = (code) => gzipSync(code, { level: 9 }).length;
 
 /**
- * Joins the lines into which `lineLimit` splits the packed wasm, because they compress badly. So does the gzip block that
- * has both base64 and code, so the wasm goes to the end of the bundle if that block is smaller there.
+ * Minifies a finished ES module with terser, which saves about 1 kB after gzip. The gzip block that has both base64
+ * and code compresses badly, so the packed wasm goes to the start or the end, whichever makes the bundle smaller.
  */
-const placePacked = {
-  name: "place-packed",
-  renderChunk(code) {
-    const [text] = /"(?:[\w+/=]*\\\n){10,}[\w+/=]*"/.exec(code) ?? [];
-    if (!text) return { code };
-    const line = text.replaceAll("\\\n", "");
-    const inPlace = code.replace(text, `\n${line}\n`);
-    const rest = code.replace(text, "/*@__PURE__*/packedCore()");
-    const atEnd = `${rest}\nfunction packedCore(){return ${line}}\n`;
-    return {
-      code: gzippedSize(atEnd) < gzippedSize(inPlace) ? atEnd : inPlace,
-    };
-  },
-};
+async function shrink(name) {
+  const file = join(dist, name);
+  const source = readFileSync(file, "utf8");
+  const [text] = /"[\w+/=]{10000,}"/.exec(source);
+  const { code } = await minify(
+    source.replace(text, "/*@__PURE__*/packedCore()"),
+    {
+      module: true,
+      ecma: 2022,
+      // Separate statements and functions compress better than comma expressions and inlined functions.
+      compress: { sequences: false, inline: 1, reduce_funcs: false },
+      // These properties are private to wasm-bindgen's classes.
+      mangle: { properties: { regex: /^__(wbg_ptr|destroy_into_raw)$/ } },
+      format: {
+        ascii_only: true,
+        max_line_len: LINE_LENGTH,
+        preserve_annotations: true,
+      },
+    },
+  );
+  const core = `function packedCore(){return ${text}}`;
+  const atStart = `${core}\n${code}\n`;
+  const atEnd = `${code}\n${core}\n`;
+  writeFileSync(
+    file,
+    gzippedSize(atEnd) < gzippedSize(atStart) ? atEnd : atStart,
+  );
+}
 
 const common = {
   outDir: dist,
@@ -182,11 +212,10 @@ const common = {
   // Users should not have to enable the type library for `await using` themselves.
   dts: { banner: '/// <reference lib="esnext.disposable" />' },
   minify: true,
-  // Node prints the whole source line of an uncaught error.
   esbuildOptions: (options) => {
-    options.lineLimit = 1_000;
+    options.lineLimit = LINE_LENGTH;
   },
-  plugins: [placePacked],
+  plugins: [joinPacked],
   treeshake: true,
   splitting: false,
   external: ["kalam-link", "ws", "react", "@tanstack/db", "yjs", "y-protocols"],
@@ -210,13 +239,10 @@ function prepend(name, code) {
 async function bundle() {
   rmSync(dist, { recursive: true, force: true });
   const entry = (name) => ({ [name]: join(here, "src/entry", `${name}.ts`) });
-  await build({
-    ...common,
-    format: ["esm"],
-    entry: entry("browser"),
-    // Makes Chromium compile all functions in the background during loading, instead of each on its first call.
-    banner: { js: "//# allFunctionsCalledOnLoad" },
-  });
+  await build({ ...common, format: ["esm"], entry: entry("browser") });
+  await shrink("browser.js");
+  // Makes Chromium compile all functions in the background during loading, instead of each on its first call.
+  prepend("browser.js", "//# allFunctionsCalledOnLoad");
   await build({
     ...common,
     format: ["cjs"],
@@ -238,6 +264,7 @@ async function bundle() {
     entry: entry("offline"),
     esbuildPlugins: [packedCore(offlineWasm)],
   });
+  await shrink("offline.js");
   prepend("offline.cjs", JSDOM_GLOBALS);
   const parts = {
     react: "react.tsx",
