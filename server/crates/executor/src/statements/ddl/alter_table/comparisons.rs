@@ -149,7 +149,7 @@ fn count_selected(query: &Query, column: &str) -> usize {
         .count()
 }
 
-fn is_column(expr: &Expr, column: &str) -> bool {
+pub(super) fn is_column(expr: &Expr, column: &str) -> bool {
     let name = match expr {
         Expr::Identifier(name) => Some(name),
         Expr::CompoundIdentifier(parts) => parts.last(),

@@ -11,11 +11,12 @@ use kalam_engine::Table;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_sql::parse::constraint::ConstraintChange;
 use kalam_sql::statement::{AlterTable, TableRef};
+use kalam_sql::walk;
 use kalam_statement::Error;
 
 use super::{
-    ATTEMPTS_MAX, Outcome, PlannedChange, backfill, next_version, not_null, one_rewrite,
-    plan_change,
+    ATTEMPTS_MAX, Outcome, PlannedChange, backfill, comparisons, next_version, not_null,
+    one_rewrite, plan_change,
 };
 use crate::statements::ddl::{constraints, definition_change, tables};
 
@@ -27,6 +28,7 @@ pub(super) async fn alter(
     for _ in 0..ATTEMPTS_MAX {
         let table = tables::target_table(env, reference)?;
         if needs_rewrite(env, &table, changes) {
+            check_replaced_columns(env, &table, changes)?;
             return Box::pin(with_rewrite(env, reference, changes)).await;
         }
         let altered = match dry_run(env, &table, changes).await {
@@ -55,6 +57,41 @@ fn needs_rewrite(env: &StatementEnv<'_>, table: &Table, changes: &[AlterTable]) 
         }) => constraints::is_key_name(table, name),
         _ => super::rewrites(env, table, change).unwrap_or(false),
     })
+}
+
+/// Fails if USING reads a column that a backfill replaces. The backfill runs first, so the old values would be lost.
+fn check_replaced_columns(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    changes: &[AlterTable],
+) -> Result<(), Error> {
+    for change in changes {
+        let AlterTable::AddColumn { column, .. } = change else {
+            continue;
+        };
+        let drops = |other: &AlterTable| match other {
+            AlterTable::DropColumn { name, .. } => *name == column.name,
+            _ => false,
+        };
+        let reads = |other: &AlterTable| match other {
+            AlterTable::ModifyColumn {
+                using: Some(using), ..
+            } => walk::any_expression(&*using.expr, |part| {
+                comparisons::is_column(part, &column.name)
+            }),
+            _ => false,
+        };
+        if changes.iter().any(drops)
+            && changes.iter().any(reads)
+            && !one_rewrite::can_include(env, table, change)?
+        {
+            return Err(Error::definition(
+                &column.name,
+                "USING reads the column, so drop and add it in a later statement",
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// The changes that a rewrite cannot make come first, so that a failed statement never keeps a conversion.
