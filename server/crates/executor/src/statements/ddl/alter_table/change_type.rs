@@ -63,7 +63,8 @@ pub(super) fn convert(
     column_definition::resolve_declared(env, &mut new_type.declared)?;
     let at = dml_plan::column(name, table)?;
     let (old, mut def) = (&table.def.columns[at], next_version(env, table));
-    let conversion = match using {
+    let narrows_float = (old.data_type, new_type.data_type) == (DataType::Double, DataType::Float);
+    let conversion = match using.filter(|using| !(narrows_float && using.is_plain)) {
         Some(using) => without_final_cast(&using.expr, &new_type).clone(),
         None => implied_conversion(old, &new_type)?,
     };
@@ -137,6 +138,8 @@ fn implied_conversion(column: &ColumnDef, new_type: &ColumnType) -> Result<ast::
     let name = quote::identifier(&column.name);
     let sql = match (column.data_type, new_type.data_type) {
         (from, to) if from == to && has_related_elements(column, new_type) || to == Text => name,
+        // The assignment rejects an overflow, which a cast would turn into Infinity.
+        (Double, Float) => name,
         (SmallInt | Int | BigInt | Float | Double | Decimal { .. }, Decimal { .. }) => {
             format!("CAST({name} AS NUMERIC)")
         }
