@@ -26,6 +26,9 @@ async fn a_time_zone_other_than_utc_causes_warnings() {
             .await;
         assert_eq!(warns(&response), is_local);
     }
+    assert!(warns(
+        &client.sql("ALTER TABLE t ALTER at TYPE timestamptz").await
+    ));
     for value in ["current_date", "at::date", "date_trunc('day', at)"] {
         assert!(
             warns(&client.sql(&format!("SELECT {value} FROM t")).await),

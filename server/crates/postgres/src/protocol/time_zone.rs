@@ -50,7 +50,7 @@ pub(crate) fn may_affect(sql: &str) -> bool {
     code.windows(2).any(|pair| {
         is_any(pair[1], &CLOCKS)
             || (pair[1] == "(" && is_any(pair[0], &FUNCTIONS))
-            || (is_any(pair[0], &[":", "AS"]) && is_any(pair[1], &TYPES))
+            || (is_any(pair[0], &[":", "AS", "TYPE"]) && is_any(pair[1], &TYPES))
             || (pair[1].starts_with('\'') && lacks_zone(pair[1].trim_matches('\'')))
     })
 }

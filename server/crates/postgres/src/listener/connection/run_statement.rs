@@ -92,6 +92,9 @@ impl Connection {
     ) -> Result<Rows, Error> {
         if statement.command.is_dml() {
             self.check_settings(statement, values)?;
+        } else if statement.command.keywords == "ALTER TABLE" && statement.may_use_time_zone(values)
+        {
+            self.warn_about_time_zone();
         }
         let style = self.settings.result_style();
         let params = statement
