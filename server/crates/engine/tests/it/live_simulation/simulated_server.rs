@@ -526,13 +526,14 @@ fn distorted(frame: Frame, cause: Cause, bug: Option<Bug>) -> Option<Frame> {
     };
     let loaded = matches!(cause, Cause::Loaded { .. });
     match (bug, &mut message) {
-        (Bug::LostDeleteOnResume, ServerMessage::Change(change)) if loaded => {
-            (change.change_type != ChangeType::Delete).then_some(frame)
-        }
-        (Bug::DropOnOverflow, ServerMessage::Change(_)) => {
+        (
+            Bug::LostDeleteOnResume,
+            ServerMessage::Change(change) | ServerMessage::PartialChange(change),
+        ) if loaded => (change.change_type != ChangeType::Delete).then_some(frame),
+        (Bug::DropOnOverflow, ServerMessage::Change(_) | ServerMessage::PartialChange(_)) => {
             (cause != Cause::Loaded { by_overflow: true }).then_some(frame)
         }
-        (Bug::NewRowOnly, ServerMessage::Change(change)) => {
+        (Bug::NewRowOnly, ServerMessage::Change(change) | ServerMessage::PartialChange(change)) => {
             (change.reason != Some(ChangeReason::LeftFilter)).then_some(frame)
         }
         (Bug::SnapshotOffByOne, ServerMessage::InitialDataBatch { batch_control, .. })
