@@ -35,6 +35,13 @@ pub(super) fn is_needed(column: &ColumnDef) -> Result<bool, Error> {
         || default.is_some_and(|default| default.is_volatile() || default.reads_user()))
 }
 
+/// Returns the column's default if it differs per row, and a rewrite can evaluate it instead of a backfill.
+pub(super) fn default_per_row(column: &ColumnDef) -> Result<Option<kalam_sql::Expr>, Error> {
+    let is_plain = !column.is_serial() && kalam_sql::default_calls(column).is_empty();
+    Ok(kalam_sql::compile_default(column)?
+        .filter(|default| is_plain && default.is_volatile() && !default.reads_user()))
+}
+
 /// Adds the column as nullable, backfills it, and then makes it NOT NULL if requested. A failure drops the column
 /// again.
 pub(super) async fn add_column(

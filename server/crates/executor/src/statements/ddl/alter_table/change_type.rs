@@ -137,6 +137,7 @@ fn implied_conversion(column: &ColumnDef, new_type: &ColumnType) -> Result<ast::
     };
     let name = quote::identifier(&column.name);
     let sql = match (column.data_type, new_type.data_type) {
+        (Timestamp | DateTime | DataType::Time, Text) => format!("CAST({name} AS TEXT)"),
         (from, to) if from == to && has_related_elements(column, new_type) || to == Text => name,
         // The assignment rejects an overflow, which a cast would turn into Infinity.
         (Double, Float) => name,

@@ -18,6 +18,12 @@ use super::{
 use crate::statements::ddl::rewrite::{self, Conversions};
 use crate::statements::ddl::{column_definition, constraints};
 
+/// The description of a change for a table that cannot be rewritten, and the hint.
+const GENERATED_COLUMN: (&str, &str) = (
+    "a new generated column",
+    "fill an ordinary column in a BEFORE trigger",
+);
+
 /// Returns whether a rewrite can make the change.
 pub(super) fn can_include(
     env: &StatementEnv<'_>,
@@ -26,11 +32,8 @@ pub(super) fn can_include(
 ) -> Result<bool, Error> {
     Ok(match change {
         AlterTable::AddColumn { column, .. } if column.generation.is_none() => {
-            !backfill::is_needed(&column_definition::define(
-                env,
-                table.def.next_column,
-                column,
-            )?)?
+            let column = column_definition::define(env, table.def.next_column, column)?;
+            !backfill::is_needed(&column)? || backfill::default_per_row(&column)?.is_some()
         }
         AlterTable::Constraint(change) => matches!(
             change,
@@ -90,14 +93,18 @@ pub(super) async fn alter(
             // The rewrite checks NOT NULL in every row.
             _ => {
                 if let PlannedChange::Changed { def, .. } = plan_change(env, &copy, change)? {
+                    if let Some(new) = def
+                        .column(copy.def.next_column)
+                        .filter(|new| new.generation().is_none())
+                    {
+                        conversions
+                            .extend(backfill::default_per_row(new)?.map(|value| (new.id, value)));
+                    }
                     copy = redefined(copy, *def);
                     if let AlterTable::AddColumn { column, .. } = change {
                         added.extend(column.constraints.iter().cloned());
                         if column.generation.is_some() {
-                            description = (
-                                "a new generated column",
-                                "fill an ordinary column in a BEFORE trigger",
-                            );
+                            description = GENERATED_COLUMN;
                         }
                     }
                 }

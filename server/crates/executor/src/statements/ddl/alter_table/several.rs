@@ -18,7 +18,7 @@ use super::{
     ATTEMPTS_MAX, Outcome, PlannedChange, backfill, comparisons, next_version, not_null,
     one_rewrite, plan_change,
 };
-use crate::statements::ddl::{constraints, definition_change, tables};
+use crate::statements::ddl::{constraints, definition_change, rewrite, tables};
 
 pub(super) async fn alter(
     env: &StatementEnv<'_>,
@@ -32,6 +32,9 @@ pub(super) async fn alter(
             return Box::pin(with_rewrite(env, reference, changes)).await;
         }
         let altered = match dry_run(env, &table, changes).await {
+            Ok(None) if can_replace_column_atomically(env, &table, changes)? => {
+                return Box::pin(with_rewrite(env, reference, changes)).await;
+            }
             Ok(None) => return one_at_a_time(env, reference, changes).await,
             Ok(Some(copy)) if copy.def == table.def => {
                 return Ok(Outcome::Unchanged("The table is unchanged".to_owned()));
@@ -57,6 +60,26 @@ fn needs_rewrite(env: &StatementEnv<'_>, table: &Table, changes: &[AlterTable]) 
         }) => constraints::is_key_name(table, name),
         _ => super::rewrites(env, table, change).unwrap_or(false),
     })
+}
+
+/// Returns whether the statement drops a column and adds its name again, and a rewrite can make all changes. In separate steps, a
+/// failure would lose the column's values.
+fn can_replace_column_atomically(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    changes: &[AlterTable],
+) -> Result<bool, Error> {
+    let is_replaced = |one: &AlterTable| matches!(one, AlterTable::DropColumn { name, .. } if adds_column(changes, name));
+    Ok(changes.iter().any(is_replaced)
+        && changes
+            .iter()
+            .all(|one| matches!(one_rewrite::can_include(env, table, one), Ok(true)))
+        && rewrite::obstacle(env, table)?.is_none())
+}
+
+fn adds_column(changes: &[AlterTable], name: &str) -> bool {
+    (changes.iter())
+        .any(|one| matches!(one, AlterTable::AddColumn { column, .. } if column.name == name))
 }
 
 /// Fails if USING reads a column that a backfill replaces. The backfill runs first, so the old values would be lost.
@@ -204,13 +227,9 @@ async fn one_at_a_time(
     reference: &TableRef,
     changes: &[AlterTable],
 ) -> Result<Outcome, Error> {
-    let is_added = |name: &str| {
-        (changes.iter())
-            .any(|one| matches!(one, AlterTable::AddColumn { column, .. } if column.name == name))
-    };
     let mut ordered = Vec::from_iter(changes);
     ordered.sort_by_cached_key(
-        |one| matches!(one, AlterTable::DropColumn { name, .. } if !is_added(name)),
+        |one| matches!(one, AlterTable::DropColumn { name, .. } if !adds_column(changes, name)),
     );
     for change in ordered {
         let table = tables::target_table(env, reference)?;
