@@ -136,7 +136,7 @@ async fn run_update(
 }
 
 /// Returns the scopes that have rows. Fails if they cannot be backfilled.
-async fn scopes(
+pub(super) async fn scopes(
     env: &StatementEnv<'_>,
     table: &Table,
     column: &ColumnDef,

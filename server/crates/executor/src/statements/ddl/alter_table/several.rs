@@ -18,7 +18,7 @@ use super::{
     ATTEMPTS_MAX, Outcome, PlannedChange, backfill, comparisons, next_version, not_null,
     one_rewrite, plan_change,
 };
-use crate::statements::ddl::{constraints, definition_change, rewrite, tables};
+use crate::statements::ddl::{column_definition, constraints, definition_change, rewrite, tables};
 
 pub(super) async fn alter(
     env: &StatementEnv<'_>,
@@ -27,8 +27,8 @@ pub(super) async fn alter(
 ) -> Result<Outcome, Error> {
     for _ in 0..ATTEMPTS_MAX {
         let table = tables::target_table(env, reference)?;
+        Box::pin(check_replaced_columns(env, &table, changes)).await?;
         if needs_rewrite(env, &table, changes) {
-            check_replaced_columns(env, &table, changes)?;
             return Box::pin(with_rewrite(env, reference, changes)).await;
         }
         let altered = match dry_run(env, &table, changes).await {
@@ -82,8 +82,9 @@ fn adds_column(changes: &[AlterTable], name: &str) -> bool {
         .any(|one| matches!(one, AlterTable::AddColumn { column, .. } if column.name == name))
 }
 
-/// Fails if USING reads a column that a backfill replaces. The backfill runs first, so the old values would be lost.
-fn check_replaced_columns(
+/// Checks the columns that a backfill replaces, before their values are dropped. The backfill must be possible, and USING must
+/// not read them.
+async fn check_replaced_columns(
     env: &StatementEnv<'_>,
     table: &Table,
     changes: &[AlterTable],
@@ -104,10 +105,14 @@ fn check_replaced_columns(
             }),
             _ => false,
         };
-        if changes.iter().any(drops)
-            && changes.iter().any(reads)
-            && !one_rewrite::can_include(env, table, change)?
-        {
+        if !changes.iter().any(drops) || column.generation.is_some() {
+            continue;
+        }
+        let defined = column_definition::define(env, table.def.next_column, column)?;
+        if backfill::is_needed(&defined)? {
+            backfill::scopes(env, table, &defined).await?;
+        }
+        if changes.iter().any(reads) && !one_rewrite::can_include(env, table, change)? {
             return Err(Error::definition(
                 &column.name,
                 "USING reads the column, so drop and add it in a later statement",
