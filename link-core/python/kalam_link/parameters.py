@@ -23,6 +23,7 @@ _CHOICE = rf"(?<!\.) (?:least|greatest|nullif) \((?: {_CONSTANT} ,)* {_CONSTANT}
 _END = r"(?= (?![:\[|]))"
 _COMPARISON = rf"(?<!\|) {_PARAMETER}(?:(?: [<>=!])+|(?: not)? between {_PARAMETER} and) {_PARAMETER}{_END}"
 _ARITHMETIC = rf" {_PARAMETER}(?: [-+*/%] {_PARAMETER})+{_END}"
+_TO_BYTES = rf" {_PARAMETER} (?:: :|as) (?:bytea|bytes)(?= )"
 
 
 def _contexts(functions: str, *others: str) -> list[re.Pattern[str]]:
@@ -31,7 +32,7 @@ def _contexts(functions: str, *others: str) -> list[re.Pattern[str]]:
 
 
 _CONTEXTS = {
-    _BYTES: _contexts("md5|sha224|sha256|sha384|sha512|encode|convert_from|length|octet_length|bit_length"),
+    _BYTES: _contexts("md5|sha224|sha256|sha384|sha512|encode|convert_from|length|octet_length|bit_length", _TO_BYTES),
     _NUMERIC: _contexts("abs|ceil|ceiling|floor|round|sign|trunc", _ARITHMETIC),
     _TIMESTAMPTZ: [re.compile(_CHOICE), re.compile(_COMPARISON)],
 }

@@ -56,6 +56,8 @@ def test_parameters_keep_their_types_without_a_column(root):
         ("greatest($1, $2)", [9 * 10**19, 10**20], 10**20),
         ("$1 < $2", [early, datetime(2025, 12, 31, 23, tzinfo=timezone.utc)], True),
         ("SHA256( /* ü */ $1)", [b"ab"], hashlib.sha256(b"ab").digest()),
+        ("$1::bytea", [b"ab"], b"ab"),
+        ("CAST($1 AS BYTEA)", [b"ab"], b"ab"),
         ("octet_length($1)", [b"\x00\xff"], 2),
     ]:
         assert root.query_one(f"SELECT {expression} AS v", params) == {"v": expected}, expression
