@@ -115,7 +115,7 @@ async fn check_replaced_columns(
         if changes.iter().any(reads) && !one_rewrite::can_include(env, table, change)? {
             return Err(Error::definition(
                 &column.name,
-                "USING reads the column, so drop and add it in a later statement",
+                "USING reads the column, so drop and add it in a separate statement",
             ));
         }
     }
