@@ -136,7 +136,9 @@ test("shows the server's settings, API and metrics", async () => {
   );
 
   await root.command("Go to API");
-  await root.reach(root.page.locator("summary", { hasText: "/v1/api/sql" }));
+  await root.reach(
+    root.page.locator("summary", { hasText: /\/v1\/api\/sql(?!\/)/ }),
+  );
   await root.keys("Enter");
   await root.sees("namespace_id");
   await root.inspect("api");
