@@ -181,14 +181,11 @@ docs: setup-docs
 	scripts/build-docs.py
 	@echo "built the documentation site: open dist/docs/index.html"
 
-# The libraries that the prebuilt RocksDB needs. Without a prebuilt one, cargo compiles a static RocksDB once.
-ROCKSDB_LIBRARIES = $(if $(wildcard .cargo/compiled.toml),-Clink-arg=-lsnappy -Clink-arg=-llz4 -Clink-arg=-lzstd -Clink-arg=-l:libz.so.1)
-
-# The server for benchmarks. RocksDB is linked statically as in a release, because a shared library needs up to a fifth
+# The binaries for benchmarks. RocksDB is linked statically as in a release, because a shared library needs up to a fifth
 # more instructions.
 measure: setup-rust ui
-	ROCKSDB_STATIC=1 cargo rustc --locked --profile measure --package kalam-server --bin kalamdb-server -- $(ROCKSDB_LIBRARIES)
-	@echo "built kalamdb-server in $(CARGO_TARGET_DIR)/measure"
+	ROCKSDB_STATIC=1 cargo build --locked --profile measure --package kalam-server --package kalam-bench --package kalam-python
+	@echo "built kalamdb-server, kalam-bench and the Python module in $(CARGO_TARGET_DIR)/measure"
 
 # Release binaries must run on other machines, so they link RocksDB statically. Setting RUSTFLAGS, even to an empty
 # value, removes the rpath to the prebuilt library.

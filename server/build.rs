@@ -11,6 +11,12 @@ fn main() {
     if is("PROFILE", "debug") && is("TARGET", "x86_64-unknown-linux-gnu") {
         println!("cargo::rustc-link-arg=-no-pie");
     }
+    // `make measure` links the prebuilt RocksDB statically, and an archive does not name the libraries that it needs.
+    if is("ROCKSDB_STATIC", "1") && std::env::var_os("ROCKSDB_LIB_DIR").is_some() {
+        for library in ["snappy", "lz4", "zstd", ":libz.so.1"] {
+            println!("cargo::rustc-link-arg=-l{library}");
+        }
+    }
     // A path that is missing would count as changed every time.
     if let Some(folder) = ["../ui/dist", "../ui"]
         .into_iter()
