@@ -110,12 +110,20 @@ async fn unread_responses_leave_room_for_another_user() {
     const LARGE: &str = "SELECT repeat('x', 900000)";
     let node = TestNode::start_with(&[("KALAMDB_LIMITS_UNSENT_ANSWERS_BYTES", "8000000")]).await;
     node.create_user("bob", "user").await;
-    let mut lazy = Client::open(&node, "root").await;
-    for id in 0..40 {
-        let query = json!({"type": "query", "id": id.to_string(), "sql": LARGE});
-        lazy.send(query).await;
+    // The kernel buffers the first responses. A socket then holds at least one, and six fill the user's share.
+    let mut lazy = Vec::new();
+    for _ in 0..8 {
+        lazy.push(Client::open(&node, "root").await);
     }
-    while node.sql("root", LARGE).await["error"]["code"] != "RESULT_TOO_LARGE" {}
+    for id in 0_u32.. {
+        for client in &mut lazy {
+            let query = json!({"type": "query", "id": id.to_string(), "sql": LARGE});
+            client.send(query).await;
+        }
+        if node.sql("root", LARGE).await["error"]["code"] == "RESULT_TOO_LARGE" && id >= 10 {
+            break;
+        }
+    }
     node.sql_ok("bob", LARGE).await;
     drop(lazy);
     node.stop().await;
