@@ -5,9 +5,10 @@
 //! slice instead, as in lock escalation. Every other write holds its slice's lock in shared mode.
 //!
 //! A write can release its key locks as soon as its command is queued. The next owner then either waits for that
-//! command's result, or reads the row from a [`Preview`].
+//! command's result, or reads the row from a [`Preview`]. Both are costly, so an owner of other keys in the stripe
+//! usually does neither: see [`KeyBits`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::sync::Arc;
 
@@ -25,11 +26,17 @@ const SLICE_STRIPES: usize = 1_024;
 /// The number of keys in one slice from which the whole slice is locked.
 const ESCALATION_KEYS: usize = 1_024;
 
+/// A Bloom filter of keys in one stripe, with one bit per key. With eight writers of ten rows each, a third of the commits
+/// have a write that shares a stripe with a queued write, but no key.
+type KeyBits = u64;
+
+type StripeGuard = OwnedMutexGuard<Option<Box<QueuedWrite>>>;
+
 /// A guard that holds the locks of a set of keys.
 #[must_use]
 #[derive(Default)]
 pub struct KeyGuard {
-    keys: Vec<OwnedMutexGuard<Option<Box<QueuedWrite>>>>,
+    keys: Vec<(StripeGuard, KeyBits)>,
     shared_slices: Vec<OwnedRwLockReadGuard<()>>,
     whole_slices: Vec<OwnedRwLockWriteGuard<()>>,
     /// The locks that mark this guard's write as queued, after its key locks were released.
@@ -37,11 +44,20 @@ pub struct KeyGuard {
 }
 
 /// The writes of a key lock's previous owners, who have released the lock before their commits.
+#[derive(Default)]
 struct QueuedWrite {
-    /// Locked for reading by this write and by earlier ones of the key, until each has its result.
+    /// Includes the keys of all writes that have no result yet.
+    keys: KeyBits,
+    /// Locked for reading by this write and by earlier ones of the stripe, until each has its result.
     result: Arc<RwLock<()>>,
     /// Keeps the write's batch open until a waiting owner has asked for a preview.
     hold: parking_lot::Mutex<Option<BatchHold>>,
+}
+
+impl QueuedWrite {
+    fn may_write(&self, keys: KeyBits) -> bool {
+        self.keys & keys != 0 && self.result.try_write().is_err()
+    }
 }
 
 impl KeyGuard {
@@ -49,21 +65,26 @@ impl KeyGuard {
     /// the one that the command was evaluated on.
     pub fn release_keys(&mut self, preview: Option<&mut Preview>) {
         let hold = preview.and_then(|preview| preview.hold.take());
-        for mut key in self.keys.drain(..) {
+        for (mut key, bits) in self.keys.drain(..) {
             // One reference is that of `KeyLocks`, and one is the guard's.
             let has_waiters = Arc::strong_count(OwnedMutexGuard::mutex(&key)) > 2;
-            let result = key.take().map_or_else(Arc::default, |own| own.result);
+            let write: &mut QueuedWrite = key.get_or_insert_default();
+            if !write.may_write(KeyBits::MAX) {
+                write.keys = 0;
+            }
+            write.keys |= bits;
             self.queued
-                .extend(Arc::clone(&result).try_read_owned().ok());
-            let hold = hold.clone().filter(|_| has_waiters).into();
-            *key = Some(Box::new(QueuedWrite { result, hold }));
+                .extend(Arc::clone(&write.result).try_read_owned().ok());
+            *write.hold.get_mut() = hold.clone().filter(|_| has_waiters);
         }
     }
 
     /// Returns a preview with the queued writes of previous owners, or `None` if there are none or no preview has them.
     pub(super) async fn preview(&self, previews: &Previews) -> Option<Preview> {
-        let is_queued = |write: &QueuedWrite| write.result.try_write().is_err();
-        let preview = (self.previous_writes().any(is_queued)).then(|| previews.request());
+        let is_queued = self
+            .previous_writes()
+            .any(|(write, bits)| write.may_write(bits));
+        let preview = is_queued.then(|| previews.request());
         self.release_holds();
         preview?.await.ok()
     }
@@ -71,20 +92,24 @@ impl KeyGuard {
     /// Waits until the writes of previous owners have their results.
     pub async fn wait_for_previous_writes(&mut self) {
         self.release_holds();
-        for key in &mut self.keys {
-            if let Some(write) = &**key {
+        for (key, bits) in &mut self.keys {
+            if let Some(write) = &mut **key
+                && write.may_write(*bits)
+            {
                 drop(write.result.write().await);
+                write.keys = 0;
             }
-            **key = None;
         }
     }
 
-    fn previous_writes(&self) -> impl Iterator<Item = &QueuedWrite> {
-        self.keys.iter().filter_map(|key| key.as_deref())
+    fn previous_writes(&self) -> impl Iterator<Item = (&QueuedWrite, KeyBits)> {
+        self.keys
+            .iter()
+            .filter_map(|(key, bits)| Some((key.as_deref()?, *bits)))
     }
 
     fn release_holds(&self) {
-        for write in self.previous_writes() {
+        for (write, _) in self.previous_writes() {
             *write.hold.lock() = None;
         }
     }
@@ -108,9 +133,7 @@ impl KeyLocks {
         self.slices[stripe(slice.prefix(), SLICE_STRIPES)]
             .try_read()
             .is_err()
-            || self.keys[stripe((slice.prefix(), key), KEY_STRIPES)]
-                .try_lock()
-                .is_err()
+            || self.keys[key_stripe(slice, key).0].try_lock().is_err()
     }
 
     /// Locks first the slices and then the keys, each in ascending stripe order, so that two statements cannot deadlock.
@@ -118,24 +141,26 @@ impl KeyLocks {
         &self,
         keys: impl IntoIterator<Item = (&'a Slice, &'a RowKey)>,
     ) -> KeyGuard {
-        let mut by_slice = BTreeMap::<usize, Vec<usize>>::new();
+        let mut by_slice = BTreeMap::<usize, Vec<(usize, KeyBits)>>::new();
         for (slice, key) in keys {
             let stripes = by_slice
                 .entry(stripe(slice.prefix(), SLICE_STRIPES))
                 .or_default();
-            stripes.push(stripe((slice.prefix(), key), KEY_STRIPES));
+            stripes.push(key_stripe(slice, key));
         }
-        let (mut guard, mut wanted) = (KeyGuard::default(), BTreeSet::<usize>::new());
+        let (mut guard, mut wanted) = (KeyGuard::default(), BTreeMap::<usize, KeyBits>::new());
         for (slice, stripes) in by_slice {
             let lock = Arc::clone(&self.slices[slice]);
             if stripes.len() >= ESCALATION_KEYS {
                 guard.whole_slices.push(lock.write_owned().await);
             } else {
                 guard.shared_slices.push(lock.read_owned().await);
-                wanted.extend(stripes);
+                for (stripe, bit) in stripes {
+                    *wanted.entry(stripe).or_default() |= bit;
+                }
             }
         }
-        for stripe in wanted {
+        for (stripe, bits) in wanted {
             let lock = &self.keys[stripe];
             let key = match Arc::clone(lock).try_lock_owned() {
                 Ok(key) => key,
@@ -145,10 +170,15 @@ impl KeyLocks {
                     Arc::clone(lock).lock_owned().await
                 }
             };
-            guard.keys.push(key);
+            guard.keys.push((key, bits));
         }
         guard
     }
+}
+
+fn key_stripe(slice: &Slice, key: &RowKey) -> (usize, KeyBits) {
+    let hash = stripe((slice.prefix(), key), KEY_STRIPES * KeyBits::BITS as usize);
+    (hash % KEY_STRIPES, 1 << (hash / KEY_STRIPES))
 }
 
 #[expect(
@@ -190,6 +220,30 @@ mod tests {
                 .spawn(async move { drop(locks.lock(keys.iter().map(|key| (&slice, key))).await) });
         }
         tasks.join_all().await;
+    }
+
+    #[test]
+    fn a_queued_write_delays_its_key_but_not_its_whole_stripe() {
+        let locks = KeyLocks::new();
+        let slice = Slice::new(TableNumber(1), &Scope::Shared);
+        let mut keys = (0..1_000_000_u32).map(|n| RowKey(n.to_be_bytes().to_vec()));
+        let first = keys.next().unwrap();
+        let (stripe, bit) = key_stripe(&slice, &first);
+        let second = keys.find(|key| {
+            let own = key_stripe(&slice, key);
+            own.0 == stripe && own.1 != bit
+        });
+        let second = second.unwrap();
+        let try_queue = |key: &RowKey| {
+            let mut guard = locks.lock([(&slice, key)]).now_or_never().unwrap();
+            guard.wait_for_previous_writes().now_or_never()?;
+            guard.release_keys(None);
+            Some(guard)
+        };
+        for _ in 0..2 {
+            let _queued = [try_queue(&first).unwrap(), try_queue(&second).unwrap()];
+            assert!(try_queue(&first).is_none() && try_queue(&second).is_none());
+        }
     }
 
     #[test]
