@@ -4,16 +4,13 @@
 //! fetched only by their sequence numbers, such as the results of a search. A row version never changes, so no commit
 //! writes to that space.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use kalam_range_cache::{KeySpace, RangeCache, SpaceWrites, Writes};
 
 use crate::key_encoding::{self, Slice};
-
-/// The written keys of a batch. `None` marks a deleted key.
-type WrittenKeys = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+use crate::write_batch::Entries;
 
 /// The row cache and its counters.
 pub(crate) struct RowCache {
@@ -48,7 +45,7 @@ impl RowCache {
     /// Runs a commit that writes `keys`, and that may change anything in the ranges `dropped`.
     pub fn commit<E>(
         &self,
-        keys: &WrittenKeys,
+        keys: &Entries,
         dropped: &[Range<Vec<u8>>],
         sequence: impl Fn() -> u64,
         write: impl FnOnce() -> Result<(), E>,
@@ -99,9 +96,9 @@ impl RowCache {
 }
 
 /// Returns one range for each key space, which contains the written keys of that space.
-pub(crate) fn spans_of(keys: &WrittenKeys) -> Vec<Range<Vec<u8>>> {
+pub(crate) fn spans_of(keys: &Entries) -> Vec<Range<Vec<u8>>> {
     let mut spans: Vec<Range<&Vec<u8>>> = Vec::new();
-    for key in keys.keys() {
+    for (key, _) in keys.iter() {
         match spans.last_mut() {
             Some(span) if prefix_of(span.start) == prefix_of(key) => span.end = key,
             _ => spans.push(key..key),

@@ -4,18 +4,20 @@
 //! of the commands before it.
 
 mod conflicts;
+mod entries;
 mod preview;
 mod unused_keys;
 
 use std::collections::BTreeMap;
-use std::ops::{Bound, ControlFlow, Range};
+use std::ops::{ControlFlow, Range};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, LazyLock, PoisonError};
 
 use kalam_model::Feature;
 use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
 
 pub use conflicts::{ReadSet, WrittenKeys};
+pub(crate) use entries::Entries;
 
 use crate::db::erasure::stale_ranges::{StaleWrites, Write};
 use crate::db::reclaim::garbage::{
@@ -39,6 +41,9 @@ const SINGLE_DELETES_BYTES_MAX: usize = 256 << 10;
 
 /// The initial capacity of an encoded commit. It is enough for a typical row, with its key.
 const SMALL_COMMIT_BYTES: usize = 512;
+
+/// The options of point reads. `get_cf` would allocate them for each read.
+static READ_OPTIONS: LazyLock<ReadOptions> = LazyLock::new(ReadOptions::default);
 
 /// The choice of whether a commit waits for an fsync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,8 +95,7 @@ pub struct RawWrite {
 /// The uncommitted writes to one column family.
 #[derive(Default)]
 struct Overlay {
-    /// The written keys. `None` marks a deleted key.
-    entries: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    entries: Entries,
     /// The deleted ranges. They hide keys in the database, but not `entries`, which are newer.
     deleted: Vec<Range<Vec<u8>>>,
 }
@@ -174,7 +178,7 @@ impl Batch {
                     key,
                     previous,
                 } => {
-                    let entries = &mut self.overlays[family as usize].entries;
+                    let entries = self.overlays[family as usize].entries.make_tree();
                     match previous {
                         Some(entry) => entries.insert(key, entry),
                         None => entries.remove(&key),
@@ -186,7 +190,7 @@ impl Batch {
                 } => {
                     let overlay = &mut self.overlays[family as usize];
                     overlay.deleted.pop();
-                    overlay.entries.append(&mut removed);
+                    overlay.entries.make_tree().append(&mut removed);
                 }
             }
         }
@@ -225,8 +229,9 @@ impl Batch {
         }
         self.may_change_cached_records |= family == Family::Meta;
         let overlay = &mut self.overlays[family as usize];
-        let mut removed = overlay.entries.split_off(&range.start);
-        overlay.entries.append(&mut removed.split_off(&range.end));
+        let entries = overlay.entries.make_tree();
+        let mut removed = entries.split_off(&range.start);
+        entries.append(&mut removed.split_off(&range.end));
         overlay.deleted.push(range);
         if let Some(undo) = &mut self.undo {
             undo.push(Undo::Range { family, removed });
@@ -342,7 +347,7 @@ impl Batch {
                 writes.delete_range_cf(handle, &range.start, &range.end);
                 (self.stale).record(family, Write::RangeDelete, &range.start, &range.end);
             }
-            for (key, entry) in &overlay.entries {
+            for (key, entry) in overlay.entries.iter() {
                 match entry {
                     Some(value) => writes.put_cf(handle, key, value),
                     None => writes.delete_cf(handle, key),
@@ -416,7 +421,7 @@ impl Batch {
         spans
     }
 
-    const fn written_keys(&self) -> &BTreeMap<Vec<u8>, Option<Vec<u8>>> {
+    const fn written_keys(&self) -> &Entries {
         &self.overlays[Family::Keys as usize].entries
     }
 
@@ -432,8 +437,8 @@ impl Batch {
     /// becomes one write per stored key.
     pub fn into_raw_writes(self) -> Result<Vec<RawWrite>, Error> {
         let (stored, mut writes) = (Self::new(self.inner), Vec::new());
-        for (family, overlay) in Family::all(true).zip(self.overlays) {
-            let mut entries = overlay.entries;
+        for (family, mut overlay) in Family::all(true).zip(self.overlays) {
+            let mut entries = std::mem::take(overlay.entries.make_tree());
             for range in overlay.deleted {
                 stored.scan(family, &range.start..&range.end, &mut |key, _| {
                     entries.entry(key.to_vec()).or_default();
@@ -516,7 +521,7 @@ impl Reader for Batch {
         }
         self.inner
             .database
-            .get_cf(self.inner.family(family), key)
+            .get_cf_opt(self.inner.family(family), key, &READ_OPTIONS)
             .map_err(Error::Read)
     }
 
@@ -536,8 +541,7 @@ impl Reader for Batch {
             reads.add_range(family, range.start.to_vec()..range.end.to_vec());
         }
         let overlay = &self.overlays[family as usize];
-        let bounds = (Bound::Included(range.start), Bound::Excluded(range.end));
-        let mut pending = overlay.entries.range::<[u8], _>(bounds).peekable();
+        let mut pending = overlay.entries.range(range.clone()).peekable();
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(range.end);
         let mut stored = self

@@ -37,7 +37,8 @@ pub struct ReadSet {
 
 impl ReadSet {
     fn new(mut ranges: Vec<KeyRange>) -> Self {
-        ranges.sort_unstable_by(|a, b| (a.0, &a.1.start).cmp(&(b.0, &b.1.start)));
+        // The reads of a bulk write are a few ascending runs, which the stable sort only has to merge.
+        ranges.sort_by(|a, b| (a.0, &a.1.start).cmp(&(b.0, &b.1.start)));
         ranges.dedup_by(|later, earlier| {
             let overlaps = later.0 == earlier.0 && later.1.start <= earlier.1.end;
             if overlaps && later.1.end > earlier.1.end {
@@ -68,7 +69,7 @@ impl WrittenKeys {
     pub fn add(&mut self, batch: &Batch) {
         for family in batch.touched() {
             let overlay = &batch.overlays[family as usize];
-            let keys = overlay.entries.keys().map(|key| range_of(key));
+            let keys = overlay.entries.iter().map(|(key, _)| range_of(key));
             let ranges = keys.chain(overlay.deleted.iter().cloned());
             self.0.extend(ranges.map(|range| (family, range)));
         }

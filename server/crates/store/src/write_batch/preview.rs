@@ -20,7 +20,7 @@ impl Batch {
         if self.preview.is_none() {
             let mut preview = Snapshot::new(Arc::clone(&self.inner));
             for family in self.touched() {
-                for (key, value) in &self.overlays[family as usize].entries {
+                for (key, value) in self.overlays[family as usize].entries.iter() {
                     preview.set_previewed(family, key, value.as_deref());
                 }
             }
