@@ -220,10 +220,38 @@ pub struct WriteResult {
 }
 
 impl WriteResult {
+    /// Encodes results for storage. They are arrays if possible, because field names would take 27 bytes per column. Every
+    /// release decodes a struct from an array too, so the order of the fields here and in [`Field`] is part of the format.
     pub fn encode_all(results: &[Self]) -> Vec<u8> {
         let mut bytes = vec![FORMAT_VERSION];
-        serde_json::to_writer(&mut bytes, results).expect("a result is always valid JSON");
+        let arrays: Option<Vec<_>> = results.iter().map(Self::to_array).collect();
+        let written = match arrays {
+            Some(arrays) => serde_json::to_writer(&mut bytes, &arrays),
+            None => serde_json::to_writer(&mut bytes, results),
+        };
+        written.expect("a result is always valid JSON");
         bytes
+    }
+
+    /// Returns `None` if the result needs a field that the first release lacks, because only named fields can be skipped.
+    fn to_array(&self) -> Option<impl Serialize> {
+        let Self {
+            message,
+            row_count,
+            as_user,
+            schema,
+            rows,
+            holes,
+            notices,
+        } = self;
+        if !notices.is_empty() || schema.iter().any(|own| own.declared.is_some()) {
+            return None;
+        }
+        let columns = schema
+            .iter()
+            .map(|own| (&own.name, own.data_type, own.index, &own.flags));
+        let columns = Vec::from_iter(columns);
+        Some((message, row_count, as_user, columns, rows, holes))
     }
 
     /// Decodes the results that a command stored.
@@ -288,6 +316,21 @@ fn fill(rows: String, holes: &[Option<u64>], first_seq: SeqId) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn i11_a_response_is_decoded_from_objects_and_from_arrays() {
+        let stored = |json: &str| format!("\x01{json}").into_bytes();
+        let objects = r#"[{"message":"m","row_count":1,"as_user":"ann","rows":"[7]","holes":[2],
+            "schema":[{"name":"id","data_type":"Int","index":0,"flags":["pk"]}]}]"#;
+        let arrays = stored(r#"[["m",1,"ann",[["id","Int",0,["pk"]]],"[7]",[2]]]"#);
+        let mut results = WriteResult::decode_all(&stored(objects)).unwrap();
+        assert_eq!(WriteResult::encode_all(&results), arrays);
+        assert_eq!(WriteResult::decode_all(&arrays).unwrap(), results);
+        let notice = r#"[{"severity":"warning","message":"w"}]"#;
+        results[0].notices = serde_json::from_str(notice).unwrap();
+        let with_notice = WriteResult::encode_all(&results);
+        assert_eq!(WriteResult::decode_all(&with_notice).unwrap(), results);
+    }
 
     #[test]
     fn placeholders_are_filled_in_order() {
