@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{BOARD, board, ids, post, prepared_with};
-use crate::harness::{TestNode, poll_pause};
+use crate::harness::{TestNode, eventually, poll_pause};
 use crate::ws::raw_client::{CONTINUATION, Frame, PING, PONG, RawSocket, Received, TEXT};
 use crate::ws::test_client::Client;
 use crate::ws::wait_for_metric;
@@ -348,20 +348,29 @@ async fn unread_responses_are_bounded() {
         assert!(code.is_null() || code == "RESULT_TOO_LARGE", "{code}");
         code.is_null()
     };
-    let mut lazy = Client::open(&node, "root").await;
-    // The server stops reading a socket whose first response is not read, so a later query might never run.
-    let query = |id: usize| json!({"type": "query", "id": id.to_string(), "sql": LARGE});
-    lazy.send_together((0..QUERIES).map(query)).await;
-    while large_query_succeeds().await {}
-    node.sql_ok("root", "SELECT repeat('x', 10000)").await;
-    let mut responded = 0;
-    for _ in 0..QUERIES {
-        let response = lazy.next_where(|it| it["type"] == "query_result").await;
-        match response["error"]["code"].as_str() {
-            None => responded += 1,
-            Some(code) => assert_eq!(code, "RESULT_TOO_LARGE"),
+    // The kernel's buffers can take responses after the last query was rejected. That leaves room in the budget for
+    // good, so the attempt is repeated.
+    let responded = eventually("a full budget", async || {
+        let mut lazy = Client::open(&node, "root").await;
+        // The server stops reading a socket whose first response is not read, so a later query might never run.
+        let query = |id: usize| json!({"type": "query", "id": id.to_string(), "sql": LARGE});
+        lazy.send_together((0..QUERIES).map(query)).await;
+        let mut probes = 0;
+        while probes < QUERIES && large_query_succeeds().await {
+            probes += 1;
         }
-    }
+        node.sql_ok("root", "SELECT repeat('x', 10000)").await;
+        let mut responded = 0;
+        for _ in 0..QUERIES {
+            let response = lazy.next_where(|it| it["type"] == "query_result").await;
+            match response["error"]["code"].as_str() {
+                None => responded += 1,
+                Some(code) => assert_eq!(code, "RESULT_TOO_LARGE"),
+            }
+        }
+        (probes < QUERIES).then_some(responded)
+    })
+    .await;
     assert!((6..QUERIES).contains(&responded), "{responded}");
     while !large_query_succeeds().await {}
     node.stop().await;
