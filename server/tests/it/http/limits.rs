@@ -307,7 +307,12 @@ async fn expensive_rankings_are_stopped_and_leave_the_server_responsive() {
 #[ignore = "slow"]
 async fn i13_a_stream_that_times_out_is_aborted() {
     let node = TestNode::start_with(&[("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "1000")]).await;
-    let body = json!({"sql": "SELECT value FROM generate_series(1, 1000000000000)"});
+    // Only the wait for rows counts towards the timeout, so a query that stays ahead of its reader would not time out.
+    let sql =
+        "SELECT value FROM generate_series(1, 1000000000000) WHERE value < 20000 OR value % 7 = 9";
+    let body = json!({"sql": sql});
+    // The first plan starts the planner, which can use up the timeout on a busy machine.
+    node.sql("root", &format!("EXPLAIN {sql}")).await;
     for accept in [
         "application/x-ndjson",
         "application/vnd.apache.arrow.stream",
