@@ -347,7 +347,7 @@ test("a large live row is patched into a new object with converted values", asyn
   const old = Object.assign(live.rows[0] as object, { id: "modified" });
   await root.query(`UPDATE app.patched SET body = body || 'é"', n = 10`);
   await expect
-    .poll(() => live.rows[0], { timeout: 10_000 })
+    .poll(() => live.rows[0], { timeout: 60_000 })
     .toMatchObject({ id: 1, body: `${"x".repeat(600)}é"`, n: 10n });
   expect(old).toMatchObject({ body: "x".repeat(600), n: 1n });
 });

@@ -110,9 +110,14 @@ async fn wait_for_queries(db: &Db, count: usize) -> Vec<String> {
 /// Waits until one query is running, and gives it time to reach its long loop. The test passes even if the query has
 /// not reached the loop.
 async fn running(db: &Db) -> String {
-    let id = wait_for_queries(db, 1).await.remove(0);
-    tokio::time::sleep(Duration::from_millis(400)).await;
-    id
+    loop {
+        let mut ids = wait_for_queries(db, 1).await;
+        tokio::time::sleep(Duration::from_millis(400)).await;
+        // Planning can be listed under other ids.
+        if wait_for_queries(db, 1).await == ids {
+            return ids.remove(0);
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
