@@ -23,10 +23,7 @@ const SCRIPTS: [&str; 5] = [
 const WORDS: [&str; 6] = ["a", "A", "b", "B", "Ab", "aB"];
 
 fn sections(name: &str) -> [Vec<String>; 5] {
-    let path = format!(
-        "{}/tests/it/postgres/application_forms/{name}.sql",
-        env!("CARGO_MANIFEST_DIR")
-    );
+    let path = crate::package_dir().join(format!("tests/it/postgres/application_forms/{name}.sql"));
     let script = format!("\n{}", std::fs::read_to_string(path).unwrap());
     Vec::from_iter(
         script
@@ -56,10 +53,18 @@ async fn dump(node: &TestNode) -> Vec<String> {
         .collect()
 }
 
-async fn compare(name: &str, nodes: &[TestNode], table_type: &str, seed: u64) {
+async fn compare(
+    server: &mut PostgresServer,
+    name: &str,
+    nodes: &[TestNode],
+    table_type: &str,
+    seed: u64,
+) {
     let [schema, rejected, random, state, compared] = sections(name);
-    let (mut server, node) = (PostgresServer::spawn(), &nodes[nodes.len() - 1]);
+    let node = &nodes[nodes.len() - 1];
     let (postgres, kalam) = (server.connect(ROOT).await, super::connect(node, ROOT).await);
+    let reset = "DROP SCHEMA public CASCADE; CREATE SCHEMA public";
+    postgres.batch_execute(reset).await.unwrap();
     kalam
         .batch_execute(&format!("SET kalam.table_type = '{table_type}'"))
         .await
@@ -115,16 +120,19 @@ async fn compare(name: &str, nodes: &[TestNode], table_type: &str, seed: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_forms_match_postgres() {
+    let mut server = PostgresServer::spawn();
     for name in SCRIPTS {
-        compare(name, &[TestNode::start().await], "shared", 1).await;
+        compare(&mut server, name, &[TestNode::start().await], "shared", 1).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_forms_match_postgres_through_the_planner() {
+    let mut server = PostgresServer::spawn();
     for name in SCRIPTS {
         compare(
+            &mut server,
             name,
             &[TestNode::start_with(&[("KALAMDB_LIMITS_DIRECT_ROWS_MAX", "0")]).await],
             "user",
@@ -137,8 +145,10 @@ async fn the_forms_match_postgres_through_the_planner() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn the_forms_match_postgres_in_a_split_cluster() {
+    let mut server = PostgresServer::spawn();
     for name in SCRIPTS {
         compare(
+            &mut server,
             name,
             &TestNode::start_cluster(&[("KALAMDB_CLUSTER_INITIAL_GROUPS", "1")]).await,
             "user",
