@@ -132,6 +132,10 @@ fn check(env: &StatementEnv<'_>, change: Change<'_>) -> Result<(), Error> {
             &lookup,
         )
     };
+    // Only writes can violate a rule, and the search for callers compiles every routine.
+    if new_routine.is_some_and(|def| access_of(&def.id).writes.is_empty()) {
+        return Ok(());
+    }
     // An earlier violation must not block the statements that repair another one.
     let is_affected = |access: &Access| match change {
         Change::Routine(def, _) => access.routines.contains(&def.id),
