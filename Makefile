@@ -23,14 +23,13 @@ $(SETUP) setup-image: setup-%:
 # A failed build must not leave a target that looks up to date.
 .DELETE_ON_ERROR:
 
-# The npm package takes a minute to build, so it is rebuilt only when its sources change. LINK stands for all its files.
+# The npm package takes minutes to build, so it is rebuilt only when its sources change. LINK stands for all its files.
 LINK := link-ts/dist/wasm/kalam_link_wasm_bg.wasm
 LINK_SOURCES := Cargo.toml Cargo.lock rust-toolchain.toml package-lock.json LICENSE link-core/Cargo.toml link-wasm/Cargo.toml \
-	link-ts/build.mjs link-ts/order-functions.mjs link-ts/package.json link-ts/tsconfig.json $(shell find link-ts/src link-wasm/src link-wasm/link-npm link-core/src)
+	scripts/setup.sh link-ts/build.mjs link-ts/order-functions.mjs link-ts/package.json link-ts/tsconfig.json $(shell find link-ts/src link-wasm/src link-wasm/link-npm link-core/src)
 
 $(LINK): $(LINK_SOURCES) | setup-ui
-	@echo "Building the JavaScript client and its WebAssembly module."
-	@npm run --silent --workspace kalam-link build
+	@node link-ts/cached-build.mjs $^
 
 # The server embeds the Admin UI. The UI is rebuilt only when its sources change, because that recompiles the server.
 UI_SOURCES := $(LINK) ui/index.html ui/vite.config.ts $(shell find ui/src)
