@@ -44,15 +44,18 @@ impl Store {
         // Deletes the write-ahead log.
         self.run_compactions(|| self.flush())?;
 
-        let mut spans = self.used_ranges_of(users.iter())?;
+        let own = self.own_ranges_of(users)?;
+        let mut spans = self.shared_ranges_of(users)?;
         spans.extend(ranges_of_slots(slots));
-        if !spans.is_empty() {
+        if !own.is_empty() || !spans.is_empty() {
             self.inner.row_cache.clear();
             self.inner.search_cache.clear();
         }
         spans.extend(stale.values().map(|(span, _)| span.clone()));
-        for span in self.merge_neighbours(spans)? {
-            self.compact_span(&span)?;
+        // The users' own ranges are not merged. RocksDB skips those that an earlier compaction has emptied. A merged range has
+        // other users' writes, so it would cause a flush, whose file overlaps every other file of the family.
+        for span in self.merge_neighbours(spans)?.iter().chain(&own) {
+            self.compact_span(span)?;
         }
         self.inner.stale_ranges.remove(&stale, oldest);
 

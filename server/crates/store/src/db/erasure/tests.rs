@@ -62,7 +62,7 @@ fn has_secret(dir: &Path) -> bool {
 }
 
 #[test]
-fn erasing_a_user_without_data_rewrites_no_data_file() {
+fn an_erasure_rewrites_no_file_that_has_only_other_users_data() {
     let dir = tempfile::tempdir().unwrap();
     let store = populated(dir.path());
     let large_files = || {
@@ -76,6 +76,22 @@ fn erasing_a_user_without_data_rewrites_no_data_file() {
     let before = large_files();
     assert_eq!(before.len(), 3);
     erase(&store, "alice");
+    assert_eq!(large_files(), before);
+
+    // Bob's keys are between those of two erased users.
+    let mut names = Vec::from_iter((0..1_000).map(|number| format!("user{number}")));
+    names.sort_by_cached_key(|name| slice(name).prefix().to_vec());
+    let mut users = BTreeSet::new();
+    for name in [&names[0], &names[999]] {
+        let key = joined(slice(name).prefix(), SECRET);
+        change(&store, |batch| batch.delete(Family::Keys, key));
+        users.insert(user(name));
+    }
+    assert!(has_secret(dir.path()));
+    store
+        .erase_deleted(&users, &BTreeSet::new(), Timestamp(0))
+        .unwrap();
+    assert!(!has_secret(dir.path()));
     assert_eq!(large_files(), before);
 }
 

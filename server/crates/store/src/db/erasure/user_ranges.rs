@@ -15,15 +15,11 @@ use crate::system_records::{COUNTERS, SEGMENTS, TABLE_COUNTER};
 use crate::topic::{TOPIC_COUNTER, USER_OFFSETS};
 
 impl Store {
-    /// Dropped tables, indexes and topics are included, because their numbers are never reused.
-    pub(super) fn used_ranges_of<'a>(
-        &self,
-        users: impl Iterator<Item = &'a UserId>,
-    ) -> Result<Vec<KeySpan>, Error> {
-        let (tables, topics) = (self.numbers(TABLE_COUNTER)?, self.numbers(TOPIC_COUNTER)?);
+    /// Returns the used ranges that the users share with other users.
+    pub(super) fn shared_ranges_of(&self, users: &BTreeSet<UserId>) -> Result<Vec<KeySpan>, Error> {
         let (has_range_deletes, mut used) = (self.has_range_deletes(Family::Keys)?, Vec::new());
         for user in users {
-            let (scope, slot) = (Scope::User(user.clone()), Slot::of_user(user).0);
+            let slot = Slot::of_user(user).0;
             let slot = key_encoding::slot_range(&[], &(slot..slot + 1));
             // A range delete starts at a stored key, and can outlive that key.
             used.extend(
@@ -31,6 +27,17 @@ impl Store {
             );
             // In `stream`, the time bucket precedes the user.
             used.extend(self.if_used(Family::Stream, slot)?);
+        }
+        Ok(used)
+    }
+
+    /// Returns the used ranges that belong to a single user. Dropped tables, indexes and topics are included, because their
+    /// numbers are never reused.
+    pub(super) fn own_ranges_of(&self, users: &BTreeSet<UserId>) -> Result<Vec<KeySpan>, Error> {
+        let (tables, topics) = (self.numbers(TABLE_COUNTER)?, self.numbers(TOPIC_COUNTER)?);
+        let mut used = Vec::new();
+        for user in users {
+            let scope = Scope::User(user.clone());
             let slices = (tables.clone()).map(|number| Slice::new(TableNumber(number), &scope));
             let rows = slices.flat_map(|slice| prefixes_of(&slice));
             let offsets = (topics.clone())
