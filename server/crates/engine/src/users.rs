@@ -42,8 +42,9 @@ pub const ROOT: &str = "root";
 /// The number of attempts to update an account that is being changed concurrently.
 const CHANGE_TRIES_MAX: u32 = 8;
 
-/// The number of last-seen times per command. Other writes can commit between two commands.
-const LAST_SEEN_PER_COMMAND: usize = 1_000;
+/// The number of last-seen times per command. Each costs the writer thread a read that may go to the disk, and
+/// other writes can commit only between two commands.
+const LAST_SEEN_PER_COMMAND: usize = 100;
 
 /// The sign-in method of a new account. Its `Debug` output hides the password.
 #[derive(Clone)]
