@@ -1,7 +1,9 @@
 //! A WebSocket client that runs statements as `query` messages.
 
+use std::os::fd::AsRawFd as _;
+
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 
 use crate::Failure;
 use crate::row_marker::{find, leading_number};
@@ -36,7 +38,7 @@ impl Socket {
         authorization: &str,
         options: &str,
     ) -> Result<Self, Failure> {
-        let stream = TcpStream::connect(("127.0.0.1", port)).await?;
+        let stream = dial(port).await?;
         stream.set_nodelay(true)?;
         let mut socket = Self {
             stream,
@@ -149,4 +151,24 @@ impl Socket {
             _ => Ok(()),
         }
     }
+}
+
+/// Connects from any free port. Linux tries all even ports first unless the socket has its own range, which takes over a
+/// millisecond once 14,000 sockets are open.
+async fn dial(port: u16) -> std::io::Result<TcpStream> {
+    const IP_LOCAL_PORT_RANGE: libc::c_int = 51;
+    // The high half is the upper bound. The system's range still applies.
+    let (socket, range) = (TcpSocket::new_v4()?, 0xffff_0000_u32);
+    // SAFETY: the descriptor is open, and the pointer is valid for the given length. An older kernel rejects the option,
+    // which only costs time.
+    unsafe {
+        libc::setsockopt(
+            socket.as_raw_fd(),
+            libc::IPPROTO_IP,
+            IP_LOCAL_PORT_RANGE,
+            (&raw const range).cast(),
+            size_of::<u32>() as libc::socklen_t,
+        );
+    }
+    socket.connect(([127, 0, 0, 1], port).into()).await
 }

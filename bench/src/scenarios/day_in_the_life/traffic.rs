@@ -18,7 +18,8 @@ use crate::http_client::{Client, body};
 use crate::row_marker::{Marker, TEXT, now_ns};
 
 /// The number of connections for messages, and for answers. Each user's writes use one connection, which keeps them in order.
-const WRITERS: usize = 32;
+/// A connection falls behind its schedule if responses take longer than its interval, which is 256 ms for messages by default.
+const WRITERS: usize = 256;
 const STREAMERS: usize = 8;
 
 /// The number of messages for each append to an answer, for each read, and for each guest.
