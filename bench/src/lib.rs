@@ -95,7 +95,7 @@ pub fn main() -> ExitCode {
 
 async fn dispatch(action: Action, shell: Option<PathBuf>) -> Result<ExitCode, Failure> {
     match action {
-        Action::Run(run) => return measure(run, shell).await,
+        Action::Run(run) => return measure(*run, shell).await,
         Action::List => print(&list())?,
         Action::Compare { before, after } => {
             let (text, worse) =
@@ -159,6 +159,8 @@ async fn measure(run: Run, shell: Option<PathBuf>) -> Result<ExitCode, Failure> 
         peers: Vec::with_capacity(run.peer.len()),
         etcd: run.etcd,
         without: run.without,
+        minutes: run.minutes,
+        history: run.history,
         recorder: Recorder::default(),
     };
     // These scenarios run last, so fail now instead of after all the others.

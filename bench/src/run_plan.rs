@@ -38,6 +38,10 @@ pub struct RunPlan {
     pub etcd: Option<PathBuf>,
     /// The activity that X2 leaves out.
     pub without: Option<Activity>,
+    /// The duration of X2, if it does not follow from `duration`.
+    pub minutes: Option<u32>,
+    /// The directory that keeps X2's initial data between runs.
+    pub history: Option<PathBuf>,
     pub recorder: Recorder,
 }
 

@@ -87,7 +87,10 @@ impl Scale {
             .unless_trial(plan.rows as usize, online * 5)
             .max(online);
         let subscriptions = accounts.div_ceil(online).min(plan.subscriptions).max(2);
-        let duration = plan.duration * plan.unless_trial(DURATION_FACTOR, 3);
+        let duration = match plan.minutes {
+            Some(minutes) => Duration::from_secs(60 * u64::from(minutes)),
+            None => plan.duration * plan.unless_trial(DURATION_FACTOR, 3),
+        };
         Self {
             accounts,
             online,
@@ -117,15 +120,12 @@ struct Sample {
 pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
     let scale = Scale::of(plan);
     let (directory, backups) = (plan.data_directory()?, plan.data_directory()?);
-    let start_server = |durability| {
-        ServerProcess::start_with(&plan.server, directory.path(), durability, &SETTINGS)
-    };
-    {
-        let server = start_server("relaxed").await?;
-        load_history::run(Client::sign_in(server.port).await?, server.port, scale).await?;
-    }
-    let server = start_server(&plan.durability).await?;
+    load_history::run(plan, directory.path(), scale).await?;
+    let server =
+        ServerProcess::start_with(&plan.server, directory.path(), &plan.durability, &SETTINGS)
+            .await?;
     let mut root = Client::sign_in(server.port).await?;
+    load_history::leave_out_activity(&mut root, scale).await?;
     let accounts = Accounts::from_root(&root)?;
     let deliveries = Arc::new(Deliveries::new()?);
     let (memory_before, started) = (server.memory_mib()?, Instant::now());

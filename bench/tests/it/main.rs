@@ -94,13 +94,19 @@ fn every_selected_scenario_runs_and_is_reported() {
 #[ignore = "slow"]
 fn a_short_day_delivers_every_write_and_plots_its_samples() {
     let sandbox = Sandbox::new();
-    let page = sandbox.path("day.html");
+    let (page, history) = (sandbox.path("day.html"), sandbox.path("history"));
     let report = report(
         &sandbox,
         &["X2"],
-        &["--html", page.to_str().unwrap()],
+        &[
+            "--html",
+            page.to_str().unwrap(),
+            "--history",
+            history.to_str().unwrap(),
+        ],
         "day.json",
     );
+    assert_eq!(std::fs::read_dir(history).unwrap().count(), 1);
     let day = &report["measurements"][1];
     // Six seconds of 50 messages and 10 appends each.
     assert_eq!(day["operations"], 360);

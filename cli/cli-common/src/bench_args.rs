@@ -35,7 +35,7 @@ pub struct Args {
 #[derive(Subcommand, Debug)]
 pub enum Action {
     /// Run benchmark scenarios
-    Run(Run),
+    Run(Box<Run>),
     /// List the scenarios and their performance targets
     List,
     /// Compare two reports
@@ -98,6 +98,12 @@ pub struct Run {
     /// Leave an activity out of X2
     #[arg(long, value_enum, value_name = "NAME")]
     pub without: Option<Activity>,
+    /// Duration of X2 [default: 240 times --seconds]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub minutes: Option<u32>,
+    /// Keep X2's initial data in this directory, and reuse it
+    #[arg(long, value_name = "DIR")]
+    pub history: Option<PathBuf>,
     /// Save the report as JSON
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,

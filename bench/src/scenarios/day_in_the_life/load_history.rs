@@ -1,16 +1,20 @@
 //! Creates the tables and the accounts of X2, and the messages that they have before the run.
 
 use std::ops::Range;
+use std::path::Path;
+use std::{fs, io};
 
 use futures::future::try_join_all;
 use kalam_cli_common::bench_args::Activity;
 use serde_json::json;
 
-use super::Scale;
+use super::{SETTINGS, Scale};
 use crate::Failure;
 use crate::create_accounts::Accounts;
 use crate::http_client::{Client, body};
 use crate::row_marker::TEXT;
+use crate::run_plan::RunPlan;
+use crate::server_process::ServerProcess;
 
 /// The flush policy's number of hot rows. Users start with different numbers, so that flushes are spread over the run.
 const FLUSH_ROWS: usize = 100;
@@ -25,16 +29,57 @@ const OFFLINE_ROWS: usize = 2;
 /// The number of concurrent requests, which share their fsyncs.
 const CONNECTIONS: usize = 64;
 
-pub(super) async fn run(mut root: Client, port: u16, scale: Scale) -> Result<(), Failure> {
-    let flush_rows = if scale.includes(Activity::Flushes) {
-        FLUSH_ROWS
-    } else {
-        UNREACHED_FLUSH_ROWS
+/// Fills a data directory. With `--history`, the data is loaded only once for each scale.
+pub(super) async fn run(plan: &RunPlan, directory: &Path, scale: Scale) -> Result<(), Failure> {
+    let Some(history) = &plan.history else {
+        return load(plan, directory, scale).await;
     };
+    let saved = history.join(format!(
+        "{}-{}-{}",
+        scale.accounts, scale.online, scale.conversations
+    ));
+    if !saved.try_exists()? {
+        fs::create_dir_all(history)?;
+        let unfinished = tempfile::tempdir_in(history)?;
+        load(plan, unfinished.path(), scale).await?;
+        fs::rename(unfinished.path(), &saved)?;
+    }
+    Ok(copy_directory(&saved, directory)?)
+}
+
+/// Turns off the activity that the run leaves out, if the server performs it.
+pub(super) async fn leave_out_activity(root: &mut Client, scale: Scale) -> Result<(), Failure> {
+    let sql = match scale.without {
+        Some(Activity::Flushes) => format!(
+            "ALTER TABLE day.messages SET TBLPROPERTIES (FLUSH_POLICY = 'rows:{UNREACHED_FLUSH_ROWS}')"
+        ),
+        Some(Activity::Rollup) => "DROP SCHEDULE day.rollup; DROP TOPIC day.sent".to_owned(),
+        _ => return Ok(()),
+    };
+    root.sql(&sql, json!([])).await.map(drop)
+}
+
+fn copy_directory(from: &Path, to: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let target = to.join(entry.file_name());
+        if entry.file_type()?.is_dir() {
+            fs::create_dir(&target)?;
+            copy_directory(&entry.path(), &target)?;
+        } else {
+            fs::copy(entry.path(), target)?;
+        }
+    }
+    fs::set_permissions(to, fs::metadata(from)?.permissions())
+}
+
+async fn load(plan: &RunPlan, directory: &Path, scale: Scale) -> Result<(), Failure> {
+    let server = ServerProcess::start_with(&plan.server, directory, "relaxed", &SETTINGS).await?;
+    let (port, mut root) = (server.port, Client::sign_in(server.port).await?);
     let tables = format!(
         "CREATE NAMESPACE day;
         CREATE USER TABLE day.messages (conversation INT, number INT, body TEXT, sent_at TIMESTAMP DEFAULT NOW(),
-          PRIMARY KEY (conversation, number)) WITH (FLUSH_POLICY = 'rows:{flush_rows}');
+          PRIMARY KEY (conversation, number)) WITH (FLUSH_POLICY = 'rows:{FLUSH_ROWS}');
         CREATE USER TABLE day.answers (id INT PRIMARY KEY, number INT, body TEXT);
         CREATE SHARED TABLE day.totals (conversation INT PRIMARY KEY, messages BIGINT)"
     );
@@ -76,10 +121,6 @@ pub(super) async fn run(mut root: Client, port: u16, scale: Scale) -> Result<(),
         INSERT INTO day.totals SELECT conversation, count(*) FROM batch GROUP BY 1
         ON CONFLICT (conversation) DO UPDATE SET messages = totals.messages + EXCLUDED.messages";
     root.sql(rollup, json!([])).await?;
-    if !scale.includes(Activity::Rollup) {
-        root.sql("DROP SCHEDULE day.rollup; DROP TOPIC day.sent", json!([]))
-            .await?;
-    }
     Ok(())
 }
 
