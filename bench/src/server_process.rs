@@ -44,6 +44,20 @@ impl Process {
         cpu_of(self.0.id())
     }
 
+    /// Returns the CPU time of the running threads whose names start with `prefix`.
+    pub fn cpu_of_threads(&self, prefix: &str) -> Result<Duration, Failure> {
+        let (name, mut ticks) = (format!("({prefix}"), 0);
+        for thread in std::fs::read_dir(format!("/proc/{}/task", self.0.id()))? {
+            // A thread can exit after it was listed.
+            if let Ok(stat) = std::fs::read_to_string(thread?.path().join("stat"))
+                && stat.contains(&name)
+            {
+                ticks += ticks_of(&fields_of(&stat)?, &STAT_TICKS)?;
+            }
+        }
+        Ok(duration_of(ticks))
+    }
+
     /// Returns the number of bytes that the process has had the kernel write to disks.
     pub fn written_bytes(&self) -> Result<u64, Failure> {
         let counters = std::fs::read_to_string(format!("/proc/{}/io", self.0.id()))?;
@@ -212,6 +226,10 @@ pub const STAT_TICKS: [usize; 2] = [11, 12];
 pub fn stat_of(pid: u32) -> Result<Vec<String>, Failure> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))
         .map_err(|error| format!("the process {pid} is not on this machine: {error}"))?;
+    fields_of(&stat)
+}
+
+fn fields_of(stat: &str) -> Result<Vec<String>, Failure> {
     let (_, fields) = stat.rsplit_once(')').ok_or("malformed stat")?;
     Ok(fields.split_whitespace().map(str::to_owned).collect())
 }

@@ -6,12 +6,12 @@ mod load_history;
 mod subscriber;
 mod traffic;
 
+use std::io::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::try_join;
 use hdrhistogram::Histogram;
 use kalam_cli_common::bench_args::Activity;
@@ -25,9 +25,9 @@ use crate::Failure;
 use crate::create_accounts::Accounts;
 use crate::http_client::Client;
 use crate::inspect_disk::bytes_in;
-use crate::report::Measurement;
+use crate::report::{Measurement, format_number};
 use crate::run_plan::RunPlan;
-use crate::server_process::ServerProcess;
+use crate::server_process::{ServerProcess, cpu_of};
 
 /// The run lasts this many times `--seconds`, which is an hour by default.
 const DURATION_FACTOR: u32 = 240;
@@ -45,15 +45,21 @@ const MIB: f64 = 1_048_576.0;
 /// It does not depend on the duration, so that a shorter run has the same traffic.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(600);
 
-/// The plotted gauges of the server, each with the name of its timeline.
-const GAUGES: [(&str, &str); 4] = [
-    ("kalamdb_store_block_cache_bytes", "block cache [MiB]"),
-    ("kalamdb_store_memtable_bytes", "memtables [MiB]"),
-    ("kalamdb_store_table_reader_bytes", "file indexes [MiB]"),
-    (
-        "kalamdb_store_pending_compaction_bytes",
-        "compaction backlog [MiB]",
-    ),
+/// The plotted rows of `system.stats`, each with the name of its timeline. `/metrics` would read every segment's record.
+const GAUGES: [(&str, &str); 6] = [
+    ("block_cache_bytes", "block cache [MiB]"),
+    ("row_cache_bytes", "row cache [MiB]"),
+    ("segment_cache_bytes", "segment cache [MiB]"),
+    ("memtable_bytes", "memtables [MiB]"),
+    ("table_reader_bytes", "file indexes [MiB]"),
+    ("pending_compaction_bytes", "compaction backlog [MiB]"),
+];
+
+/// The server's threads whose CPU use is plotted, each with the name of its timeline.
+const THREADS: [(&str, &str); 3] = [
+    ("kalam-writer", "writer CPU [cores]"),
+    ("rocksdb:", "compaction CPU [cores]"),
+    ("kalam-cold", "cold tier CPU [cores]"),
 ];
 
 const SETTINGS: [(&str, &str); 6] = [
@@ -113,8 +119,30 @@ struct Sample {
     slowest_resume_ms: f64,
     memory_mib: f64,
     disk_mib: f64,
-    /// Values that are only plotted, each with the name of its timeline.
+    /// The values that the summary does not use.
     details: Vec<(&'static str, f64)>,
+}
+
+impl Sample {
+    /// Returns each value with the name of its timeline.
+    fn values(&self) -> impl Iterator<Item = (&'static str, f64)> {
+        let summarized = [
+            ("p99 [ms]", p99_ms(&self.latency)),
+            ("slowest resume [ms]", self.slowest_resume_ms),
+            ("RSS [MiB]", self.memory_mib),
+            ("disk [MiB]", self.disk_mib),
+        ];
+        summarized.into_iter().chain(self.details.iter().copied())
+    }
+
+    fn print(&self, elapsed: Duration) {
+        let values = self
+            .values()
+            .map(|(name, value)| format!("{name} {}", format_number(value)));
+        let (seconds, values) = (elapsed.as_secs(), Vec::from_iter(values).join(", "));
+        // The report contains the same data.
+        let _ = writeln!(std::io::stderr().lock(), "X2 after {seconds} s: {values}");
+    }
 }
 
 pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
@@ -151,7 +179,7 @@ pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
         commits: Latencies::new()?,
     };
     let work = async {
-        let sampling = take_samples(&server, directory.path(), &deliveries, &traffic);
+        let sampling = take_samples(&server, &mut root, directory.path(), &deliveries, &traffic);
         let (written, samples) = try_join(traffic.run(backups.path()), sampling).await?;
         let cpu = server.cpu()? - cpu_before;
         let total = written.messages + written.appends;
@@ -183,46 +211,73 @@ pub async fn run(plan: &RunPlan) -> Result<(), Failure> {
 
 async fn take_samples(
     server: &ServerProcess,
+    root: &mut Client,
     directory: &Path,
     deliveries: &Deliveries,
     traffic: &Traffic<'_>,
 ) -> Result<Vec<Sample>, Failure> {
     let (count, mut samples) = (PERIODS * SAMPLES_PER_PERIOD, Vec::new());
-    let mut client = Client::connect(server.port).await?;
-    let mut previous = (server.cpu()?, Instant::now());
+    let (mut all, mut disk_bytes) = (Histogram::<u64>::new(3)?, 0);
+    let mut previous = (cpu_times(server)?, Instant::now());
     for number in 1..=count {
         sleep_until(traffic.start + traffic.scale.duration * number / count).await;
-        let mut details = read_gauges(&mut client).await?;
-        let (cpu, commits) = (server.cpu()?, traffic.commits.take());
-        details.extend([
+        let (latency, commits) = (deliveries.latency.take(), traffic.commits.take());
+        let slowest_resume_ms = deliveries.slowest_resume.swap(0, Ordering::Relaxed) as f64 / 1e3;
+        all.add(&latency)?;
+        let mut details = vec![
+            ("p99 so far [ms]", p99_ms(&all)),
+            ("deliveries", latency.len() as f64),
+            (
+                "resumes so far",
+                deliveries.reconnects.load(Ordering::Relaxed) as f64,
+            ),
             ("commit p99 [ms]", p99_ms(&commits)),
             ("slowest commit [ms]", commits.max() as f64 / 1e3),
-            (
-                "server CPU [cores]",
-                (cpu - previous.0).div_duration_f64(previous.1.elapsed()),
-            ),
-        ]);
-        previous = (cpu, Instant::now());
-        let directory = directory.to_owned();
-        samples.push(Sample {
-            latency: deliveries.latency.take(),
-            details,
-            slowest_resume_ms: deliveries.slowest_resume.swap(0, Ordering::Relaxed) as f64 / 1e3,
+        ];
+        let times = cpu_times(server)?;
+        for (&(name, now), &(_, before)) in times.iter().zip(&previous.0) {
+            let used = now.saturating_sub(before);
+            details.push((name, used.div_duration_f64(previous.1.elapsed())));
+        }
+        previous = (times, Instant::now());
+        details.extend(read_gauges(root).await?);
+        // Visiting every user's directory takes CPU time from the server.
+        if number == 1 || number.is_multiple_of(SAMPLES_PER_PERIOD) {
+            let directory = directory.to_owned();
+            disk_bytes = tokio::task::spawn_blocking(move || bytes_in(&directory)).await??;
+        }
+        let sample = Sample {
+            latency,
+            slowest_resume_ms,
             memory_mib: server.memory_mib()?,
-            disk_mib: tokio::task::spawn_blocking(move || bytes_in(&directory)).await?? as f64
-                / MIB,
-        });
+            disk_mib: disk_bytes as f64 / MIB,
+            details,
+        };
+        sample.print(traffic.start.elapsed());
+        samples.push(sample);
     }
     Ok(samples)
 }
 
-async fn read_gauges(client: &mut Client) -> Result<Vec<(&'static str, f64)>, Failure> {
-    let (status, response) = client.send("GET", "/metrics", Bytes::new()).await?;
-    let (text, mut gauges) = (str::from_utf8(&response)?, Vec::new());
+fn cpu_times(server: &ServerProcess) -> Result<Vec<(&'static str, Duration)>, Failure> {
+    let mut times = vec![
+        ("client CPU [cores]", cpu_of(std::process::id())?),
+        ("server CPU [cores]", server.cpu()?),
+    ];
+    for (prefix, timeline) in THREADS {
+        times.push((timeline, server.process.cpu_of_threads(prefix)?));
+    }
+    Ok(times)
+}
+
+async fn read_gauges(root: &mut Client) -> Result<Vec<(&'static str, f64)>, Failure> {
+    let response = root.sql("SELECT * FROM system.stats", json!([])).await?;
+    let (rows, mut gauges) = (response["results"][0]["rows"].as_array(), Vec::new());
     for (metric, timeline) in GAUGES {
-        let value = text.lines().find_map(|line| line.strip_prefix(metric));
-        let value = value.ok_or_else(|| format!("/metrics returned {status} without {metric}"))?;
-        gauges.push((timeline, value.trim().parse::<f64>()? / MIB));
+        let row = rows.into_iter().flatten().find(|row| row[0] == metric);
+        let value = row.and_then(|row| row[1].as_str());
+        let value = value.ok_or_else(|| format!("system.stats has no {metric}"))?;
+        gauges.push((timeline, value.parse::<f64>()? / MIB));
     }
     Ok(gauges)
 }
@@ -277,20 +332,7 @@ fn summarize(
     let ([_, second, .., last], [first_sample, .., last_sample]) = (&periods[..], samples) else {
         return Err("the run has too few samples".into());
     };
-    let series = |value: &dyn Fn(&Sample) -> f64| Vec::from_iter(samples.iter().map(value));
-    measurement.timelines.extend([
-        (
-            "p99 [ms]".to_owned(),
-            series(&|sample| p99_ms(&sample.latency)),
-        ),
-        (
-            "slowest resume [ms]".to_owned(),
-            series(&|sample| sample.slowest_resume_ms),
-        ),
-        ("RSS [MiB]".to_owned(), series(&|sample| sample.memory_mib)),
-        ("disk [MiB]".to_owned(), series(&|sample| sample.disk_mib)),
-    ]);
-    for &(name, value) in samples.iter().flat_map(|sample| &sample.details) {
+    for (name, value) in samples.iter().flat_map(Sample::values) {
         let timeline = measurement.timelines.entry(name.to_owned());
         timeline.or_default().push(value);
     }

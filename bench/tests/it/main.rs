@@ -112,7 +112,7 @@ fn a_short_day_delivers_every_write_and_plots_its_samples() {
     assert_eq!(day["operations"], 360);
     assert!(day["figures"]["reconnects"].as_f64() > Some(0.0), "{day}");
     let page = std::fs::read_to_string(page).unwrap();
-    assert_eq!(page.matches("over time</text>").count(), 11);
+    assert_eq!(page.matches("over time</text>").count(), 20);
 }
 
 #[test]
