@@ -17,10 +17,11 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 pub(crate) use client::{authenticate_object, query_text};
 pub use client::{encode_client, text_of};
-pub use delta::{DELTA_SLOTS, DeltaDecoder, RowDelta, row_difference};
+pub use delta::{DELTA_SLOTS, DeltaDecoder, RowDelta};
 #[cfg(feature = "msgpack")]
 pub use rows::{Cell, ChangeBody, ChangeParts, RowEncoder, batch_frame};
 pub use schema::append_schema;
+pub(crate) use server::decode_with_deltas;
 pub use server::{DecodeError, decode_server};
 pub use transaction::decode_client_with_transaction;
 

@@ -92,8 +92,9 @@ impl<'a> Reader<'a> {
         if !self.is_text() {
             return Err(self.unexpected("a string"));
         }
-        let quoted = self.raw()?;
-        let inner = &quoted[1..quoted.len() - 1];
+        let begin = self.at + 1;
+        self.string()?;
+        let inner = &self.text[begin..self.at - 1];
         if inner.contains('\\') {
             unescape(inner)
                 .map(Cow::Owned)
@@ -169,6 +170,15 @@ impl<'a> Reader<'a> {
             self.punctuation(b',', "`,` or a closing bracket")?;
             self.name_of_field(&open)?;
         }
+    }
+
+    /// Like [`raw`](Self::raw), but does not scan a value whose end is known. No whitespace may precede such a value.
+    pub fn raw_until(&mut self, end: Option<&usize>) -> Result<&'a str> {
+        let Some(&end) = end else {
+            return self.raw();
+        };
+        let begin = std::mem::replace(&mut self.at, end);
+        Ok(&self.text[begin..end])
     }
 
     /// Checks that only whitespace remains.
@@ -428,7 +438,9 @@ pub(crate) fn comma_separated<'a>(items: impl Iterator<Item = &'a str>) -> Strin
 pub fn append_string(text: &str, out: &mut String) {
     const HEX: &[u8; 16] = b"0123456789abcdef";
     out.push('"');
-    for c in text.chars() {
+    let literal = literal_prefix_len(text.as_bytes());
+    out.push_str(&text[..literal]);
+    for c in text[literal..].chars() {
         match c {
             '"' => out.push_str("\\\""),
             '\\' => out.push_str("\\\\"),

@@ -5,11 +5,10 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use kalam_link_core::DataType;
-use kalam_link_core::codec::row_difference;
 use kalam_link_core::live_rows::{LiveRows, Position, RowChange};
 use kalam_link_core::message::Row;
 
-/// The size from which comparing two rows costs less than the host's parsing of one.
+/// The size from which the host patches a row instead of parsing it.
 const PATCHED_BYTES_MIN: usize = 512;
 
 /// The rows of the host's array, with their sort positions.
@@ -84,8 +83,8 @@ fn append_edit(
         (RowChange::Removed { .. }, Err(_)) => {}
         (RowChange::Put { row, .. }, Ok(index)) => {
             let old = positions[index].1.replace(Arc::clone(row));
-            match old.and_then(|old| patch(rows, old.as_json(), row.as_json())) {
-                Some(patch) => write_edit(out, 3, index, Some(&patch)),
+            match old.and_then(|old| patch(rows, &old, row)) {
+                Some(patch) => write_edit(out, 3, index, Some(patch)),
                 None => write_edit(out, 2, index, Some(row.as_json())),
             }
         }
@@ -97,16 +96,19 @@ fn append_edit(
 }
 
 /// Returns the last two items of a patch edit. It appends only to TEXT, because the host converts other strings.
-fn patch(rows: &LiveRows, old: &str, new: &str) -> Option<String> {
-    if old.len() < PATCHED_BYTES_MIN {
+fn patch<'a>(rows: &LiveRows, old: &Row, new: &'a Row) -> Option<&'a str> {
+    if old.as_json().len() < PATCHED_BYTES_MIN {
         return None;
     }
     let is_text = |name: &str| {
         let mut fields = rows.schema().iter();
         fields.any(|field| field.name == name && matches!(field.data_type, DataType::Text))
     };
-    let (set, append) = row_difference(old, new, None, &is_text)?;
-    Some(set + "," + append.as_str())
+    let (patch, appended) = new.patch_from(old)?;
+    appended
+        .iter()
+        .all(|name| is_text(name.as_str()))
+        .then_some(patch)
 }
 
 pub(crate) fn write_edit(out: &mut String, kind: u8, index: usize, row: Option<&str>) {

@@ -7,9 +7,9 @@
 
 use crate::ids::{SeqId, SubscriptionId};
 use crate::json::{JsonError, Object, Reader, fields};
-use crate::message::{Change, ChangeType, Row, SEQ, ServerMessage};
+use crate::message::{Row, SEQ, ServerMessage};
 
-use super::server::missing;
+use super::server::{decode_delta, missing};
 
 /// The number of rows that a client keeps for each connection.
 pub const DELTA_SLOTS: usize = 64;
@@ -29,7 +29,35 @@ impl RowDelta {
     /// changed ones have unique names.
     #[must_use]
     pub fn between(old: &str, new: &str, seq: SeqId) -> Option<Self> {
-        let (set, append) = row_difference(old, new, Some(&seq_value(seq)), &|_| true)?;
+        let (old_fields, new_fields) = (fields(old).ok()?, fields(new).ok()?);
+        if old_fields.len() != new_fields.len() {
+            return None;
+        }
+        let (mut set, mut append, implied_seq) = (Object::new(), Object::new(), seq_value(seq));
+        for ((old_name, old), (name, new)) in old_fields.iter().zip(&new_fields) {
+            if old_name != name {
+                return None;
+            }
+            let implied = if name == SEQ {
+                implied_seq.as_str()
+            } else {
+                *old
+            };
+            if *new == implied {
+                continue;
+            }
+            if new_fields.iter().filter(|field| field.0 == *name).count() > 1 {
+                return None;
+            }
+            match old
+                .strip_suffix('"')
+                .and_then(|start| new.strip_prefix(start))
+            {
+                Some(suffix) if name != SEQ => append.raw(name, &["\"", suffix].concat()),
+                _ => set.raw(name, new),
+            }
+        }
+        let (set, append) = (set.end(), append.end());
         Some(Self { set, append, seq })
     }
 
@@ -63,42 +91,13 @@ impl RowDelta {
     }
 }
 
-/// Returns the objects `set` and `append` that turn one JSON row into another, under the conditions of
-/// [`RowDelta::between`]. `implied_seq` is the `_seq` that the receiver assumes if `set` has none.
-#[doc(hidden)]
-#[must_use]
-pub fn row_difference(
-    old: &str,
-    new: &str,
-    implied_seq: Option<&str>,
-    may_append: &dyn Fn(&str) -> bool,
-) -> Option<(String, String)> {
-    let (old_fields, new_fields) = (fields(old).ok()?, fields(new).ok()?);
-    if old_fields.len() != new_fields.len() {
-        return None;
-    }
-    let (mut set, mut append) = (Object::new(), Object::new());
-    for ((old_name, old), (name, new)) in old_fields.iter().zip(&new_fields) {
-        if old_name != name {
-            return None;
-        }
-        if *new == implied_seq.filter(|_| name == SEQ).unwrap_or(*old) {
-            continue;
-        }
-        if new_fields.iter().filter(|field| field.0 == *name).count() > 1 {
-            return None;
-        }
-        match old
-            .strip_suffix('"')
-            .and_then(|start| new.strip_prefix(start))
-        {
-            Some(suffix) if name != SEQ && may_append(name) => {
-                append.raw(name, &(String::from('"') + suffix))
-            }
-            _ => set.raw(name, new),
-        }
-    }
-    Some((set.end(), append.end()))
+/// The JSON text of the fields that only a `delta` message has.
+#[derive(Default)]
+pub(super) struct DeltaFields<'a> {
+    pub(super) slot: &'a str,
+    pub(super) old: Option<&'a str>,
+    pub(super) set: Option<&'a str>,
+    pub(super) append: Option<&'a str>,
 }
 
 /// The slots of one connection on the client's side.
@@ -115,72 +114,32 @@ impl DeltaDecoder {
     ///
     /// Fails if the message is malformed, or does not fit the row in its slot.
     pub fn decode(&mut self, text: &str) -> Result<ServerMessage, JsonError> {
-        let fields = fields(text)?;
-        let field = |name: &str| {
-            fields
-                .iter()
-                .find(|field| field.0 == name)
-                .map(|field| field.1)
-        };
-        let required = |name| field(name).map(Reader::new).ok_or_else(|| missing(name));
+        decode_delta(text, self)
+    }
+
+    /// Returns the old and the new row of a delta, and keeps the new row in its slot.
+    pub(super) fn apply(
+        &mut self,
+        delta: &DeltaFields<'_>,
+        seq: SeqId,
+    ) -> Result<(Row, Row), JsonError> {
         self.slots.resize(DELTA_SLOTS, None);
-        let slot = usize::try_from(required("slot")?.unsigned()?).ok();
+        let slot = usize::try_from(Reader::new(delta.slot).unsigned()?).ok();
         let slot = slot
             .and_then(|slot| self.slots.get_mut(slot))
             .ok_or_else(|| missing("slot"))?;
-        let old = match field("old") {
-            Some(old) => Row::from_json(old)?,
+        let old = match delta.old {
+            Some(old) => Row::read(&mut Reader::new(old))?,
             None => slot.take().ok_or_else(|| missing("old"))?,
         };
-        let seq = SeqId(required("seq")?.unsigned()?);
-        let new = apply(
-            &old,
-            field("set").unwrap_or(EMPTY),
-            field("append").unwrap_or(EMPTY),
-            seq,
-        )?;
+        let (set, append) = (delta.set.unwrap_or(EMPTY), delta.append.unwrap_or(EMPTY));
+        let new = old.patched(set, append, &seq_value(seq))?;
         *slot = Some(new.clone());
-        let change = Change {
-            subscription_id: SubscriptionId::new(required("subscription_id")?.text()?),
-            change_type: ChangeType::Update,
-            rows: Some(vec![new]),
-            old_values: Some(vec![old]),
-            seq: Some(seq),
-            old_seq: None,
-            reason: None,
-        };
-        Ok(match field("more") {
-            Some("true") => ServerMessage::PartialChange(change),
-            _ => ServerMessage::Change(change),
-        })
+        Ok((old, new))
     }
 }
 
 const EMPTY: &str = "{}";
-
-/// Builds the new row. `set` and `append` list their columns in the order of the row.
-fn apply(old: &Row, set: &str, append: &str, seq: SeqId) -> Result<Row, JsonError> {
-    let (set, append) = (fields(set)?, fields(append)?);
-    let (mut set, mut append) = (set.iter().peekable(), append.iter().peekable());
-    let mut new = Object::new();
-    for (name, old) in &fields(old.as_json())? {
-        if let Some((_, value)) = set.next_if(|column| column.0 == *name) {
-            new.raw(name, value);
-        } else if let Some((_, suffix)) = append.next_if(|column| column.0 == *name) {
-            let parts = old.strip_suffix('"').zip(suffix.strip_prefix('"'));
-            let (start, end) = parts.ok_or_else(|| missing("a string"))?;
-            new.raw(name, &(start.to_owned() + end));
-        } else if name == SEQ {
-            new.raw(name, &seq_value(seq));
-        } else {
-            new.raw(name, old);
-        }
-    }
-    match set.next().or(append.next()) {
-        None => Ok(Row::from_object(new)),
-        Some(_) => Err(missing("a known column")),
-    }
-}
 
 /// Returns the JSON text of a row's `_seq`.
 fn seq_value(seq: SeqId) -> String {
@@ -215,6 +174,21 @@ mod tests {
                 old = new;
             }
         }
+    }
+
+    #[test]
+    fn a_row_has_a_patch_only_from_its_previous_version() {
+        let append = |row: &Row, seq| row.patched(EMPTY, r#"{"a":"é"}"#, seq).unwrap();
+        let plain = Row::from_json(r#"{"a": "x", "n": [1], "_seq": 0}"#).unwrap();
+        let first = append(&plain, "1");
+        let second = append(&first, "2");
+        let (patch, columns) = second.patch_from(&first).unwrap();
+        assert_eq!(patch, r#"{"_seq":2},{"a":"é"}"#);
+        assert_eq!(columns, ["a"]);
+        assert_eq!(second.raw("a"), Some(r#""xéé""#));
+        assert_eq!(second.raw("n"), Some("[1]"));
+        assert!(first.patch_from(&plain).is_none());
+        assert!(append(&second, "3").patch_from(&first).is_none());
     }
 
     #[test]

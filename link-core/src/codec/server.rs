@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::delta::{DeltaDecoder, DeltaFields};
 use super::{Frame, msgpack};
 use crate::ids::{SeqId, SubscriptionId, UserId};
 use crate::json::{JsonError, JsonErrorKind, Reader};
@@ -38,6 +39,16 @@ pub fn decode_server(
     frame: &Frame,
     serialization: Serialization,
 ) -> Result<ServerMessage, DecodeError> {
+    decode_with_deltas(frame, serialization, None)
+}
+
+/// Like [`decode_server`], and converts a `delta` to its `change` if the connection has slots. `ServerMessage` is a
+/// released type, so it cannot gain a variant for deltas.
+pub(crate) fn decode_with_deltas(
+    frame: &Frame,
+    serialization: Serialization,
+    deltas: Option<&mut DeltaDecoder>,
+) -> Result<ServerMessage, DecodeError> {
     let text = match (frame, serialization) {
         (Frame::Text(text), _) => Cow::Borrowed(text.as_str()),
         // A compressed text message arrives in a binary frame.
@@ -46,7 +57,17 @@ pub fn decode_server(
         }
         (Frame::Binary(bytes), Serialization::Msgpack) => Cow::Owned(msgpack::to_json(bytes)?),
     };
-    read(&text)
+    read(&text, deltas)
+}
+
+pub(super) fn decode_delta(
+    text: &str,
+    deltas: &mut DeltaDecoder,
+) -> Result<ServerMessage, JsonError> {
+    let mut fields = Fields::default();
+    fields.read(text)?;
+    fields.expand_delta(deltas)?;
+    fields.change()
 }
 
 /// The union of the fields of all message types. Fields with the same name have the same type.
@@ -69,6 +90,7 @@ struct Fields<'a> {
     seq: Option<SeqId>,
     old_seq: Option<SeqId>,
     more: bool,
+    delta: DeltaFields<'a>,
     total_rows: Option<u64>,
     schema: Option<Vec<Field>>,
     key: Vec<KeyField>,
@@ -78,18 +100,22 @@ struct Fields<'a> {
     server_time_ms: Option<u64>,
 }
 
-fn read(text: &str) -> Result<ServerMessage, DecodeError> {
+fn read(text: &str, deltas: Option<&mut DeltaDecoder>) -> Result<ServerMessage, DecodeError> {
     let mut fields = Fields::default();
-    let mut reader = Reader::new(text);
-    reader.object(&mut |name, value| fields.take(name, value))?;
-    reader.end()?;
+    fields.read(text)?;
     let kind = fields.kind.take().ok_or_else(|| missing("type"))?;
-    Ok(match &*kind {
-        "change" if fields.more => ServerMessage::PartialChange(fields.change()?),
+    let name = match (&*kind, deltas) {
+        ("delta", Some(deltas)) => {
+            fields.expand_delta(deltas)?;
+            "change"
+        }
+        (name, _) => name,
+    };
+    Ok(match name {
+        "change" => fields.change()?,
         "commit" => ServerMessage::Commit {
             subscription_id: fields.subscription()?,
         },
-        "change" => ServerMessage::Change(fields.change()?),
         "initial_data_batch" => ServerMessage::InitialDataBatch {
             subscription_id: fields.subscription()?,
             rows: fields.rows.ok_or_else(|| missing("rows"))?,
@@ -147,6 +173,12 @@ fn required(text: Option<Cow<'_, str>>, name: &'static str) -> Result<String, Js
 }
 
 impl<'a> Fields<'a> {
+    fn read(&mut self, text: &'a str) -> Result<(), JsonError> {
+        let mut reader = Reader::new(text);
+        reader.object(&mut |name, value| self.take(name, value))?;
+        reader.end()
+    }
+
     fn take(&mut self, name: &str, value: &mut Reader<'a>) -> Result<(), JsonError> {
         if value.null() {
             return Ok(());
@@ -169,6 +201,10 @@ impl<'a> Fields<'a> {
             "seq" => self.seq = Some(SeqId(value.unsigned()?)),
             "old_seq" => self.old_seq = Some(SeqId(value.unsigned()?)),
             "more" => self.more = value.boolean()?,
+            "slot" => self.delta.slot = value.raw()?,
+            "old" => self.delta.old = Some(value.raw()?),
+            "set" => self.delta.set = Some(value.raw()?),
+            "append" => self.delta.append = Some(value.raw()?),
             "total_rows" => self.total_rows = Some(value.unsigned()?),
             "schema" => self.schema = Some(list(value, field)?),
             "key" => self.key = list(value, key_field)?,
@@ -188,8 +224,17 @@ impl<'a> Fields<'a> {
         ))
     }
 
-    fn change(mut self) -> Result<Change, JsonError> {
-        Ok(Change {
+    /// Adds the fields of the `change` message that a delta replaces.
+    fn expand_delta(&mut self, deltas: &mut DeltaDecoder) -> Result<(), JsonError> {
+        let (old, new) = deltas.apply(&self.delta, self.seq.ok_or_else(|| missing("seq"))?)?;
+        self.change_type = Some(Cow::Borrowed("update"));
+        self.old_values = Some(vec![old]);
+        self.rows = Some(vec![new]);
+        Ok(())
+    }
+
+    fn change(&mut self) -> Result<ServerMessage, JsonError> {
+        let change = Change {
             subscription_id: self.subscription()?,
             change_type: match self.change_type.as_deref() {
                 Some("insert") => ChangeType::Insert,
@@ -197,8 +242,8 @@ impl<'a> Fields<'a> {
                 Some("delete") => ChangeType::Delete,
                 _ => return Err(missing("change_type")),
             },
-            rows: self.rows,
-            old_values: self.old_values,
+            rows: self.rows.take(),
+            old_values: self.old_values.take(),
             seq: self.seq,
             old_seq: self.old_seq,
             reason: self.reason.as_deref().map(|reason| match reason {
@@ -208,6 +253,10 @@ impl<'a> Fields<'a> {
                 "entered_window" => ChangeReason::EnteredWindow,
                 _ => ChangeReason::Unknown,
             }),
+        };
+        Ok(match self.more {
+            true => ServerMessage::PartialChange(change),
+            false => ServerMessage::Change(change),
         })
     }
 

@@ -5,14 +5,14 @@ use super::{JsonError, Reader};
 /// Returns the JSON text of an object's field. Returns `None` if it is missing or null, or if `object` is malformed before it.
 #[must_use]
 pub fn field<'a>(object: &'a str, name: &str) -> Option<&'a str> {
-    raw_field(object, name).filter(|value| *value != "null")
+    raw_field(object, &[], name).filter(|value| *value != "null")
 }
 
-/// Like [`field`], but returns a null too.
-pub(crate) fn raw_field<'a>(object: &'a str, name: &str) -> Option<&'a str> {
-    let mut found = None;
+/// Like [`field`], but returns a null too. `ends` has the end of each value, or is empty.
+pub(crate) fn raw_field<'a>(object: &'a str, ends: &[usize], name: &str) -> Option<&'a str> {
+    let (mut found, mut ends) = (None, ends.iter());
     let _ = Reader::new(object).object(&mut |key, value| {
-        let text = value.raw()?;
+        let text = value.raw_until(ends.next())?;
         if key == name {
             found = Some(text);
             // An error stops the reader early.

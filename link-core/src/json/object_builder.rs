@@ -2,6 +2,9 @@
 
 use super::append_string;
 
+/// Most objects fit, and so need one allocation.
+const SPARE_BYTES: usize = 128;
+
 /// A builder for the text of a JSON object.
 pub struct Object(String);
 
@@ -12,7 +15,12 @@ impl Object {
         reason = "an unfinished object is not a useful default"
     )]
     pub fn new() -> Self {
-        Self(String::from("{"))
+        Self::reserving(0)
+    }
+
+    /// Starts an object with room for `bytes` more than usual.
+    pub(crate) fn reserving(bytes: usize) -> Self {
+        Self(String::with_capacity(SPARE_BYTES + bytes) + "{")
     }
 
     /// Continues an object that has no surrounding whitespace.
@@ -31,6 +39,12 @@ impl Object {
     pub fn raw(&mut self, name: &str, json: &str) {
         self.name(name);
         self.0.push_str(json);
+    }
+
+    /// Continues the JSON text of the last value, and returns the position of its end.
+    pub(crate) fn continue_value(&mut self, json: &str) -> usize {
+        self.0.push_str(json);
+        self.0.len()
     }
 
     /// Adds a numeric field, unless `value` is `None`.

@@ -2,11 +2,17 @@
 //!
 //! A client that only forwards rows never parses them, and one that keeps them needs one allocation per row.
 
-use serde::{Deserialize, Deserializer, Serialize, de};
+mod patched;
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::Value as Json;
 
-use crate::json::{JsonError, Object, Reader, raw_field};
+use crate::json::{JsonError, Reader, raw_field};
 use crate::json_text::JsonText;
+use patched::PatchedRow;
 
 /// A row's values, keyed by column name.
 pub type RowObject = serde_json::Map<String, Json>;
@@ -18,9 +24,16 @@ pub(crate) const SEQ: &str = "_seq";
 ///
 /// The row is stored as text. [`get`](Self::get) scans it on each call, so use [`cells`](Self::cells) to read many
 /// columns.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(transparent)]
-pub struct Row(JsonText);
+#[derive(Clone)]
+pub struct Row(RowText);
+
+/// The storage of a row.
+#[derive(Clone)]
+enum RowText {
+    Plain(JsonText),
+    /// The result of a delta, which the delta's slot shares with the subscription.
+    Patched(Arc<PatchedRow>),
+}
 
 impl Row {
     /// Validates and wraps `text`.
@@ -35,15 +48,10 @@ impl Row {
         Ok(row)
     }
 
-    /// Closes an object whose fields are already validated.
-    pub(crate) fn from_object(object: Object) -> Self {
-        Self(JsonText::from_object(object))
-    }
-
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, JsonError> {
         let text = reader.raw()?;
         if text.starts_with('{') {
-            Ok(Self(JsonText::checked(text)))
+            Ok(Self(RowText::Plain(JsonText::checked(text))))
         } else {
             Err(reader.unexpected("an object before this"))
         }
@@ -52,13 +60,13 @@ impl Row {
     /// Returns the row's JSON text.
     #[must_use]
     pub fn as_json(&self) -> &str {
-        self.0.as_str()
+        self.text().as_str()
     }
 
     /// Returns the JSON text of one column, or `None` if the row has no such column.
     #[must_use]
     pub fn raw(&self, column: &str) -> Option<&str> {
-        raw_field(self.as_json(), column)
+        raw_field(self.as_json(), self.value_ends(), column)
     }
 
     /// Parses the value of one column. Returns `None` if the row has no such column.
@@ -72,11 +80,45 @@ impl Row {
     pub fn cells(&self) -> RowObject {
         serde_json::from_str(self.as_json()).unwrap_or_default()
     }
+
+    fn text(&self) -> &JsonText {
+        match &self.0 {
+            RowText::Plain(text) => text,
+            RowText::Patched(row) => &row.text,
+        }
+    }
+
+    fn value_ends(&self) -> &[usize] {
+        match &self.0 {
+            RowText::Plain(_) => &[],
+            RowText::Patched(row) => &row.value_ends,
+        }
+    }
+}
+
+impl PartialEq for Row {
+    fn eq(&self, other: &Self) -> bool {
+        self.as_json() == other.as_json()
+    }
+}
+
+impl Eq for Row {}
+
+impl fmt::Debug for Row {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Row").field(self.text()).finish()
+    }
+}
+
+impl Serialize for Row {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.text().serialize(serializer)
+    }
 }
 
 impl From<&RowObject> for Row {
     fn from(cells: &RowObject) -> Self {
-        Self(JsonText::of(cells))
+        Self(RowText::Plain(JsonText::of(cells)))
     }
 }
 
@@ -84,7 +126,7 @@ impl<'de> Deserialize<'de> for Row {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = JsonText::deserialize(deserializer)?;
         if text.as_str().starts_with('{') {
-            Ok(Self(text))
+            Ok(Self(RowText::Plain(text)))
         } else {
             Err(de::Error::custom("a row is not an object"))
         }

@@ -3,7 +3,7 @@
 use super::state_machine::{Link, Socket};
 use super::wire_ids::RESERVED;
 use super::{DisconnectReason, Output, Session, SessionEvent, SubscriptionError};
-use crate::codec::{DecodeError, Frame, decode_server, encode_client};
+use crate::codec::{DecodeError, Frame, decode_with_deltas, encode_client};
 use crate::ids::{SeqId, SubscriptionId};
 use crate::json::{field, fields, number_field};
 use crate::message::{Change, ClientMessage, LiveErrorCode, Params, Serialization, ServerMessage};
@@ -18,22 +18,15 @@ enum Commit {
 
 impl Session {
     pub(super) fn frame(&mut self, frame: &Frame, now: Millis) {
-        let serialization = match &mut self.link {
-            Link::Authenticating { .. } => Serialization::Json,
+        let (serialization, deltas) = match &mut self.link {
+            Link::Authenticating { .. } => (Serialization::Json, None),
             Link::Ready(ready) => {
                 ready.heartbeat.record_frame(now);
-                ready.serialization
+                (ready.serialization, Some(&mut ready.deltas))
             }
             _ => return,
         };
-        let decoded = match (decode_server(frame, serialization), &mut self.link) {
-            // `ServerMessage` is a released type, so it cannot gain a variant for deltas.
-            (Err(DecodeError::UnknownKind(kind)), Link::Ready(ready)) if kind == "delta" => {
-                let text = str::from_utf8(frame.as_bytes()).map_err(|_| DecodeError::NotText);
-                text.and_then(|text| Ok(ready.deltas.decode(text)?))
-            }
-            (decoded, _) => decoded,
-        };
+        let decoded = decode_with_deltas(frame, serialization, deltas);
         let text = || str::from_utf8(frame.as_bytes()).unwrap_or_default();
         match decoded {
             Ok(message) => {

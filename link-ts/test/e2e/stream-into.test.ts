@@ -350,4 +350,10 @@ test("a large live row is patched into a new object with converted values", asyn
     .poll(() => live.rows[0], { timeout: 60_000 })
     .toMatchObject({ id: 1, body: `${"x".repeat(600)}é"`, n: 10n });
   expect(old).toMatchObject({ body: "x".repeat(600), n: 1n });
+  // The step from 1 to 10 looks like an append, so it has sent the whole row.
+  Object.assign(live.rows[0] as object, { id: "modified" });
+  await root.query("UPDATE app.patched SET body = body || '!', n = 2");
+  await expect
+    .poll(() => live.rows[0], { timeout: 10_000 })
+    .toMatchObject({ id: 1, body: `${"x".repeat(600)}é"!`, n: 2n });
 });
