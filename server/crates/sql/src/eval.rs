@@ -391,7 +391,7 @@ fn concat(
         let [left, right] = documents.map(|json| context.budget.readable_json(json));
         return json_concat(&left, &right).map(Value::Json);
     }
-    let mut text = String::new();
+    let mut text = String::with_capacity(left.heap_bytes() + right.heap_bytes());
     join(&mut text, &left, "||")?;
     join(&mut text, &right, "||")?;
     Ok(Value::Text(text))

@@ -39,10 +39,10 @@ pub(crate) fn apply_assignments(
         ComputedValues::PlannedOnly(values) => (values.iter(), false),
         ComputedValues::All(values) => (values.iter(), true),
     };
-    let mut row = values.current.to_vec();
+    let mut row = copy_for_update(values.current, assignments);
     let (mut new_bytes, has_triggers) = (0, can_fire(env, table, TriggerEvent::Update));
     for (index, source) in assignments {
-        let column = &table.def.columns[*index];
+        let (column, old) = (&table.def.columns[*index], &values.current[*index]);
         let mut value = match source {
             ValueSource::Default => match &defaults[*index] {
                 Some(default) => default.assign(&RowValues::NONE, &context, column)?,
@@ -61,13 +61,13 @@ pub(crate) fn apply_assignments(
         // Only an upsert has an outer row.
         let may_change_key = values.outer.is_empty() && update_delete::may_change_key(env, table);
         // Generated upserts assign every column, including those of the key.
-        if table.def.is_key(column.id) && value != row[*index] && !may_change_key {
+        if table.def.is_key(column.id) && value != *old && !may_change_key {
             return Err(Error::KeyColumn {
                 column: column.name.clone(),
             });
         }
         if !has_triggers {
-            check_value(env, table, column, &row[*index], &mut value)?;
+            check_value(env, table, column, old, &mut value)?;
         }
         new_bytes += value.heap_bytes();
         budget.check(new_bytes)?;
@@ -81,6 +81,23 @@ pub(crate) fn apply_assignments(
     }
     budget.add(row.encoded_bytes())?;
     Ok(row)
+}
+
+/// Copies a row, except for the long values that an expression replaces.
+fn copy_for_update(old: &[Value], assignments: &[(usize, ValueSource)]) -> Vec<Value> {
+    // Copying a shorter value costs less than searching a long SET list.
+    const SKIPPED_BYTES_MIN: usize = 256;
+    Vec::from_iter(old.iter().enumerate().map(|(at, value)| {
+        let is_skipped = value.heap_bytes() >= SKIPPED_BYTES_MIN
+            && assignments
+                .iter()
+                .any(|(index, source)| *index == at && !matches!(source, ValueSource::Default));
+        if is_skipped {
+            Value::Null
+        } else {
+            value.clone()
+        }
+    }))
 }
 
 /// Returns the triggers of an UPDATE with this SET list.
