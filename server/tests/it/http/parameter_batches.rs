@@ -27,6 +27,8 @@ async fn i8_each_row_runs_as_its_user_and_fails_alone() {
     }
     let schema =
         "CREATE USER TABLE notes (id INT PRIMARY KEY, body TEXT); ALTER USER 'bob' SET QUOTA 1000;
+        CREATE SHARED TABLE hidden (id INT PRIMARY KEY);
+        CREATE SHARED TABLE news (id INT PRIMARY KEY) WITH (ACCESS_LEVEL = 'PUBLIC');
         CREATE TOPIC changes; ALTER TOPIC changes ADD SOURCE notes ON UPDATE";
     node.sql_ok("root", schema).await;
     node.sql_ok("ann", "INSERT INTO notes VALUES (1, '')").await;
@@ -57,14 +59,8 @@ async fn i8_each_row_runs_as_its_user_and_fails_alone() {
         json!([1, null, 1, null, 0, 1])
     );
 
-    for (sql, rows, code) in [
-        (APPEND, json!([["ann", 1, "forged"]]), "PERMISSION_DENIED"),
-        (APPEND, json!([]), "INVALID_INPUT"),
-        ("UPDATE notes SET body = $1", json!([["a"]]), "UNSUPPORTED"),
-        ("DROP TABLE notes", json!([[]]), "UNSUPPORTED"),
-    ] {
-        assert_eq!(send(&node, "bob", sql, rows).await, code, "{sql}");
-    }
+    check_rejected_batches(&node).await;
+    check_failed_statements(&node).await;
     for (user, bodies) in [
         ("ann", json!([["a"], ["b"], ["c"]])),
         ("bob", json!([[""]])),
@@ -75,4 +71,42 @@ async fn i8_each_row_runs_as_its_user_and_fails_alone() {
         assert_eq!(response["results"][0]["rows"], bodies);
     }
     node.stop().await;
+}
+
+async fn check_rejected_batches(node: &TestNode) {
+    let as_ann = "EXECUTE AS USER 'ann' (INSERT INTO hidden VALUES ($1))";
+    for (sql, rows, code) in [
+        (APPEND, json!([["ann", 1, "forged"]]), "PERMISSION_DENIED"),
+        (APPEND, json!([]), "INVALID_INPUT"),
+        ("UPDATE notes SET body = $1", json!([["a"]]), "UNSUPPORTED"),
+        ("DROP TABLE notes", json!([[]]), "UNSUPPORTED"),
+        (as_ann, json!([[1]]), "PERMISSION_DENIED"),
+        (
+            "INSERT INTO news VALUES ($1)",
+            json!([[1]]),
+            "PERMISSION_DENIED",
+        ),
+        (
+            "INSERT INTO hidden VALUES ($1)",
+            json!([[1]]),
+            "TABLE_NOT_FOUND",
+        ),
+    ] {
+        assert_eq!(send(node, "bob", sql, rows).await, code, "{sql}");
+    }
+}
+
+/// The row that repeats a key has not failed, so it is not logged.
+async fn check_failed_statements(node: &TestNode) {
+    let sql = "SELECT user_id, as_user, error_code FROM system.failed_statements WHERE as_user IS NOT NULL ORDER BY failure_id";
+    assert_eq!(
+        node.sql_ok("root", sql).await["results"][0]["rows"],
+        json!([
+            ["agent", "root", "PERMISSION_DENIED"],
+            ["agent", "ann", "CONSTRAINT_VIOLATION"],
+            ["agent", "bob", "QUOTA_EXCEEDED"],
+            ["bob", "ann", "PERMISSION_DENIED"],
+            ["bob", "ann", "PERMISSION_DENIED"]
+        ])
+    );
 }

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
@@ -9,7 +10,7 @@ use kalam_engine::cluster::{Call, PERMISSIONS_AGE_MAX, Target, UserRows};
 use kalam_link_core::http::SqlRequest;
 use kalam_model::{Caller, Feature, RaftGroup, Role, ServerError, UserId};
 use kalam_query::prepared::dml_plan::{PlanKind, ValueSource};
-use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::prepared::statement_cache::{Prepared, Script};
 use kalam_query::request::long_polls;
 use kalam_query::request::statement_env::{FallbackNote, RequestMeta, StatementEnv};
 use kalam_sql::RoundedParams;
@@ -23,6 +24,9 @@ use super::Executor;
 use crate::statements::commit::independent;
 use crate::statements::dml::{self, Step};
 use crate::statements::users;
+
+/// The number of failed rows that a batch logs. A whole batch would displace all other failed statements.
+const LOGGED_ROWS_MAX: usize = 16;
 
 /// An authenticated request to run a statement once per row of parameters.
 #[derive(Serialize, Deserialize)]
@@ -65,7 +69,14 @@ impl Executor {
         &'a self,
         batch: &'a ParameterBatch,
     ) -> BoxFuture<'a, Result<RowOutcomes, Error>> {
-        Box::pin(self.run_batch(batch, Sender::Client))
+        Box::pin(async move {
+            let mut script = None;
+            let outcomes = self.run_batch(batch, Sender::Client, &mut script).await;
+            if let Err(error) = &outcomes {
+                self.log_failed_row(batch, 0, script.as_deref(), &error.to_server_error());
+            }
+            outcomes
+        })
     }
 
     /// Starts to accept the batches of other nodes, if this node is a cluster member.
@@ -77,16 +88,19 @@ impl Executor {
         cluster.serve(Handle::current(), move |_, batch: ParameterBatch| {
             let executor = executor.clone();
             async move {
-                let outcomes = Box::pin(executor.run_batch(&batch, Sender::Member)).await;
+                let outcomes =
+                    Box::pin(executor.run_batch(&batch, Sender::Member, &mut None)).await;
                 outcomes.map_err(|error| error.to_server_error())
             }
         });
     }
 
+    /// Sets `parsed` once the statement is parsed.
     async fn run_batch(
         &self,
         batch: &ParameterBatch,
         sender: Sender,
+        parsed: &mut Option<Arc<Script>>,
     ) -> Result<RowOutcomes, Error> {
         let (engine, caller, request) = (&self.state.engine, &batch.caller, &batch.request);
         engine.catch_up(PERMISSIONS_AGE_MAX).await?;
@@ -97,11 +111,18 @@ impl Executor {
             ..RequestMeta::default()
         };
         let (script, env) = self.open(caller, request, meta)?;
+        *parsed = Some(Arc::clone(&script));
         let [prepared] = &script.statements[..] else {
             return Err(unsupported());
         };
-        let is_per_user = check_shape(&env, prepared).ok_or_else(unsupported)?;
         let rows = row_envs(&env, prepared, batch)?;
+        // A caller who may impersonate nobody causes one audit record, instead of one per row.
+        if !caller.may_act_as(Role::User)
+            && let Some(first) = rows.first()
+        {
+            users::unwrap_execute_as(first, &prepared.parsed.statement).await?;
+        }
+        let is_per_user = check_statement(&env, prepared)?;
         let mut user_rows = UserRows::None;
         if is_per_user && let Some(first) = rows.first() {
             let user = user_of(first, prepared);
@@ -121,10 +142,36 @@ impl Executor {
         let mut timer = log.start(&caller.user, meta.x_request_id, &request.sql, &note);
         timer.begin(&script, 0);
         engine.catch_up_with(user_rows, Duration::ZERO).await?;
-        let counts = run_rows(&env, prepared, &rows).await;
-        let counts = counts.inspect_err(|error| timer.fail(error.code()))?;
+        let outcomes = run_rows(&env, prepared, &rows).await;
+        let (mut counts, mut logged) = (vec![None; rows.len()], 0);
+        for (row, outcome) in outcomes.inspect_err(|error| timer.fail(error.code()))? {
+            match outcome {
+                Ok(count) => counts[row] = Some(count),
+                Err(error) if logged < LOGGED_ROWS_MAX => {
+                    logged += 1;
+                    self.log_failed_row(batch, row, Some(&*script), &error);
+                }
+                Err(_) => {}
+            }
+        }
         timer.succeed(counts.iter().flatten().sum());
         Ok(RowOutcomes::Counts(counts))
+    }
+
+    fn log_failed_row(
+        &self,
+        batch: &ParameterBatch,
+        row: usize,
+        script: Option<&Script>,
+        error: &ServerError,
+    ) {
+        let request = SqlRequest {
+            params: batch.rows.get(row).cloned(),
+            ..batch.request.clone()
+        };
+        let statements = script.map(|script| &script.statements[..]);
+        let origin = (&batch.caller, Some(batch.x_request_id.as_str()));
+        self.log_failure(origin, (&request, statements.unwrap_or_default()), error);
     }
 
     async fn send_batch(
@@ -144,23 +191,19 @@ impl Executor {
 fn unsupported() -> Error {
     Error::Unsupported {
         what: "this SQL with rows of parameters".to_owned(),
-        hint: Some("use one valid UPDATE by primary key or INSERT of one row, without subqueries, ON CONFLICT and RETURNING".to_owned()),
+        hint: Some("use one UPDATE by primary key or INSERT of one row, without subqueries, ON CONFLICT and RETURNING".to_owned()),
     }
 }
 
-/// Returns whether the statement writes to a per-user table, or `None` if it cannot run in a batch.
-fn check_shape(env: &StatementEnv<'_>, prepared: &Prepared) -> Option<bool> {
-    let (catalog, statement) = (
-        env.catalog(),
-        prepared.parsed.statement.without_execute_as(),
-    );
-    let id = prepared.table_id(&env.namespace, statement.written_table()?)?;
-    let table = catalog
-        .table(id)
-        .filter(|table| env.caller.can_see(&table.def))?;
-    let plan = prepared
-        .plan(table, || dml::compile(statement, table))
-        .ok()?;
+/// Checks that the caller may run the statement in a batch, and returns whether it writes to a per-user table.
+fn check_statement(env: &StatementEnv<'_>, prepared: &Prepared) -> Result<bool, Error> {
+    let step = Step::new(env.clone(), prepared);
+    let statement = step.statement;
+    let (table, _) = dml::target(&step, statement.written_table().ok_or_else(unsupported)?)?;
+    if !matches!(statement, Statement::Insert(_) | Statement::Update(_)) {
+        return Err(unsupported());
+    }
+    let plan = prepared.plan(&table, || dml::compile(statement, &table))?;
     let is_direct = |source: &ValueSource| !matches!(source, ValueSource::Planned);
     let is_accepted = match (&plan.kind, statement) {
         (PlanKind::Update(plan), Statement::Update(update)) => {
@@ -176,7 +219,9 @@ fn check_shape(env: &StatementEnv<'_>, prepared: &Prepared) -> Option<bool> {
         }
         _ => false,
     };
-    is_accepted.then_some(!table.def.has_one_scope())
+    is_accepted
+        .then_some(!table.def.has_one_scope())
+        .ok_or_else(unsupported)
 }
 
 fn row_envs<'a>(
@@ -225,41 +270,54 @@ async fn run_rows(
     env: &StatementEnv<'_>,
     prepared: &Prepared,
     rows: &[StatementEnv<'_>],
-) -> Result<Vec<Option<u64>>, Error> {
-    let statement = &prepared.parsed.statement;
-    // A caller who may impersonate nobody causes one audit record, instead of one per row.
-    if !env.caller.may_act_as(Role::User)
-        && let Some(first) = rows.first()
-    {
-        users::unwrap_execute_as(first, statement).await?;
-    }
-    let (mut by_name, mut checks, mut check_of_row) = (HashMap::new(), Vec::new(), Vec::new());
+) -> Result<independent::Counts, Error> {
+    let tables = users::audited_tables(env, prepared.parsed.statement.without_execute_as());
+    let mut by_name = HashMap::with_capacity(rows.len());
+    let (mut checks, mut check_of_row) = (Vec::new(), Vec::new());
     for row in rows {
         let check = *by_name
             .entry(name_of(row, prepared))
             .or_insert(checks.len());
         if check == checks.len() {
-            checks.push(Box::pin(users::unwrap_execute_as(row, statement)));
+            checks.push(Box::pin(impersonate(row, prepared, &tables)));
         }
         check_of_row.push(check);
     }
     let callers = join_all(checks).await;
     let (mut steps, mut row_of_step) = (Vec::with_capacity(rows.len()), Vec::new());
+    let mut counts = independent::Counts::with_capacity(rows.len());
     for (index, row) in rows.iter().enumerate() {
-        if let Ok((impersonated, _)) = &callers[check_of_row[index]] {
-            let env = StatementEnv {
-                caller: impersonated.as_ref().unwrap_or(row.caller),
-                ..row.clone()
-            };
-            steps.push(Step::new(env, prepared));
-            row_of_step.push(index);
+        match &callers[check_of_row[index]] {
+            Ok(impersonated) => {
+                let env = StatementEnv {
+                    caller: impersonated.as_ref().unwrap_or(row.caller),
+                    ..row.clone()
+                };
+                steps.push(Step::new(env, prepared));
+                row_of_step.push(index);
+            }
+            Err(error) => counts.push((index, Err(error.to_server_error()))),
         }
     }
     let positions = Vec::from_iter(0..steps.len());
     let running = independent::run(&env.state.engine, &steps, &positions);
-    let mut counts = vec![None; rows.len()];
     for (position, count) in long_polls::write(env.input_bytes(), running).await? {
-        counts[row_of_step[position]] = Some(count);
+        counts.push((row_of_step[position], count));
     }
     Ok(counts)
+}
+
+/// Returns the caller that a row impersonates, if any. `tables` has the names for the audit record.
+async fn impersonate(
+    row: &StatementEnv<'_>,
+    prepared: &Prepared,
+    tables: &[String],
+) -> Result<Option<Caller>, Error> {
+    let Statement::ExecuteAs { user, .. } = &prepared.parsed.statement else {
+        return Ok(None);
+    };
+    let name = users::impersonated_name(row, user)?;
+    let (caller, audit) = users::impersonate_for_tables(row, name, tables).await?;
+    audit.write(row.state).await?;
+    Ok(Some(caller))
 }

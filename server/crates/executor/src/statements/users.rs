@@ -212,7 +212,7 @@ pub(crate) async fn impersonate_for_tables(
 
 /// Returns the existing tables and views that a query names, or the tables that a write changes.
 #[deny(clippy::wildcard_enum_match_arm)]
-fn audited_tables(env: &StatementEnv<'_>, statement: &Statement) -> Vec<String> {
+pub(crate) fn audited_tables(env: &StatementEnv<'_>, statement: &Statement) -> Vec<String> {
     use kalam_sql::statement::StatementKind as K;
     let ids = match statement.kind() {
         K::Begin | K::End | K::Control | K::Use | K::Utility => return Vec::new(),
