@@ -155,6 +155,7 @@ export class KalamClient<D = any> extends Queries<D> {
         },
         sync: ({ signal }) => this.#syncQueries(signal),
       },
+      wasReached: http.wasReached,
       batches: platform.cancelsIo
         ? undefined
         : new StreamBatches((body) =>

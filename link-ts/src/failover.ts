@@ -37,6 +37,8 @@ const UNSENT =
 
 /** The servers of one database. */
 export class Servers {
+  /** Whether any server has responded, which tells an outage from a wrong URL. */
+  wasReached = false;
   readonly #bases: string[];
   readonly #fetch: typeof fetch;
   readonly #loadCore: (() => Promise<void>) | undefined;
@@ -178,6 +180,7 @@ export class Servers {
   ): Promise<RawResponse> {
     const send = request.fetch ?? this.#fetch;
     const response = await send(base + request.path, init);
+    this.wasReached = true;
     const { status, headers } = response;
     // Only a URL of the application is followed, because requests carry credentials. A custom `fetch` may return no headers.
     const leader = this.#bases.indexOf(headers?.get("kalamdb-leader") ?? "");

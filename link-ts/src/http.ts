@@ -75,6 +75,8 @@ export class Http {
     this.#query = options.query ?? "";
   }
 
+  wasReached = (): boolean => this.#servers.wasReached;
+
   /** Sends a request, and returns the response regardless of its status. */
   post(request: HttpRequest): Promise<RawResponse> {
     return this.#servers.request(request);

@@ -65,6 +65,8 @@ export interface QueryContext {
     sendAs(user: string | undefined): Send;
     sync(options: QueryOptions): Promise<void>;
   };
+  /** Returns whether any HTTP request has had a response. */
+  wasReached: () => boolean;
   /** Absent if streams cannot share requests. */
   batches?: StreamBatches | undefined;
   files: FileTransfers;
@@ -333,7 +335,7 @@ export class Queries<D = any> {
   /**
    * Streams text, such as the tokens of a language model, into a column and returns the complete text. Chunks are
    * batched. The first write replaces the value, and later writes append the new text. Rejects with `NOT_FOUND` if no
-   * row matches `where`. Temporary failures are retried for a minute, unless the first write gets no response.
+   * row matches `where`. Temporary failures are retried for a minute, unless the client has never had an HTTP response.
    *
    * @example
    * ```ts
@@ -362,7 +364,7 @@ export class Queries<D = any> {
       batches,
       namespace: options.namespace ?? namespace,
       signal: options.signal,
-      canRetry: !!transact,
+      canRetry: transact && this.#context.wasReached,
       encode: ({ sql, params }) =>
         this.#forUser(sql, toCheckedParams(params), params.length),
       run: async (sql, params, id) =>

@@ -41,8 +41,8 @@ interface Transport {
   batches: StreamBatches;
   namespace: string | undefined;
   signal: AbortSignal | undefined;
-  /** False inside a transaction, which any error fails. */
-  canRetry: boolean;
+  /** Returns false while the URL may be wrong. It is absent inside a transaction, which any error fails. */
+  canRetry: (() => boolean) | undefined;
   /** Returns the SQL and the JSON parameters, with the impersonated user. */
   encode(statement: Statement): [string, string | undefined];
   /** Sends a statement alone, and returns the number of changed rows. */
@@ -99,11 +99,8 @@ export function columnWriter(
         return await attempt();
       } catch (error) {
         deadline ??= Date.now() + RETRY_MS_MAX;
-        const isTemporary =
-          error instanceof KalamError &&
-          error.retryable &&
-          (rows > 0 || error.status);
-        if (!canRetry || !isTemporary || Date.now() > deadline) throw error;
+        const isTemporary = error instanceof KalamError && error.retryable;
+        if (!canRetry?.() || !isTemporary || Date.now() > deadline) throw error;
         await unlessAborted(
           new Promise((resolve) => setTimeout(resolve, RETRY_PAUSE_MS)),
           signal,

@@ -543,6 +543,10 @@ impl Client {
         Ok(slot)
     }
 
+    pub(crate) fn has_reached_server(&self) -> bool {
+        self.shared.http.transport.was_reached()
+    }
+
     pub(crate) fn stream_batches(&self) -> &StreamBatches {
         &self.shared.stream_batches
     }

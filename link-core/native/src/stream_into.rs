@@ -84,8 +84,8 @@ impl StreamInto {
 
     /// Writes the chunks and returns the complete text. The first write replaces the value, and later writes append.
     ///
-    /// Fails with `NOT_FOUND` if no row matches the key. Temporary failures are retried for a minute, unless the first write
-    /// gets no response.
+    /// Fails with `NOT_FOUND` if no row matches the key. Temporary failures are retried for a minute, unless no HTTP request
+    /// of the client has ever had a response.
     pub async fn write(self, chunks: impl Stream<Item = String>) -> Result<String, Error> {
         if self.key.is_empty() {
             return Err(failure(
@@ -135,7 +135,7 @@ impl StreamInto {
             let end = appended_to.unwrap_or(source.text.len());
             // An append changes other rows if it was resent, or if another client has changed the column.
             if appended_to.is_none() {
-                let setting = Box::pin(self.set(source.text.clone(), rows));
+                let setting = Box::pin(self.set(source.text.clone()));
                 rows = source.during(setting).await?;
             }
             characters += source.text[bytes..end].chars().count();
@@ -144,7 +144,7 @@ impl StreamInto {
     }
 
     /// Sets the whole text. The request id keeps a delayed attempt from undoing later appends.
-    async fn set(&self, text: String, rows_before: u64) -> Result<u64, Error> {
+    async fn set(&self, text: String) -> Result<u64, Error> {
         let clauses = format!("{} = $1 WHERE", self.column);
         let (sql, params) = self.update(&clauses, vec![Json::String(text)]);
         let (mut request, mut failing_since) = (request(sql, &params), None);
@@ -152,7 +152,9 @@ impl StreamInto {
         let response = loop {
             match self.client.request(request.clone(), Transport::Http).await {
                 Ok(response) => break response,
-                Err(error @ Error::Unreachable { .. }) if rows_before == 0 => return Err(error),
+                Err(error @ Error::Unreachable { .. }) if !self.client.has_reached_server() => {
+                    return Err(error);
+                }
                 Err(error) => back_off(error, &mut failing_since).await?,
             }
         };

@@ -1,5 +1,6 @@
 //! Sends an HTTP request to the servers in turn, as [`Failover`] decides.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -40,6 +41,7 @@ pub(crate) struct HttpTransport {
     pub addresses: Vec<String>,
     preferred: Mutex<PreferredServer>,
     created_at: Instant,
+    was_reached: AtomicBool,
     pub timeouts: Timeouts,
 }
 
@@ -84,6 +86,7 @@ impl HttpTransport {
             addresses,
             preferred: Mutex::default(),
             created_at: Instant::now(),
+            was_reached: AtomicBool::new(false),
             timeouts,
         })
     }
@@ -91,6 +94,11 @@ impl HttpTransport {
     /// Returns the URL of the server that the next request tries first.
     pub fn address(&self) -> &str {
         &self.addresses[self.preferred().index]
+    }
+
+    /// Returns whether any server has responded, which tells an outage from a wrong URL.
+    pub fn was_reached(&self) -> bool {
+        self.was_reached.load(Ordering::Relaxed)
     }
 
     fn preferred(&self) -> MutexGuard<'_, PreferredServer> {
@@ -227,6 +235,7 @@ impl HttpTransport {
             prepared = prepared.header(ACCEPT, HeaderValue::from_static(format.content_type()));
         }
         let response = prepared.send().await?;
+        self.was_reached.store(true, Ordering::Relaxed);
         let status = response.status();
         if let Some(Ok(leader)) = response
             .headers()

@@ -35,3 +35,19 @@ test("a tick of 2,000 answers for different users needs four requests", async ()
   expect(sizes).toEqual([512, 512, 512, 464]);
   expect(vi.getTimerCount()).toBe(0);
 });
+
+test("a stream that starts during an outage retries, once the server has been reached", async () => {
+  const reachable = [false, true, false, true];
+  const client = createClient({
+    url: "http://127.0.0.1",
+    auth: Auth.none(),
+    fetch: async () => {
+      if (!reachable.shift()) throw new TypeError("fetch failed");
+      return Response.json({ status: "success", results: [{ row_count: 1 }] });
+    },
+  });
+  const stream = () => client.streamInto("notes", { id: 1 }, "body", ["a"]);
+  await expect(stream()).rejects.toMatchObject({ code: "UNREACHABLE" });
+  expect([await stream(), await stream()]).toEqual(["a", "a"]);
+  expect(reachable).toEqual([]);
+});

@@ -67,3 +67,27 @@ async fn every_append_is_applied_once_whatever_happens_to_its_batch() {
         );
     }
 }
+
+#[tokio::test]
+async fn an_interrupted_first_write_is_resent_with_its_id() {
+    let mut server = Server::start().await;
+    let client = client(&server);
+    let writing = async {
+        client.query("SELECT 1", &[]).await.unwrap();
+        let key = RowObject::from_iter([("id".to_owned(), json!(1))]);
+        let target = client.stream_into(("app", "notes"), key, "body");
+        let chunks = futures::stream::iter(["a".to_owned()]);
+        assert_eq!(target.write(chunks).await.unwrap(), "a");
+    };
+    let serving = async {
+        let results = json!([{"row_count": 1, "as_user": "alice"}]);
+        server.request().await.succeed(&results);
+        let first = server.request().await;
+        let body = first.body.clone();
+        first.break_off();
+        let second = server.request().await;
+        assert_eq!(second.body, body);
+        second.succeed(&results);
+    };
+    tokio::join!(writing, serving);
+}
