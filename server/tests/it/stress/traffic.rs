@@ -15,6 +15,7 @@ use super::{Checked, Operation, Stress, USERS, expect_equal, operations};
 pub const OPERATIONS: &[Operation] = operations![
     insert,
     insert_burst,
+    insert_batch,
     append,
     stream_answers,
     upsert,
@@ -199,6 +200,56 @@ async fn insert_burst(stress: &Stress) -> Checked {
     add_rows(stress, stress.pick(&TABLES), 16, INSERT).await
 }
 
+/// Inserts two notes and a duplicate for each of two users. A batch has no request id, so an attempt with an unknown outcome can
+/// commit much later. The ids are therefore negative, which the model ignores.
+async fn insert_batch(stress: &Stress) -> Checked {
+    let (database, first) = (&stress.database, stress.below(USERS as u64 - 1) as usize);
+    let users = [
+        stress.users[first].lock().await,
+        stress.users[first + 1].lock().await,
+    ];
+    let [one, other] = [stress.next_id(), stress.next_id()].map(|id| -1 - id as i64);
+    let ids = [one, 0, other];
+    let mut batches = vec![&users[..]];
+    while let Some(batch) = batches.pop() {
+        let rows = Vec::from_iter(
+            batch
+                .iter()
+                .flat_map(|user| ids.map(|id| (user.name.clone(), id))),
+        );
+        let sql = "EXECUTE AS USER $1 (INSERT INTO notes (id, body) VALUES ($2, 'batched'))";
+        let body = json!({"sql": sql, "rows": rows});
+        let request = || {
+            database
+                .post("/v1/api/sql/batch")
+                .bearer_auth(&database.root)
+                .json(&body)
+        };
+        let response = database.retry(sql, request).await?;
+        if response["groups"].is_array() {
+            expect_equal("the users of several groups", batch.len(), 2)?;
+            batches.extend(batch.chunks(1));
+            continue;
+        }
+        for (index, (name, id)) in rows.into_iter().enumerate() {
+            let count = response["counts"][index].as_u64();
+            if count.is_none() && id != 0 {
+                let alone = format!(
+                    "EXECUTE AS USER '{name}' (INSERT INTO notes (id, body) VALUES ({id}, 'batched') ON CONFLICT (id) DO NOTHING)"
+                );
+                database.write(&database.root, &alone).await?;
+            } else {
+                expect_equal(sql, count, (id != 0).then_some(1))?;
+            }
+        }
+    }
+    let sql = format!("DELETE FROM notes WHERE id IN ({one}, {other}) AND body = 'batched'");
+    for user in &users {
+        expect_equal(&sql, database.write(&user.token, &sql).await?, 2)?;
+    }
+    Ok(())
+}
+
 async fn call_procedure(stress: &Stress) -> Checked {
     add_rows(stress, "notes", 1, "CALL add_note(ID, 'new')").await
 }
@@ -258,7 +309,7 @@ async fn stream_answers(stress: &Stress) -> Checked {
             let paced = futures::stream::iter(chunks.clone())
                 .then(|chunk| sleep(Duration::from_millis(60)).map(|()| chunk));
             match stream.write(paced).await {
-                // A stream does not retry a first write without a response.
+                // A stream does not retry before the client's first HTTP response.
                 Err(error @ kalam_link::Error::Unreachable { .. }) => Err(error.to_string()),
                 other => Ok(other.map_err(|error| error.to_string())),
             }
