@@ -100,6 +100,8 @@ export class Connection {
   isAutoReconnect = true;
   /** The number of attempts since the connection was last open. */
   attempts = 0;
+  /** The number of running consumers. Nobody watches a worker's status, so its failures to connect are logged. */
+  consumers = 0;
 
   constructor(options: ConnectionOptions) {
     this.#options = options;
@@ -431,6 +433,11 @@ export class Connection {
     const triedAllUrls = this.attempts >= this.#options.urls.length;
     if (this.isAutoReconnect || !(wasConnected || triedAllUrls)) {
       this.#reject(error, this.attempts);
+      if (this.consumers && triedAllUrls && !wasConnected)
+        console.error(
+          `the consumer could not reach ${this.#options.urls}:`,
+          error.cause ?? message,
+        );
       if (error.code === "MISSING_AUTHORIZATION") {
         this.#options.onTokenError(error);
         this.report(error);

@@ -19,7 +19,9 @@ const CONCURRENCY_MAX = 256;
 /** The interval for extending a lease, which is a third of the lease duration. */
 const LEASE_RENEWAL_MS = 20_000;
 /** The longest redelivery delay after a handler fails. The first delay is one second. */
-const DELAY_SECONDS_MAX = 60;
+const BACKOFF_SECONDS_MAX = 60;
+/** The longest delay that the server accepts. */
+const DELAY_SECONDS_MAX = 3_600;
 
 /** A message whose handler is running or waiting to start. */
 interface Delivery {
@@ -87,8 +89,10 @@ export class Consumer<T> {
     });
     signal?.addEventListener("abort", this.#advance);
     const release = this.#connection.hold(this.#changed);
+    this.#connection.consumers += 1;
     this.#advance();
     await ended;
+    this.#connection.consumers -= 1;
     signal?.removeEventListener("abort", this.#advance);
     release();
     if (this.#failure) throw this.#failure;
@@ -192,17 +196,17 @@ export class Consumer<T> {
       if (!lost.aborted) this.#unacknowledged.push(message);
     } catch (error) {
       if (lost.aborted) return;
-      const { attempt, maxAttempts = Infinity } = message;
+      const chosen = Math.max(Math.ceil(Object(error).delaySeconds), 0);
+      const delay =
+        chosen >= 0
+          ? Math.min(chosen, DELAY_SECONDS_MAX)
+          : Math.min(2 ** (message.attempt - 1), BACKOFF_SECONDS_MAX);
       // The name also identifies the class of another entry point.
-      if (attempt >= maxAttempts || Object(error).name === "PermanentError")
+      if (message.isLastAttempt || Object(error).name === "PermanentError")
         this.#group
           .fail(message, String(Object(error).message ?? error))
           .catch(this.#changed);
-      else
-        this.#nack(
-          message,
-          `DELAY ${Math.min(2 ** (attempt - 1), DELAY_SECONDS_MAX)}`,
-        );
+      else this.#nack(message, `DELAY ${delay}`);
       const { onError = (thrown) => console.error(thrown) } = this.#options;
       guarded(() => onError(error, event));
     }

@@ -35,6 +35,7 @@ export type { PiecesOptions } from "./stream-into.js";
 export {
   type ConsumeOptions,
   PermanentError,
+  RetryError,
   type TopicEvent,
   type TopicHandler,
 } from "./topic.js";

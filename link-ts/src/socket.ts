@@ -42,11 +42,15 @@ export class Socket {
       if (typeof data === "string")
         this.#emit((listener) => listener.text(data));
     };
-    // `onclose` always follows and carries the available details.
-    this.#socket.onerror = () => {};
+    // `onclose` always follows. Browsers do not reveal the cause, such as an untrusted certificate.
+    let cause: string | undefined;
+    this.#socket.onerror = (event?: { message?: string }) => {
+      cause = event?.message;
+    };
     this.#socket.onclose = ({ code, reason }) => {
       if (this.#state === "open") this.#close(code, reason);
-      else if (this.#state === "opening") this.#fail("could not open a socket");
+      else if (this.#state === "opening")
+        this.#fail(cause || "could not open a socket");
     };
   }
 

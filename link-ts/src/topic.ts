@@ -35,8 +35,10 @@ export interface TopicEvent<T = Row> {
   incarnation?: string | undefined;
   /** A hash of the value in the source's ordering column. Messages of one user with the same key are handled in order. */
   orderingKey?: string | undefined;
-  /** The attempt limit of the consumer group. At that attempt, an error makes the message fail for good. */
+  /** The attempt limit of the consumer group. */
   maxAttempts?: number | undefined;
+  /** Whether `attempt` has reached `maxAttempts`, so that any error makes the message fail for good. */
+  isLastAttempt?: boolean;
   /**
    * Aborted when the consumer loses the lease, after which the message is redelivered, or when `runWhile` has no rows.
    */
@@ -55,6 +57,32 @@ export interface TopicEvent<T = Row> {
  */
 export class PermanentError extends Error {
   override name = "PermanentError";
+}
+
+/**
+ * An error that chooses when a handler's message is redelivered. The delivery still counts as an attempt.
+ *
+ * @example
+ * ```ts
+ * const forward: TopicHandler<Message> = async ({ row }) => {
+ *   const { status } = await fetch(url, { method: "POST", body: row.body });
+ *   if (status === 429) throw new RetryError("rate limited", 10);
+ * };
+ * ```
+ */
+export class RetryError extends Error {
+  override name = "RetryError";
+  /** The delay, which is rounded up and limited to an hour. `NaN` selects the usual backoff. */
+  readonly delaySeconds: number;
+
+  constructor(
+    message: string,
+    delaySeconds: number,
+    options?: { cause?: unknown },
+  ) {
+    super(message, options);
+    this.delaySeconds = delaySeconds;
+  }
 }
 
 /**
@@ -93,7 +121,7 @@ export interface ConsumeOptions<T = Row> {
   runWhile?: (
     event: TopicEvent<T>,
   ) => [sql: string, params?: readonly unknown[]];
-  /** Called when a handler throws. Defaults to logging the error with `console.error`. */
+  /** Called when a handler throws, or its `runWhile` query fails. Defaults to logging the error with `console.error`. */
   onError?: (error: unknown, event: TopicEvent<T>) => void;
 }
 
@@ -136,6 +164,7 @@ export function toMessage<T>(
     incarnation: consumed.incarnation,
     orderingKey: consumed.ordering_key ?? undefined,
     maxAttempts: consumed.max_attempts ?? undefined,
+    isLastAttempt: consumed.attempt >= (consumed.max_attempts ?? Infinity),
   };
 }
 

@@ -18,6 +18,7 @@ import {
   createClient,
   type KalamClient,
   PermanentError,
+  RetryError,
   type SocketConstructor,
   type TopicEvent,
   type TopicHandler,
@@ -534,6 +535,52 @@ test("a message fails for good with a PermanentError, or at the attempt limit", 
   ]);
 });
 
+test("a handler chooses its retry delay, and knows its last attempt", async () => {
+  await root.query(`ALTER TOPIC ${name} SET MAX_ATTEMPTS 4 FOR GROUP 'g'`);
+  await write("ada", 1, 2);
+  const { remote, sent, count } = await proxiedClient();
+  const delays = [Number.NaN, 0, -5, 9, 0.2, Infinity];
+  const seen: unknown[] = [];
+  const handler = ({ isLastAttempt }: TopicEvent<Note>) => {
+    seen.push(isLastAttempt);
+    throw new RetryError("busy", delays.shift() as number);
+  };
+  const stop = startConsumer(handler, { onError() {} }, remote);
+  await until(() => count("NACK") === 5, "the nacks");
+  await stop();
+  expect(seen).toEqual([false, false, false, true, false, false]);
+  expect(sent.flatMap((sql) => /(?<=DELAY ).*/.exec(sql) ?? [])).toEqual([
+    "1",
+    "0",
+    "0",
+    "1",
+    "3600",
+  ]);
+  expect(await failures()).toEqual([{ error: "busy", attempts: 4 }]);
+});
+
+/** Returns a function that returns the test's output to `console.error`. */
+function captureErrorLog() {
+  const log = vi.spyOn(console, "error").mockImplementation(() => {});
+  onTestFinished(() => log.mockRestore());
+  return () => log.mock.calls.join();
+}
+
+test("a consumer logs why it cannot connect, and keeps trying", async () => {
+  await write("ada", 1);
+  const logged = captureErrorLog();
+  const { remote, proxy } = await proxiedClient();
+  proxy.isRefusing = true;
+  const stop = startConsumer(() => {}, {}, remote);
+  await until(
+    () => logged().includes(`the consumer could not reach ${proxy.url}`),
+    "the log line",
+  );
+  proxy.isRefusing = false;
+  await groupHas("lag = 0");
+  await stop();
+});
+
 test("handlers of one user run concurrently by ordering key, until `runWhile` has no rows", async () => {
   await root.query(`ALTER TOPIC ${name} DROP SOURCE ${name} ON INSERT;
     ALTER TOPIC ${name} ADD SOURCE ${name} ON INSERT WITH (ordering_key = 'id')`);
@@ -570,14 +617,14 @@ test("handlers of one user run concurrently by ordering key, until `runWhile` ha
 test("a `runWhile` query that fails counts as an attempt, and the handler does not run", async () => {
   await root.query(`ALTER TOPIC ${name} SET MAX_ATTEMPTS 1 FOR GROUP 'g'`);
   await write("ada", 1);
-  const handler = vi.fn();
+  const [handler, logged] = [vi.fn(), captureErrorLog()];
   const stop = startConsumer(handler, {
     runWhile: () => ["SELECT * FROM nothing"],
-    onError() {},
   });
   await groupHas("lag = 0");
   await stop();
   expect(handler).not.toHaveBeenCalled();
+  expect(logged()).toContain("nothing");
   expect(await failures()).toEqual([
     { error: expect.stringContaining("nothing"), attempts: 1 },
   ]);

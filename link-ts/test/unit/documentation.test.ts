@@ -64,7 +64,7 @@ function moduleOf(examples: Example[]): string {
     import { useState, type ReactNode } from "react";
     import { createCollection } from "@tanstack/db";
     import * as link from "./src/entry/browser.js";
-    import { Auth, createClient, BrowserSession, KalamError, PermanentError } from "./src/entry/browser.js";
+    import { Auth, createClient, BrowserSession, KalamError, PermanentError, RetryError } from "./src/entry/browser.js";
     import type { ${names(entries[0] as string).join(", ")} } from "./src/entry/browser.js";
     import { KalamProvider, useKalam, useLiveQuery, useQuery, type LiveQueryState, type QueryState, useLiveList, type LiveListOptions, type LiveListState, type LiveQueryOptions } from "./src/react.js";
     import { kalamCollectionOptions, type KalamCollectionConfig, type RowKey } from "./src/tanstack-db.js";
@@ -106,6 +106,7 @@ function names(entry: string): string[] {
     "createClient",
     "KalamError",
     "PermanentError",
+    "RetryError",
     "createOfflineClient",
     "isPending",
   ];
