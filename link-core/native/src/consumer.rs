@@ -42,18 +42,22 @@ pub struct Consumer {
     namespace: Option<String>,
     start: Start,
     concurrency: NonZeroU16,
-    condition: Option<Condition>,
+    condition: Option<Callback<Condition>>,
+    on_warning: Option<Callback<WarningListener>>,
 }
 
 /// The argument of [`Consumer::run_while`], which returns a live query and its parameters.
+type Condition = Arc<dyn Fn(&Event) -> (String, Vec<Json>) + Send + Sync>;
+
+type WarningListener = Arc<dyn Fn(&str) + Send + Sync>;
+
+/// A function of the application, which has no `Debug` of its own.
 #[derive(Clone)]
-struct Condition(Arc<ConditionFn>);
+struct Callback<F>(F);
 
-type ConditionFn = dyn Fn(&Event) -> (String, Vec<Json>) + Send + Sync;
-
-impl fmt::Debug for Condition {
+impl<F> fmt::Debug for Callback<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Condition")
+        f.write_str("Callback")
     }
 }
 
@@ -85,6 +89,7 @@ impl Client {
             start: Start::default(),
             concurrency: CONCURRENCY_DEFAULT,
             condition: None,
+            on_warning: None,
         }
     }
 }
@@ -118,8 +123,15 @@ impl Consumer {
         self,
         query: impl Fn(&Event) -> (String, Vec<Json>) + Send + Sync + 'static,
     ) -> Self {
-        let condition = Some(Condition(Arc::new(query)));
+        let condition = Some(Callback::<Condition>(Arc::new(query)));
         Self { condition, ..self }
+    }
+
+    /// Calls `listener` with the problems that no handler sees and that do not stop the consumer: a failed connection, or a
+    /// failed [`run_while`](Self::run_while) query. By default, they are logged as `tracing` warnings.
+    pub fn on_warning(self, listener: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        let on_warning = Some(Callback::<WarningListener>(Arc::new(listener)));
+        Self { on_warning, ..self }
     }
 
     /// Calls `handler` for each message, at least once and in order per user, and reconnects as needed.

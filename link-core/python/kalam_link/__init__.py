@@ -2,7 +2,7 @@
 
 from .async_client import AsyncClient, AsyncConsumer, AsyncLiveQuery
 from .client import Client, Consumer, LiveQuery
-from .errors import KalamError, PermanentError
+from .errors import KalamError, PermanentError, RetryError
 from .results import Event, FileInfo, LiveStatus, Result
 from .values import Row, typed_array
 
@@ -19,6 +19,7 @@ __all__ = [
     "LiveStatus",
     "PermanentError",
     "Result",
+    "RetryError",
     "Row",
     "typed_array",
 ]

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, M
 from typing import Literal, TypeVar
 
 from ._native import Job
-from .base import BaseClient, BaseConsumer, BaseLiveQuery, RunWhile, push, queue_of
+from .base import BaseClient, BaseConsumer, BaseLiveQuery, RunWhile, logger, push, queue_of
 from .callbacks import check_callback, check_returned
 from .parameters import bind
 from .results import Event, FileInfo, Result, parse_event, parse_file, parse_result
@@ -134,6 +134,9 @@ class AsyncConsumer(BaseConsumer[Callable[[Event], Awaitable[object]]]):
         tasks: dict[object, asyncio.Task[None]] = {}
         try:
             while job := await wait_async(self._feed.next()):
+                if isinstance(job, str):
+                    logger.warning(job)
+                    continue
                 tasks = {queue: task for queue, task in tasks.items() if not task.done()}
                 queue = queue_of(job)
                 tasks[queue] = asyncio.create_task(self._supervise(job, tasks.get(queue)))

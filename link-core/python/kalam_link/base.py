@@ -12,13 +12,15 @@ from typing import Generic, Literal, TypeVar
 
 from ._native import Connection, Feed, Job, TextWriter
 from .callbacks import CallbackTypeError
-from .errors import PermanentError
+from .errors import PermanentError, RetryError
 from .results import LiveStatus, parse_live_rows
 from .values import Row
 
 _Self = TypeVar("_Self", bound="BaseClient")
 _Handler = TypeVar("_Handler")
 _NAME = r'"[^"]+"|[^\W\d][\w$]*'
+
+logger = logging.getLogger("kalam_link")
 
 RunWhile = tuple[str, Sequence[str]]
 """A live query, and the columns of the message's row that are its parameters."""
@@ -83,7 +85,7 @@ class BaseClient:
 
     def _consume(
         self, topic: str, group: str, start: Literal["earliest", "latest"], concurrency: int, run_while: RunWhile | None
-    ) -> Feed[Job]:
+    ) -> Feed[Job | str]:
         if start not in ("earliest", "latest"):
             raise ValueError("`start` must be 'earliest' or 'latest'")
         condition = run_while and (run_while[0], list(run_while[1]))
@@ -108,9 +110,9 @@ class BaseLiveQuery:
 
 
 class BaseConsumer(Generic[_Handler]):
-    """A member of a consumer group."""
+    """A member of a consumer group. The strings in its feed are warnings."""
 
-    def __init__(self, feed: Feed[Job], handler: _Handler) -> None:
+    def __init__(self, feed: Feed[Job | str], handler: _Handler) -> None:
         self._feed = feed
         self._handler = handler
         self._handler_error: CallbackTypeError | None = None
@@ -125,7 +127,9 @@ class BaseConsumer(Generic[_Handler]):
             self._handler_error = error
             self.stop()
         if not job.is_over():
-            logging.getLogger("kalam_link").error("a handler has failed", exc_info=error)
+            logger.error("a handler has failed", exc_info=error)
+            if isinstance(error, RetryError):
+                job.set_retry_delay(error.delay_seconds)
             text = str(error) or type(error).__name__
             job.finish(text.encode(errors="replace").decode(), isinstance(error, PermanentError))
 

@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from typing import Literal, TypeVar
 
 from ._native import Call, Job
-from .base import BaseClient, BaseConsumer, BaseLiveQuery, RunWhile, push, queue_of
+from .base import BaseClient, BaseConsumer, BaseLiveQuery, RunWhile, logger, push, queue_of
 from .callbacks import check_callback, check_returned
 from .errors import KalamError
 from .parameters import bind
@@ -153,6 +153,9 @@ class Consumer(BaseConsumer[Callable[[Event], object]]):
         threads: dict[object, threading.Thread] = {}
         try:
             while job := wait_blocking(self._feed.next()):
+                if isinstance(job, str):
+                    logger.warning(job)
+                    continue
                 threads = {queue: thread for queue, thread in threads.items() if thread.is_alive()}
                 queue = queue_of(job)
                 threads[queue] = threading.Thread(target=self._handle, args=(job, threads.get(queue)), daemon=True)

@@ -20,3 +20,17 @@ class KalamError(Exception):
 
 class PermanentError(Exception):
     """An exception that makes a handler's message fail for good, instead of being redelivered."""
+
+
+class RetryError(Exception):
+    """An exception that chooses when a handler's message is redelivered. The delivery still counts as an attempt.
+
+    The delay is rounded up, and limited to an hour.
+    """
+
+    def __init__(self, message: str, delay_seconds: float) -> None:
+        super().__init__(message, delay_seconds)
+        self.delay_seconds = float(delay_seconds)
+
+    def __str__(self) -> str:
+        return str(self.args[0])

@@ -48,9 +48,14 @@ class Event:
     offset: int
     attempt: int
     max_attempts: int | None
-    """The attempt limit of the consumer group. At that attempt, an exception makes the message fail for good."""
+    """The attempt limit of the consumer group."""
     ordering_key: int | None
     _job: Job = field(repr=False, compare=False)
+
+    @property
+    def is_last_attempt(self) -> bool:
+        """Whether any exception makes the message fail for good."""
+        return self.max_attempts is not None and self.attempt >= self.max_attempts
 
     @property
     def is_cancelled(self) -> bool:

@@ -117,6 +117,7 @@ impl Connection {
                 let transaction = Some(transaction);
                 let running = jobs.run(
                     String::new(),
+                    None,
                     Self {
                         transaction,
                         ..this.clone()
@@ -182,6 +183,7 @@ impl Connection {
         let this = self.clone();
         Feed::of_jobs(|jobs, stop| async move {
             consumer
+                .on_warning(jobs.warning_listener())
                 .run_with(stop.notified(), |event| this.handle(&jobs, event))
                 .await
         })
@@ -271,7 +273,8 @@ impl Connection {
             "timestamp_ms": event.timestamp_ms, "partition": event.partition, "offset": event.offset,
             "attempt": event.attempt, "max_attempts": event.max_attempts, "ordering_key": event.ordering_key,
         });
-        jobs.run(message.to_string(), self.clone()).await
+        jobs.run(message.to_string(), Some(Box::new(event)), self.clone())
+            .await
     }
 
     /// Fetches a table's column types, which payloads do not carry. A message can outlive its table.

@@ -1,10 +1,11 @@
 //! Streams that Python reads one item at a time: the results of a live query, or the jobs of a consumer or a transaction.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt as _};
-use kalam_link::{Error, HandlerError};
+use kalam_link::{Error, Event, HandlerError};
 use pyo3::prelude::*;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -106,15 +107,29 @@ impl Feed {
 pub(crate) struct Jobs(mpsc::Sender<Result<Output, Error>>);
 
 impl Jobs {
+    /// Returns a function that adds a warning to the feed, as a string. An abandoned long poll keeps the function, so it must
+    /// not keep the feed open.
+    pub(crate) fn warning_listener(&self) -> impl Fn(&str) + Send + Sync + use<> {
+        let sender = self.0.downgrade();
+        move |warning: &str| {
+            if let Some(sender) = sender.upgrade() {
+                // A full queue loses the warning, but a lasting problem is reported again.
+                let _ = sender.try_send(Ok(Output::Text(warning.to_owned())));
+            }
+        }
+    }
+
     /// Hands a job to Python and waits for its outcome. Dropping the future cancels the job.
     pub(crate) async fn run(
         &self,
         event: String,
+        delivery: Option<Box<Event>>,
         connection: Connection,
     ) -> Result<(), HandlerError> {
         let ((reply, outcome), (_running, is_running)) = (oneshot::channel(), watch::channel(()));
         let job = Job {
             event,
+            delivery,
             connection,
             reply: Mutex::new(Some(reply)),
             is_running,
@@ -131,6 +146,7 @@ pub(crate) struct Job {
     /// The message as JSON.
     #[pyo3(get)]
     event: String,
+    delivery: Option<Box<Event>>,
     #[pyo3(get)]
     connection: Connection,
     reply: Mutex<Option<oneshot::Sender<Result<(), HandlerError>>>>,
@@ -149,6 +165,14 @@ impl Job {
         if let Some(reply) = take(&self.reply) {
             // The outcome of a cancelled job is ignored.
             let _ = reply.send(outcome);
+        }
+    }
+
+    /// Chooses the delay before the redelivery. NaN keeps the usual backoff.
+    fn set_retry_delay(&self, seconds: f64) {
+        let delay = Duration::try_from_secs_f64(seconds.clamp(0.0, f64::from(u32::MAX)));
+        if let (Some(delivery), Ok(delay)) = (&self.delivery, delay) {
+            delivery.set_retry_delay(delay);
         }
     }
 

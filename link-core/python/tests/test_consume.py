@@ -1,11 +1,12 @@
 """Consumers whose handlers run on threads."""
 
+import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
 from conftest import until
-from kalam_link import KalamError, PermanentError
+from kalam_link import KalamError, PermanentError, RetryError
 
 
 @contextmanager
@@ -36,6 +37,45 @@ def test_a_message_fails_for_good_or_at_the_attempt_limit(root):
     assert seen == [(0, 1), (1, 1), (1, 2), (2, 1)]
     errors = root.query("SELECT error FROM system.failed_messages").rows
     assert errors == [{"error": "it's over"}, {"error": "TimeoutError"}]
+
+
+def test_a_handler_chooses_its_retry_delay_and_knows_its_last_attempt(root):
+    # With the usual backoff, these attempts would outlast the deadline of `until`.
+    root.query("ALTER TOPIC news SET MAX_ATTEMPTS 10 FOR GROUP 'g'; INSERT INTO notes (id) VALUES (1)")
+    seen = []
+
+    def handle(event):
+        seen.append(event.is_last_attempt)
+        raise RetryError("busy", 0)
+
+    with consuming(root, handle):
+        pass
+    assert seen == [False] * 9 + [True]
+    assert root.query("SELECT error FROM system.failed_messages").rows == [{"error": "busy"}]
+
+
+def test_a_failed_run_while_query_is_logged(root, caplog):
+    root.query("ALTER TOPIC news SET MAX_ATTEMPTS 1 FOR GROUP 'g'")
+    root.as_user("ann").query("INSERT INTO notes (id) VALUES (1)")
+    with consuming(root, lambda event: None, run_while=("SELECT * FROM nothing", [])):
+        pass
+    assert any("`run_while`" in line and "nothing" in line for line in caplog.messages)
+
+
+def test_a_failure_to_connect_is_logged(server, caplog):
+    async def handle(event):
+        pass
+
+    async def main():
+        async with server.async_client() as client:
+            consumer = client.consume("news", "g", handle)
+            running = asyncio.create_task(consumer.run())
+            await asyncio.to_thread(until, lambda: f"the consumer could not reach {server.url}" in caplog.text)
+            consumer.stop()
+            await running
+
+    server.kill()
+    asyncio.run(main())
 
 
 def test_a_cancelled_handler_stops_at_its_next_call(root):

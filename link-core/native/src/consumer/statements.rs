@@ -1,5 +1,6 @@
 //! Sends a consumer's CONSUME, ACK, NACK and KEEP statements over the WebSocket.
 
+use std::error::Error as _;
 use std::fmt;
 use std::time::Duration;
 
@@ -86,6 +87,19 @@ impl Group {
 
     pub(super) const fn client(&self) -> &Client {
         &self.0.client
+    }
+
+    /// Reports a problem that does not stop the consumer. Only the root cause names a wrong certificate, for example.
+    pub(super) fn warn(&self, problem: &str, error: &Error) {
+        let causes = std::iter::successors(error.source(), |&cause| cause.source());
+        let warning = match causes.last() {
+            Some(cause) => format!("{problem}: {error}: {cause}"),
+            None => format!("{problem}: {error}"),
+        };
+        match &self.0.on_warning {
+            Some(listener) => listener.0(&warning),
+            None => tracing::warn!("{warning}"),
+        }
     }
 
     /// Fetches the next messages, at most one per user and ordering key. The result is empty if the long poll times out.

@@ -18,9 +18,6 @@ use crate::error::Error;
 /// The interval between lease extensions, which is a third of the lease.
 const KEEP_INTERVAL: Duration = Duration::from_secs(20);
 
-/// The maximum redelivery delay after a handler fails. The first delay is one second.
-const DELAY_SECONDS_MAX: u32 = 60;
-
 /// The maximum number of offsets that the server accepts in one ACK.
 const ACK_OFFSETS_MAX: usize = 10_000;
 
@@ -29,7 +26,7 @@ enum Outcome {
     Done(MessageId),
     Retry {
         id: MessageId,
-        attempt: u32,
+        delay_seconds: u32,
     },
     Failed {
         id: MessageId,
@@ -62,8 +59,13 @@ pub(super) async fn run<F: Future<Output = Result<(), HandlerError>>>(
             biased;
             changed = link.changed() => {
                 changed.map_err(|_| Error::Closed)?;
-                if !matches!(*link.borrow_and_update(), Link::Ready { .. }) {
+                let state = link.borrow_and_update().clone();
+                if !matches!(state, Link::Ready { .. }) {
                     running.cancel_all();
+                }
+                if let Link::Waiting { error, .. } = state {
+                    let urls = group.client().addresses().join(", ");
+                    group.warn(&format!("the consumer could not reach {urls}"), &error);
                 }
             }
             Some((number, outcome)) = handlers.next() => {
@@ -109,7 +111,7 @@ async fn handle(
             Ok(()) => Outcome::Done(id),
             Err(HandlerError::Temporary(error)) if !event.is_last_attempt() => {
                 tracing::warn!(%error, offset = id.offset, attempt, "handler failed; the message will be redelivered");
-                Outcome::Retry { id, attempt }
+                Outcome::Retry { id, delay_seconds: event.retry_delay_seconds() }
             }
             Err(HandlerError::Temporary(error) | HandlerError::Permanent(error)) => {
                 tracing::warn!(%error, offset = id.offset, attempt, "handler failed for good");
@@ -125,14 +127,15 @@ async fn while_wanted(
     event: &Event,
     handling: impl Future<Output = Result<(), HandlerError>>,
 ) -> Result<(), HandlerError> {
-    let Some(mut live) = group.watch(event).await? else {
+    let warn = |error: &Error| group.warn("the `run_while` query has failed", error);
+    let Some(mut live) = group.watch(event).await.inspect_err(warn)? else {
         return handling.await;
     };
     let (mut handling, mut has_loaded) = (pin!(handling), false);
     loop {
         tokio::select! {
             biased;
-            result = live.next() => match result.unwrap_or(Err(Error::Closed))?.rows.is_empty() {
+            result = live.next() => match result.unwrap_or(Err(Error::Closed)).inspect_err(warn)?.rows.is_empty() {
                 true => return Ok(()),
                 false => has_loaded = true,
             },
@@ -198,10 +201,8 @@ impl<'a> Reports<'a> {
                 self.done.insert(id);
             }
             Outcome::Failed { id, error } => self.nacks.push(self.group.fail(id, error).boxed()),
-            Outcome::Retry { id, attempt } => {
-                let delay = 2_u32.saturating_pow(attempt.saturating_sub(1));
-                let nack = self.group.nack(id, delay.min(DELAY_SECONDS_MAX));
-                self.nacks.push(nack.boxed());
+            Outcome::Retry { id, delay_seconds } => {
+                self.nacks.push(self.group.nack(id, delay_seconds).boxed());
             }
             Outcome::Cancelled => {}
         }
