@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use kalam_link_core::DataType;
 use kalam_model::{Field, OrderColumn};
+use kalam_search::QueryMode;
 use kalam_sql::expr_tree::{Comparison, Function, Node, TypedNode};
 use kalam_sql::query_shape::JoinKind;
 use kalam_sql::set_function::Elements;
@@ -71,9 +72,9 @@ struct Block {
     functions: Vec<Vec<FunctionColumn>>,
     /// The sources, in join order. There is at least one.
     sources: Vec<Source>,
-    /// The searched column and the query, if the first table is a call of `text_search`. `_score` then follows that table's
+    /// The searched column, the query and its mode, if the first table is a call of `text_search`. `_score` then follows that table's
     /// columns in the working row.
-    search: Option<(usize, ExprId)>,
+    search: Option<(usize, ExprId, QueryMode)>,
     /// Whether the first table may be read without a key or an index.
     may_scan: bool,
     /// The width of the working row, including the computed columns.

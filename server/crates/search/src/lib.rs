@@ -18,4 +18,4 @@ pub use analyzer::{AnalyzedText, Analyzer, AnalyzerVersion};
 pub use bm25::Bm25;
 pub use distance::Metric;
 pub use error::Error;
-pub use text_query::{Term, TermSet, TextQuery};
+pub use text_query::{QueryMode, Term, TermSet, TextQuery};

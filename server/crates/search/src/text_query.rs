@@ -20,6 +20,15 @@ const TERMS_MAX: usize = TermSet::BITS as usize;
 /// The positions of a phrase's terms. Never empty.
 type Phrase = Range<usize>;
 
+/// The interpretation of a query's text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QueryMode {
+    /// The syntax of a search box, which requires all words by default.
+    SearchBox,
+    /// Prose of any length, of which any word matches.
+    Natural,
+}
+
 /// A parsed search query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TextQuery {

@@ -1,10 +1,11 @@
-//! Recognises calls of the table function `text_search('table', 'column', query)`.
+//! Recognises calls of the table function `text_search('table', 'column', query [, 'natural'])`.
 
 use std::borrow::Cow;
 use std::ops::ControlFlow;
 
 use kalam_link_core::{DataType, Value};
 use kalam_model::{ColumnDef, ColumnId, TableDef};
+use kalam_search::QueryMode;
 use sqlparser::ast::{
     self, Expr, FunctionArg, FunctionArgExpr, ObjectName, Query, TableFactor, Visitor, VisitorMut,
 };
@@ -27,6 +28,7 @@ pub struct TextSearchCall<'a> {
     pub table: TableRef,
     pub column: String,
     pub query: &'a Expr,
+    pub mode: QueryMode,
 }
 
 impl<'a> TextSearchCall<'a> {
@@ -46,12 +48,14 @@ impl<'a> TextSearchCall<'a> {
                 table,
                 column,
                 FunctionArg::Unnamed(FunctionArgExpr::Expr(query)),
+                rest @ ..,
             ] if is_text_search(name) => Some(Self {
                 table: name_argument(table)?,
                 column: name_argument(column)
                     .filter(|column| column.namespace.is_none())?
                     .name,
                 query,
+                mode: mode_of(rest)?,
             }),
             _ => None,
         }
@@ -81,7 +85,7 @@ pub fn searched_tables(tree: &impl ast::Visit) -> Vec<ObjectName> {
     tables.0
 }
 
-/// Replaces the last argument of each call with its value, as a string literal.
+/// Replaces the search query of each call with its value, as a string literal.
 pub fn bind_queries<'q>(
     query: &'q Query,
     context: &EvalContext<'_>,
@@ -132,10 +136,22 @@ pub fn query_text(value: &Value) -> Result<&str, Error> {
     }
 }
 
+/// Returns the mode that the arguments after the query select.
+fn mode_of(arguments: &[FunctionArg]) -> Option<QueryMode> {
+    match arguments {
+        [] => Some(QueryMode::SearchBox),
+        [FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Value(mode)))] => {
+            matches!(&mode.value, ast::Value::SingleQuotedString(name) if name == "natural")
+                .then_some(QueryMode::Natural)
+        }
+        _ => None,
+    }
+}
+
 fn invalid_arguments() -> Error {
     Error::invalid_with_hint(
         "`text_search` takes the names of a table and a column as string constants, and a string that does not depend on a row",
-        "write text_search('namespace.table', 'column', $1)",
+        "write text_search('namespace.table', 'column', $1), or add the constant 'natural' as a fourth argument for a question",
     )
 }
 
@@ -162,7 +178,7 @@ impl VisitorMut for QueryBinder<'_> {
             ..
         } = factor
             && is_text_search(name)
-            && let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(query))) = args.args.last_mut()
+            && let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(query))) = args.args.get_mut(2)
             && let Err(error) = self.bind(query)
         {
             return ControlFlow::Break(error);

@@ -139,15 +139,19 @@ impl BoundQuery<'_> {
     /// Returns the column of the first table that `text_search` searches.
     #[must_use]
     pub fn searched_column(&self) -> Option<usize> {
-        self.block.search.map(|(column, _)| column)
+        self.block.search.map(|(column, ..)| column)
     }
 
-    /// Parses the last argument of `text_search`.
+    /// Parses the query of `text_search`.
     pub fn search_query(&self, analyzer: Analyzer) -> Result<TextQuery, Error> {
-        let (_, argument) = self.block.search.expect("the query is a search");
+        let (_, argument, mode) = self.block.search.expect("the query is a search");
         let no_row = Row(Vec::new());
         let argument = self.eval(&self.exprs[argument.0], SeqId::ZERO, &no_row)?;
-        Ok(TextQuery::parse(query_text(&argument)?, analyzer)?)
+        Ok(TextQuery::parse_in_mode(
+            query_text(&argument)?,
+            analyzer,
+            mode,
+        )?)
     }
 
     /// Returns whether a row that the index has found for `query` really matches.

@@ -66,7 +66,7 @@ impl<'t> Compiler<'_, 't> {
     /// Records the columns that a block reads from its tables, and counts its expression nodes.
     fn list_columns(&mut self, block: &Block) {
         let mut read = BTreeSet::from_iter(block.order.iter().map(|term| term.column));
-        read.extend(block.search.map(|(column, _)| column));
+        read.extend(block.search.map(|(column, ..)| column));
         let sorted = block.order_values.iter().map(|(_, id)| block.root(*id));
         let captured = (0..block.subqueries.len()).flat_map(|index| block.captured_by(index));
         let exprs = block.exprs.iter().map(|expr| &expr.root);

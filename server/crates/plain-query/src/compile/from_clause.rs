@@ -300,7 +300,8 @@ impl<'t> Compiler<'_, 't> {
         let (table, mut scored) = (self.tables[index], None);
         if let Some(call) = self.search.take() {
             let query = self.expr(call.query)?.id;
-            self.current.block.search = Some((table.def.column_index(&call.column)?, query));
+            self.current.block.search =
+                Some((table.def.column_index(&call.column)?, query, call.mode));
             scored = Some(with_score_column(table.def));
         }
         let def = scored.as_ref().unwrap_or(table.def);

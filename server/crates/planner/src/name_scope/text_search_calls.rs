@@ -91,7 +91,9 @@ impl CallReplacer<'_> {
         else {
             return Err(Error::internal("a search query was not bound"));
         };
-        let query = Arc::new(TextQuery::parse(text, analyzer).map_err(kalam_sql::Error::from)?);
+        let query = Arc::new(
+            TextQuery::parse_in_mode(text, analyzer, call.mode).map_err(kalam_sql::Error::from)?,
+        );
         // The plan contains the search query, so it is not cached.
         self.scope.sources.borrow_mut().has_rows = true;
         Ok(TextSearch {

@@ -1,12 +1,16 @@
 //! Parses what people type into a search box: words, `"phrases"`, `OR`, `-word` and `prefix*`. No input is a syntax error.
+//! A natural question has no operators.
 
-use super::{Phrase, TERMS_MAX, Term, TextQuery};
+use super::{Phrase, QueryMode, TERMS_MAX, Term, TextQuery};
 use crate::analyzer::{Analyzer, AnalyzerVersion};
 use crate::error::Error;
 use crate::tokenizer::{Token, TokenKind, Tokens};
 
 /// The maximum number of words. A run of characters in a script without spaces counts as one word.
 const WORDS_MAX: usize = 32;
+
+/// The amount of text that is read at each end of a natural question. It bounds the work.
+const NATURAL_END_BYTES: usize = 8 << 10;
 
 /// Phones and word processors replace straight quotes with those of the user's language.
 const QUOTES: [char; 9] = ['"', '“', '”', '„', '«', '»', '「', '」', '＂'];
@@ -17,6 +21,14 @@ impl TextQuery {
     /// Parses a query. Fails only if it has too many words.
     pub fn parse(input: &str, analyzer: Analyzer) -> Result<Self, Error> {
         Self::parse_with_version(input, analyzer, AnalyzerVersion::CURRENT)
+    }
+
+    /// Like [`parse`](Self::parse), for the query of `text_search`.
+    pub fn parse_in_mode(input: &str, analyzer: Analyzer, mode: QueryMode) -> Result<Self, Error> {
+        match mode {
+            QueryMode::SearchBox => Self::parse(input, analyzer),
+            QueryMode::Natural => Ok(Self::natural(input, analyzer)),
+        }
     }
 
     /// Like [`parse`](Self::parse), for the condition of a topic source.
@@ -47,6 +59,51 @@ impl TextQuery {
             follows_or = false;
         }
         Ok(query)
+    }
+
+    /// Returns a query for any word of the input. Words are taken from both ends in turn, because a question usually precedes or
+    /// follows a pasted text.
+    fn natural(input: &str, analyzer: Analyzer) -> Self {
+        let mut query = Self {
+            analyzer,
+            version: AnalyzerVersion::CURRENT,
+            ..Self::default()
+        };
+        let head = &input[..input.floor_char_boundary(NATURAL_END_BYTES)];
+        let tail =
+            &input[input.floor_char_boundary(input.len().saturating_sub(NATURAL_END_BYTES))..];
+        let (head, tail) = (query.natural_words(head), query.natural_words(tail));
+        let in_turn =
+            (0..head.len().max(tail.len())).flat_map(|at| [head.get(at), tail.iter().nth_back(at)]);
+        let mut clause = Vec::new();
+        for token in in_turn.flatten() {
+            let position = query.terms.len();
+            if position == TERMS_MAX {
+                break;
+            }
+            let terms = query.alternatives(token, token.kind == TokenKind::Unigram);
+            if !query.terms.contains(&terms) {
+                query.terms.push(terms);
+                query.starts |= 1 << position;
+                clause.push(position..position + 1);
+            }
+        }
+        query.clauses.extend((!clause.is_empty()).then_some(clause));
+        query
+    }
+
+    /// Returns the tokens of a text, except clitics and the characters that end a bigram, which would match too much.
+    fn natural_words<'a>(&self, text: &'a str) -> Vec<Token<'a>> {
+        let (mut words, mut previous) = (Vec::new(), None);
+        for item in text.split(is_separator) {
+            for token in Tokens::new(self.without_clitics(item), self.version) {
+                let follows_bigram = previous.replace(token.kind) == Some(TokenKind::Bigram);
+                if !follows_bigram || token.kind != TokenKind::Unigram {
+                    words.push(token);
+                }
+            }
+        }
+        words
     }
 
     /// Adds the terms of an item. Punctuation joins words into a phrase, as in `e-mail`.

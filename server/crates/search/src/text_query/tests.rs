@@ -118,6 +118,28 @@ fn highlights_count_code_points_and_are_merged() {
 }
 
 #[test]
+fn a_natural_question_has_any_length_and_matches_any_word() {
+    let pasted = String::from_iter((0..5_000).map(|number| format!("é{number} ")));
+    let long = format!("Invoices: {pasted} Who is paying?");
+    let dates = "2024年1月2日から2025年3月4日まで、".repeat(9) + "契約の期間は？";
+    for (question, matching, other) in [
+        (long.as_str(), "an invoice", "é2500"),
+        (long.as_str(), "she pays", "nothing"),
+        (dates.as_str(), "この契約書", "私は"),
+        ("-cats \"big dog*", "a cat", "dogma"),
+        ("Maria's?", "Maria", "it's"),
+        ("猫?", "猫舌", "犬"),
+    ] {
+        let query =
+            TextQuery::parse_in_mode(question, Analyzer::English, QueryMode::Natural).unwrap();
+        assert!(
+            query.matches(matching) && !query.matches(other),
+            "{matching}"
+        );
+    }
+}
+
+#[test]
 fn the_length_of_a_query_is_limited() {
     for (unit, max) in [("a ", 32), ("東", 128)] {
         assert!(parse(&unit.repeat(max)).matches(&unit.repeat(max)));
