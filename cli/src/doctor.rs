@@ -16,6 +16,17 @@ use crate::connection::ConnectionArgs;
 
 const PROBES: u32 = 5;
 
+/// Finds the consumer groups that are behind. A worker that has never connected has no group, but its attempt limit shows that it is
+/// expected. The Admin UI's overview has the same condition.
+const STALLED_GROUPS: &str = "SELECT topic_id, group_id FROM system.topics \
+    WHERE (lag > 0 AND oldest_at < NOW() - INTERVAL '5 minutes') \
+    OR (group_id IS NULL AND messages > 0 AND max_attempts::TEXT <> '{}') ORDER BY 1, 2";
+
+/// Finds the outcome of the last backup. The period is that of the alert `KalamDBBackupTooOld`.
+const LAST_BACKUP: &str = "SELECT status, error_message FROM system.jobs \
+    WHERE job_type = 'backup' AND status IN ('completed', 'failed') AND finished_at > NOW() - INTERVAL '26 hours' \
+    ORDER BY finished_at DESC LIMIT 1";
+
 /// Check the server, the connection and the settings for problems
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "Exit codes: 0 no check failed, 1 a check failed.")]
@@ -236,6 +247,9 @@ async fn settings(client: &Client, address: &str) -> Vec<Finding> {
     findings.extend(cluster(client).await);
     let sql = "SELECT type, connector_id, state FROM system.connectors WHERE state IN ('stopped', 'retrying') ORDER BY 2";
     findings.extend(check_rows(client, "connectors", sql, checks::connectors).await);
+    findings.extend(check_rows(client, "topics", STALLED_GROUPS, checks::topics).await);
+    let backups = |rows: &[Vec<Json>]| Some(checks::backups(&settings, rows));
+    findings.extend(check_rows(client, "backups", LAST_BACKUP, backups).await);
     if settings.has_mail() {
         let sql = "SELECT metric_name, metric_value FROM system.stats";
         findings.extend(check_rows(client, "mail", sql, checks::mail).await);
@@ -248,7 +262,7 @@ async fn check_rows(
     client: &Client,
     check: &'static str,
     sql: &str,
-    evaluate: fn(&[Vec<Json>]) -> Option<Finding>,
+    evaluate: impl FnOnce(&[Vec<Json>]) -> Option<Finding>,
 ) -> Option<Finding> {
     match client.query(sql, &[]).await {
         Ok(response) => evaluate(response.results.first()?.rows.as_deref()?),

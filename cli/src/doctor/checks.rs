@@ -30,8 +30,11 @@ pub struct Settings(pub BTreeMap<String, String>);
 
 impl Settings {
     pub fn has_mail(&self) -> bool {
-        let is_set = |name: &str| self.text(name).is_some_and(|value| !value.is_empty());
-        is_set("mail.from") || is_set("mail.directory")
+        self.is_set("mail.from") || self.is_set("mail.directory")
+    }
+
+    fn is_set(&self, name: &str) -> bool {
+        self.text(name).is_some_and(|value| !value.is_empty())
     }
 
     fn text(&self, name: &str) -> Option<String> {
@@ -132,7 +135,8 @@ pub fn role(user: &str, role: Role, address: &str) -> Finding {
 
 pub fn settings(settings: &Settings) -> Vec<Finding> {
     let host = settings.text("server.host").unwrap_or_default();
-    let is_open = !is_loopback(&format!("{host}:0"));
+    let has_proxy = settings.text("server.behind_proxy").as_deref() == Some("true");
+    let is_open = has_proxy || !is_loopback(&format!("{host}:0"));
     let mut findings = vec![durability(settings), rate_limit(settings, is_open)];
     let origins = settings.text("security.allowed_origins");
     if origins.is_some_and(|origins| origins.contains("\"*\"")) {
@@ -251,19 +255,62 @@ pub fn impersonation(services: &QueryResult) -> Option<Finding> {
 
 /// Lists the schedules, sinks and sources that do not work. Each row has a type, a name and a state.
 pub fn connectors(rows: &[Vec<Json>]) -> Option<Finding> {
-    const LISTED_MAX: usize = 10;
     let describe = |row: &Vec<Json>| match row.as_slice() {
         [Json::String(kind), Json::String(name), Json::String(state)] => {
             Some(format!("{} `{name}` is {state}", kind.replace('_', " ")))
         }
         _ => None,
     };
-    let mut problems = Vec::from_iter(rows.iter().take(LISTED_MAX).filter_map(describe));
-    if rows.len() > LISTED_MAX {
-        problems.push(format!("and {} more", rows.len() - LISTED_MAX));
-    }
     let hint = "fix the `last_error` in system.connectors, then run ALTER SCHEDULE, SINK or SOURCE … RESUME";
-    (!rows.is_empty()).then(|| Finding::warn("connectors", problems.join(", "), hint))
+    list_problems("connectors", rows.iter().filter_map(describe), hint)
+}
+
+/// Lists the topics whose messages wait too long. Each row has a topic, and its consumer group if one has started.
+pub fn topics(rows: &[Vec<Json>]) -> Option<Finding> {
+    let describe = |row: &Vec<Json>| match row.as_slice() {
+        [Json::String(topic), Json::String(group)] => Some(format!(
+            "a message of `{topic}` has waited over 5 minutes for the group `{group}`"
+        )),
+        [Json::String(topic), _] => Some(format!(
+            "`{topic}` has messages, but no consumer has started"
+        )),
+        _ => None,
+    };
+    let hint = "check that the worker is running, and read its log";
+    list_problems("topics", rows.iter().filter_map(describe), hint)
+}
+
+fn list_problems(
+    check: &'static str,
+    mut problems: impl Iterator<Item = String>,
+    hint: &str,
+) -> Option<Finding> {
+    const LISTED_MAX: usize = 10;
+    let mut listed = Vec::from_iter(problems.by_ref().take(LISTED_MAX));
+    let others = problems.count();
+    if others > 0 {
+        listed.push(format!("and {others} more"));
+    }
+    (!listed.is_empty()).then(|| Finding::warn(check, listed.join(", "), hint))
+}
+
+/// Checks that the database is backed up. `last` has the status and the error of the last recent backup, if there is one.
+pub fn backups(settings: &Settings, last: &[Vec<Json>]) -> Finding {
+    match last.first().map(Vec::as_slice) {
+        Some([status, error]) if status == "failed" => {
+            let hint = format!("the error was: {}", error.as_str().unwrap_or_default());
+            Finding::warn("backups", "the last backup has failed", hint)
+        }
+        Some(_) => Finding::ok("backups", "completed in the last 26 hours"),
+        None if settings.is_set("backup.directory") || settings.is_set("backup.storage") => {
+            Finding::ok("backups", "scheduled")
+        }
+        None => Finding::warn(
+            "backups",
+            "none is scheduled, and system.jobs has none from the last 26 hours",
+            "set backup.directory or backup.storage",
+        ),
+    }
 }
 
 /// Reports the delivery of account mail from the rows of `system.stats`. An older server does not count mails.
@@ -383,5 +430,26 @@ mod tests {
             of(&[("durability", "\"sync\""), open, unlimited]),
             ["rate limit"]
         );
+        let (sync, proxy) = (("durability", "\"sync\""), ("server.behind_proxy", "true"));
+        assert_eq!(of(&[sync, host, proxy, limit]), [""; 0]);
+        assert_eq!(of(&[sync, host, proxy, unlimited]), ["rate limit"]);
+    }
+
+    #[test]
+    fn missing_and_failed_backups_are_reported() {
+        for (storage, last, status) in [
+            ("", None, Status::Warn),
+            ("", Some("completed"), Status::Ok),
+            ("bucket", None, Status::Ok),
+            ("bucket", Some("failed"), Status::Warn),
+        ] {
+            let settings = Settings([("backup.storage".to_owned(), format!("{storage:?}"))].into());
+            let rows = Vec::from_iter(last.map(|last| vec![Json::from(last), Json::Null]));
+            assert_eq!(
+                backups(&settings, &rows).status,
+                status,
+                "{storage} {last:?}"
+            );
+        }
     }
 }

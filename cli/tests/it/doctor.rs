@@ -37,6 +37,7 @@ async fn healthy_server_fails_no_check() {
             ("durability", "ok"),
             ("rate limit", "ok"),
             ("root", "ok"),
+            ("backups", "warn"),
         ],
         "{diagnosis:#}"
     );
@@ -74,7 +75,7 @@ async fn connection_and_sign_in_problems_fail_a_check() {
 }
 
 #[tokio::test]
-async fn stopped_schedules_and_failing_mail_are_warnings() {
+async fn stopped_schedules_missing_workers_and_failing_mail_are_warnings() {
     let settings = [
         ("KALAMDB_ROOT_PASSWORD", PASSWORD),
         ("KALAMDB_ACCOUNTS_SIGN_UP", "true"),
@@ -95,6 +96,15 @@ async fn stopped_schedules_and_failing_mail_are_warnings() {
     accounts.sign_up("ann@example.test").await.unwrap();
     node.rows("CREATE SCHEDULE broken EVERY '1 second' AS DO $$ BEGIN RAISE 'no'; END $$")
         .await;
+    for sql in [
+        "CREATE TABLE asked (id INT PRIMARY KEY)",
+        "CREATE TOPIC asked",
+        "ALTER TOPIC asked ADD SOURCE asked ON INSERT",
+        "ALTER TOPIC asked SET MAX_ATTEMPTS 3 FOR GROUP 'g'",
+        "INSERT INTO asked VALUES (1)",
+    ] {
+        node.rows(sql).await;
+    }
     let sql = "SELECT 1 FROM system.connectors, system.stats
         WHERE state = 'stopped' AND metric_name = 'mails_retrying' AND metric_value = '1'";
     let failures = async {
@@ -107,6 +117,8 @@ async fn stopped_schedules_and_failing_mail_are_warnings() {
     let ran = node.run(&["doctor"]).ok();
     for line in [
         "warn  connectors: schedule `default.broken` is stopped",
+        "warn  topics: `default.asked` has messages, but no consumer has started",
+        "warn  backups: none is scheduled",
         "warn  mail: 0 sent, 1 being retried and 0 discarded",
     ] {
         assert!(ran.stdout.contains(line), "{ran:?}");
