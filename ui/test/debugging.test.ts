@@ -71,12 +71,25 @@ test("offers the rows of all users, audits that read, and accepts an email addre
     .poll(async () => (await root.rows()).map(([user]) => user))
     .toEqual([EMAIL, EMAIL]);
   expect(await audited()).toBe(1);
+  await root.fill({ "Filter column": "answer", "Filter value": "Yes." });
+  await root.press("Filter");
+  await root.seesRows([
+    [EMAIL, "Yes.", expect.any(String), expect.any(String)],
+  ]);
   await root.inspect("all-users");
 
   await root.goTo("SQL Studio");
   await root.fill({ "Run as user": "Grace@example.com" });
   await root.run("SELECT CURRENT_USER()");
   await root.seesRows([[GRACE]]);
+});
+
+test("warns if no worker has started", async () => {
+  await fixture.root.query(
+    "ALTER TOPIC ai.questions SET MAX_ATTEMPTS 3 FOR GROUP 'assistant'",
+  );
+  const root = await fixture.visit("/");
+  await root.sees("Messages of ai.questions are waiting for a worker.");
 });
 
 test("warns about failed messages, and retries or drops them", async () => {
@@ -101,6 +114,48 @@ test("warns about failed messages, and retries or drops them", async () => {
   expect(await fixture.cells("SELECT lag, failed FROM system.topics")).toEqual([
     ["1", "0"],
   ]);
+
+  // The retried message waits too long, once the limit is shortened.
+  await root.page.route("**/v1/api/sql", (route) =>
+    route.continue({
+      postData: route
+        .request()
+        .postData()
+        ?.replaceAll("'5 minutes'", "'0 minutes'"),
+    }),
+  );
+  await root.goTo("Overview");
+  await root.sees("Messages of ai.questions are waiting for a worker.");
+});
+
+test("the audit log hides a worker's records until asked, except denials", async () => {
+  await fixture.root.query(
+    `CREATE USER bot WITH PASSWORD '${PASSWORD}' ROLE service`,
+  );
+  const bot = fixture.client("bot");
+  await bot.as("alice").query("SELECT * FROM ai.turns");
+  await expect(bot.as("root").query("SELECT 1")).rejects.toThrow();
+  const root = await fixture.visit("/logs");
+  await root.fill({ "Search the log": "EXECUTE_AS" });
+  const results = async () =>
+    (await root.rows())
+      .filter((cells) => cells[1] === "bot")
+      .map((cells) => cells[4])
+      .sort();
+  await expect.poll(results).toEqual(["denied"]);
+  await root.press("Show impersonation by services", "checkbox");
+  await expect.poll(results).toEqual(["allowed", "denied"]);
+});
+
+test("a purged user cannot be restored", async () => {
+  await fixture.root.query(
+    "CREATE USER gone WITH INTERNAL; DROP USER gone PURGE",
+  );
+  const root = await fixture.visit("/users");
+  await root.sees("purged");
+  expect(
+    await root.page.getByRole("button", { name: "Restore gone" }).count(),
+  ).toBe(0);
 });
 
 test("a new table gets a foreign key with the type of the referenced key", async () => {

@@ -2,15 +2,34 @@
 import type { ReactNode } from "react";
 import { QueryContent } from "~/components/placeholders";
 import { UserGrid } from "~/components/user-name";
-import { allUsers, type Table } from "~/lib/catalog";
+import { allUsers } from "~/lib/catalog";
 import { plural } from "~/lib/format";
+import { useDraft } from "~/lib/input-drafts";
 import { useRowSet } from "~/lib/query-hooks";
 import { identifier } from "~/lib/sql-text";
+import { Filters } from "./filters";
 import { PAGE_ROWS } from "./read-page";
+import type { Column, Target } from "./row-statements";
 
-export function AllUsersRows({ table }: { table: Table }): ReactNode {
-  const columns = table.columns.map(({ name }) => identifier(name)).join(", ");
-  const sql = `SELECT _user, ${columns} FROM ${allUsers(table)} LIMIT ${PAGE_ROWS}`;
+const isId = ({ column_name, data_type, default_value }: Column): boolean =>
+  /(^|_)id$/.test(column_name) ||
+  /^uuid$/i.test(data_type) ||
+  /^snowflake_id/i.test(default_value ?? "");
+
+export function AllUsersRows({ target }: { target: Target }): ReactNode {
+  const { table } = target;
+  const [conditions, setConditions] = useDraft<string[]>(
+    `all-users/${table.id}`,
+    [],
+  );
+  // Ids come last, so that they do not push the content off the screen.
+  const columns = target.columns
+    .toSorted((a, b) => Number(isId(a)) - Number(isId(b)))
+    .map(({ column_name }) => identifier(column_name))
+    .join(", ");
+  const where =
+    conditions.length > 0 ? ` WHERE ${conditions.join(" AND ")}` : "";
+  const sql = `SELECT _user, ${columns} FROM ${allUsers(table)}${where} LIMIT ${PAGE_ROWS}`;
   const rows = useRowSet(sql, { isCostly: true });
   return (
     <>
@@ -18,6 +37,13 @@ export function AllUsersRows({ table }: { table: Table }): ReactNode {
         You are reading the rows of all users. This is recorded in the audit
         log.
       </p>
+      <div className="bar">
+        <Filters
+          target={target}
+          conditions={conditions}
+          onChange={setConditions}
+        />
+      </div>
       <QueryContent query={rows}>
         {(set) => (
           <>

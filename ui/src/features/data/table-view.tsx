@@ -88,7 +88,9 @@ export function TableView({
             {view === "Structure" && (
               <Structure table={table} columns={columns} />
             )}
-            {view === "All users" && <AllUsersRows table={table} />}
+            {view === "All users" && (
+              <AllUsersRows target={{ table, columns, asUser: "" }} />
+            )}
             {view === "Users" && (
               <TableUsers
                 table={table}

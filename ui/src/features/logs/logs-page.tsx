@@ -13,6 +13,10 @@ import { useUserSearch } from "~/lib/user-names";
 
 const LINES_MAX = 1_000;
 
+/** The audit records that a worker causes with each message, which would bury all others. */
+const WORKER_RECORD = `action IN ('EXECUTE_AS', 'ISSUE_TOKEN') AND result IN ('success', 'allowed')
+  AND actor_user_id IN (SELECT user_id FROM system.users WHERE role = 'service')`;
+
 const LOGS = {
   "Audit log": {
     table: "audit_log",
@@ -45,17 +49,20 @@ const LOGS = {
 
 export function Page(): ReactNode {
   const {
-    values: { log, search, onlyProblems },
+    values: { log, search, onlyProblems, showsWorkers },
     bind,
   } = useForm("logs", {
     log: "Audit log" as keyof typeof LOGS,
     search: "",
     onlyProblems: false,
+    showsWorkers: false,
   });
   const { table, time, users, columns, problems, about } = LOGS[log];
   const matching = useUserSearch(search);
+  const shown =
+    log === "Audit log" && !showsWorkers ? `NOT (${WORKER_RECORD})` : "TRUE";
   const lines = useRowSet(
-    `SELECT ${time}, ${columns} FROM system.${table} WHERE ${matching(columns, ...users)} AND ${onlyProblems ? problems : "TRUE"} ORDER BY ${time} DESC LIMIT ${LINES_MAX}`,
+    `SELECT ${time}, ${columns} FROM system.${table} WHERE ${matching(columns, ...users)} AND ${onlyProblems ? problems : shown} ORDER BY ${time} DESC LIMIT ${LINES_MAX}`,
     { params: [search], everyMs: 5_000 },
   );
   return (
@@ -75,6 +82,12 @@ export function Page(): ReactNode {
         <SearchField label="Search the log" {...bind("search")} />
         {log !== "Failed statements" && (
           <CheckField label="Only problems" {...bind("onlyProblems")} />
+        )}
+        {log === "Audit log" && (
+          <CheckField
+            label="Show impersonation by services"
+            {...bind("showsWorkers")}
+          />
         )}
       </div>
       <QueryContent query={lines}>

@@ -16,6 +16,15 @@ import { type TableAccess, useTableAccess } from "~/lib/table-access";
 
 type Connector = Record<"type" | "state", string>;
 type Server = Record<"status" | "version", string>;
+type Group = {
+  topic_id: string;
+  failed: string | null;
+  is_stalled: boolean | null;
+};
+
+/** A worker that has never connected has no group, but its attempt limit shows that it is expected. `kalam doctor` has the same condition. */
+const IS_STALLED = `(lag > 0 AND oldest_at < NOW() - INTERVAL '5 minutes')
+  OR (group_id IS NULL AND messages > 0 AND max_attempts::TEXT <> '{}')`;
 
 const REFRESH = { everyMs: 5_000 };
 
@@ -56,8 +65,8 @@ function AdministratorChecks(): ReactNode {
     "SELECT count(*) AS failed FROM system.jobs WHERE status = 'retrying' OR (status = 'failed' AND finished_at > NOW() - INTERVAL '24 hours')",
     REFRESH,
   );
-  const groups = useRows<{ failed: string }>(
-    "SELECT failed FROM system.topics WHERE group_id IS NOT NULL",
+  const groups = useRows<Group>(
+    `SELECT topic_id, failed, ${IS_STALLED} AS is_stalled FROM system.topics WHERE group_id IS NOT NULL OR ${IS_STALLED}`,
     REFRESH,
   );
   const access = useTableAccess();
@@ -171,10 +180,19 @@ function connectorHealth(connectors: Connector[]): Health {
     : { name: "Warning", tone: "warning", detail };
 }
 
-function topicHealth(groups: { failed: string }[]): Health {
+function topicHealth(groups: Group[]): Health {
   if (groups.length === 0) return { name: "None", detail: "" };
   const failed = groups.reduce((sum, group) => sum + Number(group.failed), 0);
   const detail = `${plural(failed, "failed message")}.`;
+  const stalled = new Set(
+    groups.filter((group) => group.is_stalled).map((group) => group.topic_id),
+  );
+  if (stalled.size > 0)
+    return {
+      name: "Stalled",
+      tone: "bad",
+      detail: `Messages of ${[...stalled].join(", ")} are waiting for a worker. ${detail}`,
+    };
   return failed > 0
     ? { name: "Warning", tone: "warning", detail }
     : { name: "OK", tone: "good", detail };

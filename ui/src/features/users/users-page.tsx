@@ -25,6 +25,7 @@ interface Account {
   auth_type: string;
   last_seen: string | null;
   deleted_at: string | null;
+  purged_at: string | null;
   locked_until: string | null;
 }
 
@@ -41,7 +42,13 @@ export function Page(): ReactNode {
   const create = () => show(<CreateUserDialog onClose={close} />);
   useCommands([{ name: "New user", run: create }]);
 
-  const actions = ({ user_id: user, role, email, deleted_at }: Account) => {
+  const actions = ({
+    user_id: user,
+    role,
+    email,
+    deleted_at,
+    purged_at,
+  }: Account) => {
     const label = (isUuid(user) && email) || user;
     const verb = deleted_at ? "Restore" : "Drop";
     const confirm = (
@@ -60,7 +67,8 @@ export function Page(): ReactNode {
       </StatementDialog>
     );
     return (
-      isAtLeast(role) && (
+      isAtLeast(role) &&
+      !purged_at && (
         <>
           {!deleted_at && (
             <>
@@ -123,9 +131,11 @@ export function Page(): ReactNode {
                   email: (account) => account.email ?? "–",
                   authentication: (account) => account.auth_type,
                   "last seen": (account) => formatDateTime(account.last_seen),
-                  state: ({ deleted_at, locked_until }) =>
+                  state: ({ deleted_at, purged_at, locked_until }) =>
                     deleted_at ? (
-                      <Badge tone="bad">dropped</Badge>
+                      <Badge tone="bad">
+                        {purged_at ? "purged" : "dropped"}
+                      </Badge>
                     ) : locked_until ? (
                       <Badge tone="warning">locked</Badge>
                     ) : (

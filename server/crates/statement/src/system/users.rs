@@ -33,6 +33,7 @@ pub(super) const TABLE: SystemTable = SystemTable {
         ("impersonation", DataType::Text),
         ("email_verified", DataType::Boolean),
         ("default_table_type", DataType::Text),
+        ("purged_at", DataType::DateTime),
     ],
     rows: Rows::Pages(open),
 };
@@ -77,5 +78,6 @@ fn row(user: UserRecord, engine: &Engine, now: Timestamp) -> Vec<Value> {
         optional_text(impersonation),
         Value::Boolean(user.is_email_verified),
         optional_text(user.default_table_type),
+        optional_time(user.purged_at),
     ]
 }
