@@ -56,6 +56,21 @@ async fn a_payload_has_the_row_its_key_or_what_changed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_payload_keeps_no_text_of_a_deleted_row() {
+    let node = start().await;
+    let rest = "WHERE body <> '' WITH (payload = 'key', ordering_key = 'body')";
+    topic(&node, "ai.asked", "ai.notes", &["INSERT"], rest).await;
+    run_as(&node, "ann", "INSERT INTO ai.notes VALUES (1, 'private')").await;
+    run_as(&node, "ann", "DELETE FROM ai.notes").await;
+    let consumed = node
+        .sql_ok("root", "CONSUME FROM ai.asked FROM EARLIEST")
+        .await;
+    assert_eq!(consumed["results"][0]["row_count"], 1);
+    assert!(!consumed.to_string().contains("private"), "{consumed}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn where_checks_the_new_row_and_loses_nothing_if_it_fails() {
     let node = start().await;
     let rest = "WHERE 10 / id > 2 AND body <> 'it''s' WITH (payload = 'key')";
