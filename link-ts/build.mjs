@@ -218,7 +218,15 @@ const common = {
   plugins: [joinPacked],
   treeshake: true,
   splitting: false,
-  external: ["kalam-link", "ws", "react", "@tanstack/db", "yjs", "y-protocols"],
+  external: [
+    "kalam-link",
+    "ws",
+    "react",
+    "@tanstack/db",
+    "yjs",
+    "y-protocols",
+    "ai",
+  ],
   esbuildPlugins: [packedCore(wasm), packagedWasm],
   silent: true,
 };
@@ -271,6 +279,7 @@ async function bundle() {
     "tanstack-db": "tanstack-db.ts",
     yjs: "yjs.ts",
     accounts: "accounts.ts",
+    ai: "ai.ts",
   };
   for (const [name, file] of Object.entries(parts))
     await build({

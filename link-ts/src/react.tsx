@@ -18,6 +18,7 @@ import {
   useState,
   useSyncExternalStore,
 } from "react";
+import type { ChatHelpers, ChatSource, StoredChat } from "./ai/store.js";
 import {
   LiveList,
   type LiveListOptions,
@@ -25,7 +26,7 @@ import {
 } from "./live-list.js";
 import { toParams } from "./values.js";
 
-export type { LiveListOptions, LiveListState };
+export type { LiveListOptions, LiveListState, StoredChat };
 
 const Client = createContext<KalamClient | undefined>(undefined);
 
@@ -166,6 +167,30 @@ export function useLiveList<T = Row>(
   // biome-ignore lint/correctness/useExhaustiveDependencies: `text` is the serialized options.
   const list = useMemo(() => new LiveList(client, options), [client, text]);
   return useSyncExternalStore(list.subscribe, list.state, list.state);
+}
+
+/**
+ * Adds the stored history and the answers of other devices to the AI SDK's `useChat`. Call it once per conversation and
+ * transport. It needs no provider.
+ *
+ * @example
+ * ```tsx
+ * const { messages, sendMessage, stop, loadMore } = useSyncedChat(useChat({ id: room, transport }), transport);
+ * ```
+ */
+export function useSyncedChat<C extends ChatHelpers, R>(
+  chat: C,
+  transport: ChatSource<R>,
+): C & StoredChat<R> {
+  // biome-ignore lint/correctness/useExhaustiveDependencies: `chat` is new on every render, but its methods are not.
+  const store = useMemo(
+    () => transport.storeOf(chat),
+    [transport, chat.sendMessage],
+  );
+  const state = useSyncExternalStore(store.subscribe, store.state, store.state);
+  const error = chat.error ?? state.error;
+  const status = error && chat.status === "ready" ? "error" : chat.status;
+  return { ...chat, ...state, error, status };
 }
 
 /** An external store that keeps a live query open while it has subscribers. */

@@ -16,6 +16,7 @@ const entries = [
   "src/entry/offline.ts",
   "src/yjs.ts",
   "src/accounts.ts",
+  "src/ai.ts",
 ].map((name) => join(directory, name));
 
 const { options } = ts.parseJsonConfigFileContent(
@@ -66,13 +67,18 @@ function moduleOf(examples: Example[]): string {
     import * as link from "./src/entry/browser.js";
     import { Auth, createClient, BrowserSession, KalamError, PermanentError, RetryError } from "./src/entry/browser.js";
     import type { ${names(entries[0] as string).join(", ")} } from "./src/entry/browser.js";
-    import { KalamProvider, useKalam, useLiveQuery, useQuery, type LiveQueryState, type QueryState, useLiveList, type LiveListOptions, type LiveListState, type LiveQueryOptions } from "./src/react.js";
+    import { KalamProvider, useKalam, useLiveQuery, useQuery, type LiveQueryState, type QueryState, useLiveList, type LiveListOptions, type LiveListState, type LiveQueryOptions, useSyncedChat, type StoredChat } from "./src/react.js";
     import { kalamCollectionOptions, type KalamCollectionConfig, type RowKey } from "./src/tanstack-db.js";
     import { createOfflineClient, isPending } from "./src/entry/offline.js";
     import type { ${names(entries[5] as string).join(", ")} } from "./src/entry/offline.js";
     import { YjsProvider, type YjsOptions } from "./src/yjs.js";
     import { AccountSession, parseLink, type AccountLink, type AccountOptions, type AccountUser } from "./src/accounts.js";
+    import { answerChats, chatKeys, KalamChatTransport, type AnswerOptions, type ChatHandler, type ChatRequest, type ChatTransportOptions, type MessageRow } from "./src/ai.js";
+    import { useChat } from "@ai-sdk/react";
+    import { convertToModelMessages, streamText } from "ai";
     import * as Y from "yjs";
+    declare const model: string;
+    declare const transport: KalamChatTransport;
     interface Message { id: bigint; room: string; body: string }
     interface Room { name: string }
     declare const client: link.KalamClient;
@@ -157,6 +163,7 @@ test("the API reference is current, and lists every export and every public clas
     "kalam-link": join(directory, "src/entry/browser.ts"),
     "kalam-link/react": join(directory, "src/react.tsx"),
     "kalam-link/accounts": join(directory, "src/accounts.ts"),
+    "kalam-link/ai": join(directory, "src/ai.ts"),
     "kalam-link/offline": join(directory, "src/entry/offline.ts"),
     "kalam-link/tanstack-db": join(directory, "src/tanstack-db.ts"),
     "kalam-link/yjs": join(directory, "src/yjs.ts"),

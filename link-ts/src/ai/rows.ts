@@ -1,0 +1,125 @@
+// The stored form of messages and chunks, which the web app and the worker share.
+import type { UIMessage, UIMessageChunk } from "ai";
+
+export const MESSAGES = "ai.messages";
+export const BY_KEY = "conversation_id = $1 AND id = $2";
+
+/**
+ * The `keys` that an offline client needs for chats. Generated keys include them.
+ *
+ * @example
+ * ```ts
+ * await createOfflineClient({ url, name: "chat", user: "alice", keys: chatKeys });
+ * ```
+ */
+export const chatKeys = {
+  "ai.conversations": ["id"],
+  "ai.messages": ["conversation_id", "id"],
+} as const;
+
+/**
+ * A row of `ai.messages`, including the columns that you have added.
+ *
+ * @example
+ * ```ts
+ * const noteOf = (row: MessageRow) => (row.status === "stopped" ? "Stopped." : row.error);
+ * ```
+ */
+export interface MessageRow extends Record<string, unknown> {
+  conversation_id: string;
+  id: string;
+  position: bigint | string;
+  role: "user" | "assistant";
+  /** The parts, as JSON. They exclude the output of a running request. */
+  parts: string;
+  /** The metadata, as JSON. */
+  metadata: string | null;
+  /** The text parts, for searches. */
+  text: string;
+  status: "waiting" | "running" | "done" | "stopped" | "failed";
+  /** The reason for a failure. */
+  error: string | null;
+}
+
+/** The reason that a user sees if no other is stored. */
+export const FAILED = "The answer has failed.";
+
+export function isUnfinished({ status }: MessageRow): boolean {
+  return status === "waiting" || status === "running";
+}
+
+export function toMessage({
+  id,
+  role,
+  parts,
+  metadata,
+}: MessageRow): UIMessage {
+  return {
+    id,
+    role,
+    parts: JSON.parse(parts),
+    ...(metadata && { metadata: JSON.parse(metadata) }),
+  };
+}
+
+/** Returns the columns that hold a message's content. */
+export function contentOf({ parts, metadata }: UIMessage) {
+  const texts = parts.flatMap((part) =>
+    part.type === "text" ? part.text : [],
+  );
+  return {
+    parts: toJson(parts),
+    metadata: toJson(metadata),
+    text: wellFormed(texts.join("\n\n")),
+  };
+}
+
+export function toJson(value: unknown): string | null {
+  return (
+    JSON.stringify(value, (_, item) =>
+      typeof item === "string" ? wellFormed(item) : item,
+    ) ?? null
+  );
+}
+
+/** Replaces unpaired surrogates, which the server rejects. A stopped answer can end with one. */
+function wellFormed(text: string): string {
+  return text.replace(/\p{Surrogate}/gu, "\ufffd");
+}
+
+/** Returns a function that encodes each chunk as a line. A chunk that differs only in its `delta` is just that string. */
+export function chunkEncoder(): (chunk: UIMessageChunk) => string {
+  let previous = "";
+  return (chunk) => {
+    const rest = JSON.stringify({ ...chunk, delta: undefined });
+    const line = "delta" in chunk && rest === previous ? chunk.delta : chunk;
+    previous = rest;
+    return `${JSON.stringify(line)}\n`;
+  };
+}
+
+/** The reader of one attempt's `chunks` column. */
+export class ChunkDecoder {
+  #offset = 0;
+  #last: UIMessageChunk | undefined;
+
+  get isFinished(): boolean {
+    return this.#last?.type === "finish";
+  }
+
+  /** Returns the chunks that are new in `column`. Deltas are joined, because each chunk causes a render. */
+  read(column: string): UIMessageChunk[] {
+    const chunks: UIMessageChunk[] = [];
+    for (const line of column.slice(this.#offset).split("\n").slice(0, -1)) {
+      this.#offset += line.length + 1;
+      let chunk = JSON.parse(line);
+      if (typeof chunk === "string") {
+        const unread = chunks.pop() as { delta: string } | undefined;
+        chunk = { ...this.#last, delta: (unread?.delta ?? "") + chunk };
+      }
+      this.#last = chunk;
+      chunks.push(chunk);
+    }
+    return chunks;
+  }
+}

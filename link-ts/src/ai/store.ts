@@ -1,0 +1,49 @@
+// The contract between `useSyncedChat` and the transport. It imports nothing, so that `kalam-link/react` works without
+// the AI SDK, and a worker without React.
+
+/** The members of `useChat`'s result that the transport uses. */
+export interface ChatHelpers {
+  id: string;
+  status: string;
+  error: Error | undefined;
+  // biome-ignore lint/suspicious/noExplicitAny: each application has its own message type.
+  setMessages(update: (messages: any[]) => any[]): void;
+  sendMessage(
+    message: undefined,
+    options: { metadata: unknown },
+  ): Promise<void>;
+  stop(): Promise<void>;
+  clearError(): void;
+}
+
+/**
+ * The members that `useSyncedChat` adds to those of `useChat`, or replaces.
+ *
+ * @example
+ * ```ts
+ * const atTop = ({ hasMore, loadMore }: StoredChat<MessageRow>) => hasMore && loadMore();
+ * ```
+ */
+export interface StoredChat<R> {
+  /** The loaded rows of `ai.messages`, oldest first. Unlike `messages`, they include empty answers. */
+  rows: readonly R[];
+  /** Whether the first page is loading. */
+  isLoading: boolean;
+  /** Whether there may be older messages. */
+  hasMore: boolean;
+  /** Loads a page of older messages. */
+  loadMore: () => void;
+  /** Stops the conversation's answers on all devices, and keeps what this device shows. */
+  stop: () => Promise<void>;
+  /** The error of a request or of the live query, or the reason why the last answer has failed. */
+  error: Error | undefined;
+  clearError: () => void;
+}
+
+/** A transport that creates external stores for React. */
+export interface ChatSource<R> {
+  storeOf(chat: ChatHelpers): {
+    subscribe(listener: () => void): () => void;
+    state(): StoredChat<R>;
+  };
+}

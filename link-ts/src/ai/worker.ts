@@ -1,0 +1,352 @@
+// The worker's side of a chat: claims each requested answer, streams it into its row, and compacts the row.
+import {
+  readUIMessageStream,
+  type UIMessage,
+  type UIMessageChunk,
+  type UIMessageStreamOptions,
+} from "ai";
+import type {
+  ConsumeOptions,
+  KalamClient,
+  Queries,
+  TopicEvent,
+} from "kalam-link";
+import { KalamError, unlessAborted } from "../errors.js";
+import { newRequestId } from "../request-id.js";
+import { PermanentError } from "../topic.js";
+import { ChatFiles, mapFiles } from "./files.js";
+import {
+  BY_KEY,
+  ChunkDecoder,
+  chunkEncoder,
+  contentOf,
+  FAILED,
+  MESSAGES,
+  type MessageRow,
+  toMessage,
+} from "./rows.js";
+
+/**
+ * A request for an answer. The user can write all of its row and its messages, so validate them as in an HTTP route.
+ *
+ * @example
+ * ```ts
+ * const charge = ({ db, seq }: ChatRequest) => db.call("ai.charge", [seq]);
+ * ```
+ */
+export interface ChatRequest {
+  user: string;
+  /** The query methods that impersonate the user. */
+  db: Queries;
+  /** The answer's row. */
+  row: MessageRow;
+  /** The `body` option of `sendMessage` or `regenerate`. */
+  body: unknown;
+  /** The sequence number of the request. All attempts have the same, so it can be the key of a charge. */
+  seq: string;
+  /** The delivery count, starting at 1. */
+  attempt: number;
+  /** Aborted when the answer is stopped or deleted, or when the worker loses its lease. */
+  signal: AbortSignal;
+}
+
+/**
+ * A function that returns the result of `streamText`, or a stream of chunks that includes `finish`. It runs again after a
+ * failure or a crash, and so do its tools.
+ *
+ * @example
+ * ```ts
+ * const handler: ChatHandler = async ({ messages, signal }) =>
+ *   streamText({ model, messages: await convertToModelMessages(messages), abortSignal: signal });
+ * ```
+ */
+export type ChatHandler = (
+  request: ChatRequest & { messages: UIMessage[] },
+) => ChatOutput | Promise<ChatOutput>;
+
+/** @inline */
+type ChatOutput =
+  | ReadableStream<UIMessageChunk>
+  | {
+      toUIMessageStream(
+        options: UIMessageStreamOptions<UIMessage>,
+      ): ReadableStream<UIMessageChunk>;
+    };
+
+/**
+ * Options for {@link answerChats}.
+ *
+ * @example
+ * ```ts
+ * const options: AnswerOptions = { concurrency: 64, onFailure: () => "The model is unavailable." };
+ * ```
+ */
+export interface AnswerOptions
+  extends Pick<ConsumeOptions, "concurrency" | "signal" | "onError"> {
+  /** The number of recent messages that the handler receives at most. Defaults to 100. */
+  historyMessages?: number;
+  /** The number of attempts before an answer fails. Defaults to 3. Keep it below the topic's `MAX_ATTEMPTS`. */
+  attemptsMax?: number;
+  /**
+   * Called at least once when an answer fails for good, for example to refund it. Returns the reason that the user sees.
+   * By default, only the message of a `PermanentError` is shown.
+   */
+  onFailure?: (
+    error: unknown,
+    request: ChatRequest,
+  ) => string | undefined | Promise<string | undefined>;
+}
+
+const HISTORY_MESSAGES = 100;
+const ATTEMPTS_MAX = 3;
+const CUT_OFF = "the model's stream ended before the answer was complete";
+
+/**
+ * Answers the chats of all users, until `options.signal` is aborted. Requires the role `service`.
+ *
+ * @example
+ * ```ts
+ * await answerChats(client, {}, async ({ messages, signal }) =>
+ *   streamText({ model, messages: await convertToModelMessages(messages), abortSignal: signal }),
+ * );
+ * ```
+ */
+export function answerChats(
+  service: KalamClient,
+  options: AnswerOptions,
+  handler: ChatHandler,
+): Promise<void> {
+  return service.consume(
+    "ai.requests",
+    {
+      ...options,
+      group: "assistant",
+      runWhile: ({ row }) => [
+        `SELECT id FROM ${MESSAGES} WHERE ${BY_KEY} AND status <> 'stopped'`,
+        [row.conversation_id, row.id],
+      ],
+    },
+    (event) => handle(service.as(event.user), event, options, handler),
+  );
+}
+
+async function handle(
+  db: Queries,
+  { user, row: key, attempt, signal }: TopicEvent,
+  {
+    attemptsMax = ATTEMPTS_MAX,
+    historyMessages = HISTORY_MESSAGES,
+    onFailure,
+  }: AnswerOptions,
+  handler: ChatHandler,
+): Promise<void> {
+  // `RETRY FAILED` redelivers the request of a failed row.
+  const row = await db.queryOne<MessageRow>(
+    `UPDATE ${MESSAGES} SET status = 'running', attempt_id = $3, chunks = '', error = NULL
+     WHERE ${BY_KEY} AND status IN ('waiting', 'running', 'failed') RETURNING *`,
+    [key.conversation_id, key.id, newRequestId()],
+    { signal },
+  );
+  if (!row) return;
+  const body = row.body ? JSON.parse(row.body as string) : undefined;
+  const request = {
+    user,
+    db,
+    row,
+    body,
+    seq: String(key._seq),
+    attempt,
+    signal,
+  };
+  // The model must also stop if a write fails.
+  const failed = new AbortController();
+  signal.addEventListener("abort", () => failed.abort(signal.reason));
+  try {
+    signal.throwIfAborted();
+    if (attempt > attemptsMax)
+      throw new Error("the last attempt was interrupted");
+    const messages = await loadHistory(request, historyMessages);
+    await store(
+      request,
+      await handler({ ...request, messages, signal: failed.signal }),
+    );
+  } catch (error) {
+    failed.abort();
+    signal.throwIfAborted();
+    // Stop can make a write fail before it aborts the signal.
+    if (!(await isClaimed(request))) return;
+    if (attempt < attemptsMax && !isPermanent(error)) throw withDelay(error);
+    const { name, message = String(error) } = Object(error);
+    const reason = await onFailure?.(error, request);
+    await storeFailure(
+      request,
+      reason ?? (name === "PermanentError" ? message : FAILED),
+    );
+    throw new PermanentError(message, { cause: error });
+  }
+}
+
+async function loadHistory(
+  { db, row, signal }: ChatRequest,
+  limit: number,
+): Promise<UIMessage[]> {
+  const result = await db.query(
+    `SELECT id, role, parts, metadata FROM ${MESSAGES}
+     WHERE conversation_id = $1 AND position <= $2 ORDER BY position DESC LIMIT $3`,
+    [row.conversation_id, row.position, limit + 1],
+    { signal },
+  );
+  const rows = result.rows<MessageRow>().reverse();
+  const messages = rows
+    .map(toMessage)
+    .filter(({ parts }) => parts.length > 0)
+    .slice(-limit);
+  // Some providers reject a history that starts with an answer.
+  if (rows.length > limit && messages[1] && messages[0]?.role !== "user")
+    messages.shift();
+  const files = new ChatFiles(db, row.conversation_id);
+  return Promise.all(
+    messages.map((message) =>
+      mapFiles(message, (part) => files.download(part, signal)),
+    ),
+  );
+}
+
+/** Returns the filter of an attempt's writes. It no longer matches after Stop, or once another attempt has begun. */
+function claimOf({ conversation_id, id, attempt_id }: MessageRow) {
+  return { conversation_id, id, attempt_id, status: "running" };
+}
+
+async function isClaimed({ db, row, signal }: ChatRequest): Promise<boolean> {
+  const sql = `SELECT id FROM ${MESSAGES} WHERE ${BY_KEY} AND attempt_id = $3 AND status = $4`;
+  return !!(await db.queryOne(sql, Object.values(claimOf(row)), { signal }));
+}
+
+async function store(
+  { db, row, signal }: ChatRequest,
+  output: ChatOutput,
+): Promise<void> {
+  const files = new ChatFiles(db, row.conversation_id);
+  async function* lines() {
+    const encode = chunkEncoder();
+    for await (const chunk of chunksOf(output, signal))
+      if (chunk.type === "start") yield encode({ ...chunk, messageId: row.id });
+      else
+        yield encode(chunk.type === "file" ? await files.store(chunk) : chunk);
+  }
+  const column = await db.streamInto(
+    MESSAGES,
+    claimOf(row),
+    "chunks",
+    lines(),
+    { signal },
+  );
+  const stream = new ReadableStream<UIMessageChunk>({
+    start(controller) {
+      for (const chunk of new ChunkDecoder().read(column))
+        controller.enqueue(chunk);
+      controller.close();
+    },
+  });
+  let message = toMessage(row);
+  for await (const next of readUIMessageStream({
+    message,
+    stream,
+    terminateOnError: true,
+  }))
+    message = next;
+  await db.update(
+    MESSAGES,
+    claimOf(row),
+    { ...contentOf(message), status: "done", chunks: "" },
+    { signal },
+  );
+}
+
+/** Yields the output's chunks, and throws its errors. `finish` comes once and last, so a reader can tell that it has all. */
+async function* chunksOf(
+  output: ChatOutput,
+  signal: AbortSignal,
+): AsyncGenerator<UIMessageChunk> {
+  let cause: unknown;
+  const stream =
+    "toUIMessageStream" in output
+      ? output.toUIMessageStream({
+          sendSources: true,
+          // This callback sees the model's original parts. Passing `onError` would change the text of tool errors.
+          messageMetadata: ({ part }) => {
+            if (part.type === "error") cause ??= part.error;
+            if (
+              part.type === "finish" &&
+              part.finishReason === "other" &&
+              !part.rawFinishReason
+            )
+              cause ??= new Error(CUT_OFF);
+          },
+        })
+      : output;
+  const reader = stream.getReader();
+  let finish: (UIMessageChunk & { type: "finish" }) | undefined;
+  try {
+    for (;;) {
+      const { value: chunk } = await unlessAborted(reader.read(), signal);
+      if (cause) throw cause;
+      if (!chunk) break;
+      if (chunk.type === "error") throw new Error(chunk.errorText);
+      if (chunk.type !== "finish") yield chunk;
+      else {
+        const { messageMetadata, ...rest } = chunk;
+        if (messageMetadata)
+          yield { type: "message-metadata", messageMetadata };
+        finish = rest;
+      }
+    }
+  } finally {
+    // A stream that has failed rejects this call with the same error.
+    reader.cancel().catch(() => {});
+  }
+  if (!finish || finish.finishReason === "error") throw new Error(CUT_OFF);
+  yield finish;
+}
+
+async function storeFailure(
+  { db, row, signal }: ChatRequest,
+  reason: string,
+): Promise<void> {
+  const write = (error: string | null) =>
+    db.update(
+      MESSAGES,
+      claimOf(row),
+      { status: "failed", error, chunks: "" },
+      { signal },
+    );
+  await write(reason).catch((error) => {
+    if (error?.code !== "QUOTA_EXCEEDED") throw error;
+    // Without the reason, the row does not grow.
+    return write(null);
+  });
+}
+
+/** Returns the provider's error, which the AI SDK wraps if it has retried the call. */
+function lastOf(error: unknown) {
+  return Object(Object(error).lastError ?? error);
+}
+
+function isPermanent(error: unknown): boolean {
+  if (error instanceof KalamError) return !error.retryable;
+  const { name, isRetryable, statusCode } = lastOf(error);
+  // The AI SDK reports a connection that breaks during a response with that response's status.
+  return (
+    name === "PermanentError" || (isRetryable === false && statusCode !== 200)
+  );
+}
+
+/** Passes a provider's `Retry-After` to the consumer. */
+function withDelay(error: unknown): unknown {
+  const header = lastOf(error).responseHeaders?.["retry-after"];
+  if (!header) return error;
+  const delaySeconds = Number.isNaN(Number(header))
+    ? (Date.parse(header) - Date.now()) / 1_000
+    : Number(header);
+  return Object.assign(error as object, { delaySeconds });
+}

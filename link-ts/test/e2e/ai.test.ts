@@ -1,0 +1,228 @@
+// Tests `kalam-link/ai` with the AI SDK's `Chat` in Node. ai-browser.test.ts covers the hook.
+import type { Chat } from "@ai-sdk/react";
+import { isToolUIPart, type UIMessage } from "ai";
+import { Auth, type KalamClient, PermanentError } from "kalam-link";
+import {
+  type AnswerOptions,
+  answerChats,
+  type ChatHandler,
+  KalamChatTransport,
+} from "kalam-link/ai";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import {
+  newChat,
+  PASSWORD,
+  startChatServer,
+  storedMessages,
+  storedRows,
+  withoutIds,
+} from "../support/ai-chat.js";
+import { generate, LARGE } from "../support/ai-model.js";
+import { clientFactories } from "../support/clients.js";
+import { type TestServer, until } from "../support/server.js";
+
+let server: TestServer;
+beforeAll(async () => {
+  server = await startChatServer();
+});
+afterAll(() => server.dispose());
+
+const { connect } = clientFactories(() => server);
+const signIn = (user = "ada") => connect({ auth: Auth.basic(user, PASSWORD) });
+const eventually = <T>(read: () => T) =>
+  expect.poll(read, { timeout: 60_000, interval: 10 });
+const lastOf = (chat: Chat<UIMessage>) =>
+  JSON.stringify(chat.lastMessage ?? "");
+const answered = (chat: Chat<UIMessage>) =>
+  until(
+    () => chat.status === "ready" && lastOf(chat).includes(" end"),
+    "the answer",
+  );
+
+function work(
+  handler: ChatHandler = ({ messages }) => generate(messages),
+  options: AnswerOptions = {},
+) {
+  const stopping = new AbortController();
+  const working = answerChats(
+    signIn("worker"),
+    { ...options, signal: stopping.signal },
+    handler,
+  );
+  onTestFinished(() => {
+    stopping.abort();
+    return working;
+  });
+}
+
+/** Opens a conversation as `useSyncedChat` does. */
+async function open(id: string, client: KalamClient = signIn()) {
+  const transport = new KalamChatTransport(client);
+  const chat = newChat(id, transport);
+  const setMessages = (update: (messages: UIMessage[]) => UIMessage[]) => {
+    chat.messages = update(chat.messages);
+  };
+  const { subscribe, state } = transport.storeOf(
+    Object.assign(chat, { setMessages }),
+  );
+  onTestFinished(subscribe(() => {}));
+  await until(() => !state().isLoading, "the first page");
+  const statuses = () =>
+    state()
+      .rows.map(({ status }) => status)
+      .join();
+  return { chat, state, client, statuses };
+}
+
+test("the rows and two devices have the messages that the HTTP transport returns", async () => {
+  let requests = 0;
+  work(({ messages }) => {
+    requests += 1;
+    return generate(messages);
+  });
+  const [one, two, reference] = [
+    await open("same"),
+    await open("same"),
+    newChat(),
+  ];
+  const pay = (approved: boolean) => async (chat: Chat<UIMessage>) => {
+    await chat.sendMessage({ text: "pay" });
+    const id = chat.lastMessage?.parts.find(isToolUIPart)?.approval?.id ?? "";
+    await chat.addToolApprovalResponse({ id, approved });
+  };
+  const steps: ((chat: Chat<UIMessage>) => unknown)[] = [
+    (chat) => chat.sendMessage({ text: "weather", metadata: { mood: 1 } }),
+    pay(true),
+    (chat) => chat.sendMessage({ text: "locate" }),
+    (chat) =>
+      chat.sendMessage({
+        text: "edited",
+        messageId: chat.messages[2]?.id ?? "",
+      }),
+    (chat) => chat.regenerate(),
+    pay(false),
+  ];
+  for (const step of steps) {
+    for (const chat of [reference, one.chat]) {
+      await step(chat);
+      await answered(chat);
+    }
+    const stored = await storedMessages(one.client, "same");
+    expect(withoutIds(stored)).toEqual(withoutIds(reference.messages));
+    for (const { chat } of [one, two])
+      await eventually(() => chat.messages).toEqual(stored);
+  }
+  // Both devices have run `locate`, but only one has continued its answer.
+  expect(requests).toBe(9);
+  expect((await storedRows(one.client, "same"))[3]).toMatchObject({
+    text: 'About edited:\n"😀" end',
+    chunks: "",
+  });
+});
+
+test("large files stay out of the row, and reach the model and other devices", async () => {
+  let received: UIMessage[] = [];
+  work(({ messages }) => {
+    received = messages;
+    return generate(messages);
+  });
+  const file = {
+    type: "file",
+    mediaType: "text/plain",
+    url: `data:text/plain;base64,${LARGE}`,
+  } as const;
+  await (await open("files")).chat.sendMessage({ text: "draw", files: [file] });
+  const { chat, client } = await open("files");
+  const urls = () =>
+    chat.messages.flatMap(({ parts }) =>
+      parts.flatMap((part) => (part.type === "file" ? part.url : [])),
+    );
+  await eventually(() =>
+    urls().map((url) => url.startsWith(server.url)),
+  ).toEqual([true, true]);
+  for (const url of urls())
+    expect(btoa(await (await fetch(url)).text())).toBe(LARGE);
+  await chat.regenerate();
+  expect(received[0]?.parts[0]).toEqual(file);
+  for (const { parts } of await storedRows(client, "files"))
+    expect(parts).toContain("kalam-file:");
+});
+
+test("a final failure has its reason on every device, until a retry replaces it", async () => {
+  const failures: string[] = [];
+  work(
+    ({ messages, body }) => {
+      if (body) throw new PermanentError("No credits.");
+      return generate(messages);
+    },
+    {
+      attemptsMax: 1,
+      onError: () => {},
+      onFailure: (error) => void failures.push((error as Error).message),
+    },
+  );
+  const one = await open("failed");
+  await one.chat.sendMessage({ text: "hello" }, { body: { isUnpaid: true } });
+  expect(one.chat.error?.message).toBe("No credits.");
+  const two = await open("failed");
+  expect(two.state().error?.message).toBe("No credits.");
+  await two.chat.regenerate();
+  await answered(one.chat);
+  expect([one.statuses(), one.state().error]).toEqual(["done,done", undefined]);
+  for (const text of ["wrong key", "cut"]) {
+    await one.chat.sendMessage({ text });
+    expect(one.chat.error?.message).toBe("The answer has failed.");
+  }
+  expect(failures).toEqual([
+    "No credits.",
+    "secret",
+    expect.stringContaining("ended before"),
+  ]);
+  await eventually(() => one.chat.messages.length).toBe(4);
+});
+
+test("Stop needs no worker, and queued questions are answered in order", async () => {
+  const { chat, state, client, statuses } = await open("queue");
+  void chat.sendMessage({ parts: [{ type: "text", text: "stopped" }] });
+  await state().stop();
+  for (const text of ["first", "second"]) void chat.sendMessage({ text });
+  await eventually(statuses).toBe("done,stopped,done,waiting,done,waiting");
+  work();
+  await eventually(statuses).toBe("done,stopped,done,done,done,done");
+  const stored = (await storedMessages(client, "queue")).filter(
+    ({ parts }) => parts[0],
+  );
+  await eventually(() => [chat.status, chat.messages]).toEqual([
+    "ready",
+    stored,
+  ]);
+});
+
+test("a device that has missed the chunks still runs its tool", async () => {
+  const { chat, client, statuses } = await open("missed");
+  void chat.sendMessage({ text: "locate" });
+  await eventually(statuses).toBe("done,waiting");
+  await client.disconnect();
+  work();
+  await eventually(
+    async () => (await storedRows(client, "missed"))[1]?.status,
+  ).toBe("done");
+  await client.connect();
+  await answered(chat);
+  expect(chat.messages).toEqual(await storedMessages(client, "missed"));
+});
+
+test("a rejected question stays in the chat, and a quota fails its answer", async () => {
+  const root = connect();
+  await root.query(`CREATE USER bob WITH PASSWORD '${PASSWORD}' ROLE user`);
+  const { chat, statuses } = await open("quota", signIn("bob"));
+  const asked = chat.sendMessage({ text: "hello" });
+  await eventually(statuses).toBe("done,waiting");
+  await root.query("ALTER USER bob SET QUOTA '1 B'");
+  work(undefined, { onError: () => {} });
+  await asked;
+  expect(statuses()).toBe("done,failed");
+  await chat.sendMessage({ text: "again" });
+  expect(chat.error).toMatchObject({ code: "QUOTA_EXCEEDED" });
+  expect(lastOf(chat)).toContain("again");
+});
