@@ -61,7 +61,13 @@ export class Conversation {
     this.#client = client;
     this.#chat = chat;
     this.#files = new ChatFiles(client, chat.id);
-    this.#history = new History(client, chat.id, pageSize, () => this.#sync());
+    this.#history = new History(client, chat.id, pageSize, (replaced) => {
+      // The last chunks can arrive together with the update that clears them.
+      for (const row of replaced)
+        if (row.status === "running" && isFor(row, this.#answer?.request))
+          this.#answer?.advance(row);
+      this.#sync();
+    });
     this.#writes = new ChatWrites(client, chat.id, this.#files, columns);
     this.#state = this.#current();
   }

@@ -4,15 +4,18 @@ import type { KalamClient, LiveQuery } from "kalam-link";
 import { isPending } from "../pending-rows.js";
 import { MESSAGES, type MessageRow } from "./rows.js";
 
-/** The defaults of a row that is still in the outbox. It sorts after all others. */
+/** The defaults of a row that is still in the outbox. */
 const UNSENT = {
-  position: 2n ** 63n - 1n,
   metadata: null,
   text: "",
   status: "done",
   error: null,
   request_id: null,
 };
+
+/** A query that has never reached the server does not know its ORDER BY, so reversing its rows is not enough. */
+const byPosition = (a: MessageRow, b: MessageRow) =>
+  Number(BigInt(a.position) - BigInt(b.position));
 
 export class History {
   /** The rows, oldest first. */
@@ -23,7 +26,7 @@ export class History {
   readonly #client: KalamClient;
   readonly #id: string;
   readonly #pageSize: number;
-  readonly #onChange: () => void;
+  readonly #onChange: (replaced: readonly MessageRow[]) => void;
   #query: LiveQuery<MessageRow> | undefined;
   /** The larger query that replaces `#query` once it has loaded. */
   #next: LiveQuery<MessageRow> | undefined;
@@ -32,7 +35,7 @@ export class History {
     client: KalamClient,
     id: string,
     pageSize: number,
-    onChange: () => void,
+    onChange: (replaced: readonly MessageRow[]) => void,
   ) {
     this.#client = client;
     this.#id = id;
@@ -68,7 +71,8 @@ export class History {
         }),
       },
     );
-    query.onRows((rows, status) => {
+    query.onEdits((edits, status) => {
+      const { rows } = query;
       if (query === this.#next) {
         if (status !== "live" && status !== "failed") return;
         this.#next = undefined;
@@ -77,8 +81,8 @@ export class History {
       }
       this.error = query.error;
       this.isLoading = status === "loading" && rows.length === 0;
-      if (query === this.#query) this.#show([...rows].reverse(), limit);
-      this.#onChange();
+      if (query === this.#query) this.#show([...rows].sort(byPosition), limit);
+      this.#onChange(edits.flatMap((edit) => ("old" in edit ? edit.old : [])));
     });
     return query;
   }

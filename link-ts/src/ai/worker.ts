@@ -335,7 +335,7 @@ function lastOf(error: unknown) {
 function isPermanent(error: unknown): boolean {
   if (error instanceof KalamError) return !error.retryable;
   const { name, isRetryable, statusCode } = lastOf(error);
-  // The AI SDK reports a connection that breaks during a response with that response's status.
+  // A response that breaks off can be marked as not retryable.
   return (
     name === "PermanentError" || (isRetryable === false && statusCode !== 200)
   );

@@ -7,6 +7,7 @@ import { type ChatFiles, mapFiles } from "./files.js";
 import { contentOf, MESSAGES, type MessageRow, toJson } from "./rows.js";
 
 const TITLE_LENGTH = 60;
+const UNFINISHED = "(status IN ('waiting', 'running'))";
 
 /** A statement, and its optimistic effect. */
 type Write = [TransactionStatement, Patch];
@@ -29,6 +30,14 @@ export interface Submission {
   changed: readonly UIMessage[];
   /** The answer that continues, after a tool's approval or output. */
   continued: UIMessage | undefined;
+}
+
+let unsentMicros = 0;
+
+/** Returns the position of a row that is still in the outbox. It follows all stored rows and all earlier patches. */
+function unsentPosition(): bigint {
+  unsentMicros = Math.max(unsentMicros + 1, Date.now() * 1_000);
+  return 2n ** 63n - 2n ** 53n + BigInt(unsentMicros);
 }
 
 export class ChatWrites {
@@ -103,7 +112,7 @@ export class ChatWrites {
       return [
         ...writes,
         previous
-          ? this.#update(previous, values)
+          ? this.#update(previous, values, `NOT ${UNFINISHED}`)
           : this.#upsert(id, values, "insert"),
       ];
     });
@@ -121,11 +130,7 @@ export class ChatWrites {
         status: "stopped",
         chunks: "",
       };
-      return this.#update(
-        request,
-        values,
-        " AND status IN ('waiting', 'running')",
-      );
+      return this.#update(request, values, UNFINISHED);
     };
     return this.#commit(() => Promise.all(requests.map(stopOne)));
   }
@@ -166,22 +171,26 @@ export class ChatWrites {
 
   #upsert(id: string, values: Row, op: Patch["op"]): Write {
     const key = { conversation_id: this.#id, id };
+    const position = op === "insert" ? unsentPosition() : undefined;
     const names = Object.keys(values).map(quoted);
     const params = [this.#id, id, ...Object.values(values)];
     const sql = `INSERT INTO ${MESSAGES} (conversation_id, id, ${names}) VALUES (${params.map((_, index) => `$${index + 1}`)})
       ON CONFLICT (conversation_id, id) DO UPDATE SET ${names.map((name) => `${name} = excluded.${name}`)}`;
-    return [[sql, params], { table: MESSAGES, op, key, values }];
+    return [
+      [sql, params],
+      { table: MESSAGES, op, key, values: { ...values, position } },
+    ];
   }
 
   #update(
     { id, request_id = null }: RequestKey,
     values: Row,
-    condition = "",
+    condition: string,
   ): Write {
     const key = { conversation_id: this.#id, id };
     const { sql, params } = updateSet(MESSAGES, { ...key, request_id }, values);
     return [
-      [sql + condition, params],
+      [`${sql} AND ${condition}`, params],
       { table: MESSAGES, op: "update", key, values },
     ];
   }
