@@ -87,6 +87,7 @@ test("the rows and two devices have the messages that the HTTP transport returns
   ];
   const pay = (approved: boolean) => async (chat: Chat<UIMessage>) => {
     await chat.sendMessage({ text: "pay" });
+    await eventually(() => lastOf(chat)).toContain("approval-requested");
     const id = chat.lastMessage?.parts.find(isToolUIPart)?.approval?.id ?? "";
     await chat.addToolApprovalResponse({ id, approved });
   };
@@ -179,6 +180,23 @@ test("a final failure has its reason on every device, until a retry replaces it"
     expect.stringContaining("ended before"),
   ]);
   await eventually(() => one.chat.messages.length).toBe(4);
+});
+
+test("an answer fails if its worker disappears during the last attempt", async () => {
+  const { chat, statuses } = await open("crash");
+  const [service, stopping] = [signIn("worker"), new AbortController()];
+  const working = answerChats(
+    service,
+    { signal: stopping.signal },
+    () => new ReadableStream(),
+  ).catch(() => {});
+  const asked = chat.sendMessage({ text: "hello" });
+  await eventually(statuses).toBe("done,running");
+  stopping.abort();
+  await service.disconnect();
+  work(undefined, { attemptsMax: 1, onError: () => {}, onFailure: String });
+  await Promise.all([working, asked]);
+  expect(chat.error?.message).toContain("interrupted");
 });
 
 test("Stop needs no worker, and queued questions are answered in order", async () => {

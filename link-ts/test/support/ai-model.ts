@@ -42,7 +42,8 @@ async function* script(question: string, hasResult: boolean, gate: Gate) {
       toolName: question,
       input: '{"city":"Oslo"}',
     };
-    return yield finish("tool-calls");
+    yield finish("tool-calls");
+    return;
   }
   if (question === "draw")
     yield { type: "file", mediaType: "text/plain", data: LARGE };
