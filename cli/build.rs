@@ -11,13 +11,13 @@ const PYTHON: &str = "../link-core/python";
 /// The variable with the absolute path of the Python package's native module. Only `packaging/build.sh` sets it, because
 /// the module has to be built first.
 const NATIVE_MODULE: &str = "KALAM_PYTHON_MODULE";
-/// Generated files and directories, and a page whose links work only in the repository.
+/// Generated files and directories, and a page whose links work only in the repository. Each matches the end of a path.
 const SKIPPED: [&str; 5] = [
     "node_modules",
     "dist",
     "__pycache__",
     "_native.abi3.so",
-    "README.md",
+    "chat/README.md",
 ];
 
 fn main() -> io::Result<()> {
@@ -61,7 +61,10 @@ fn embed_directory(root: &str, directory: &str, code: &mut String) -> io::Result
     for entry in fs::read_dir(format!("{root}/{directory}"))? {
         names.push(entry?.file_name().to_string_lossy().into_owned());
     }
-    names.retain(|name| !name.starts_with('.') && !SKIPPED.contains(&name.as_str()));
+    names.retain(|name| {
+        let path = Path::new(directory).join(name);
+        !name.starts_with('.') && !SKIPPED.iter().any(|end| path.ends_with(end))
+    });
     names.sort();
     for name in names {
         let name = format!("{directory}/{name}");

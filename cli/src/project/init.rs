@@ -17,7 +17,14 @@ include!(concat!(env!("OUT_DIR"), "/templates.rs"));
 
 /// The project's copy of `kalam-link`. It always matches the server, even in a build that no registry has.
 const PACKAGE_PATH: &str = "vendor/kalam-link.tgz";
-const GITIGNORE: &str = ".kalam\ndist\nnode_modules\n";
+const GITIGNORE: &str = ".env\n.env.*\n.kalam\ndist\nnode_modules\n";
+/// The files of every new project, unless its template has its own.
+const DEFAULT_FILES: [(&str, &str); 3] = [
+    (".gitignore", GITIGNORE),
+    ("AGENTS.md", include_str!("init/project-agents.md")),
+    ("README.md", include_str!("init/project-readme.md")),
+];
+const COMPOSE_FILE: &str = "docker-compose.yml";
 const PYTHON_WORKER: &str = "worker.py";
 
 /// The contents of files by their paths.
@@ -45,7 +52,9 @@ pub fn run(args: &Args) -> Result<ExitCode, Error> {
     if let Some(app) = app {
         app.add(files)?;
     } else {
-        files.insert(".gitignore".to_owned(), GITIGNORE.into());
+        for (path, text) in DEFAULT_FILES {
+            files.entry(path.to_owned()).or_insert_with(|| text.into());
+        }
         write(&files)?;
         print(&format!(
             "Created the {template} app. Start it with `kalam dev`."
@@ -69,7 +78,11 @@ fn files_of(Args { template, python }: &Args) -> Result<Files, ProjectError> {
         files.retain(|path, _| path != PYTHON_WORKER && path != REQUIREMENTS);
     } else if files.contains_key(PYTHON_WORKER) {
         files.remove("worker.ts");
-        let is_needed = |line: &&str| !line.contains(r#""openai":"#) && !line.contains(r#""tsx":"#);
+        let compose =
+            String::from_utf8_lossy(&files[COMPOSE_FILE]).replace("node-worker", "python-worker");
+        files.insert(COMPOSE_FILE.to_owned(), compose.into());
+        let is_needed =
+            |line: &&str| !line.contains("@ai-sdk/openai") && !line.contains(r#""tsx":"#);
         manifest = String::from_iter(manifest.split_inclusive('\n').filter(is_needed));
         manifest = manifest
             .replace("tsx worker.ts", "python3 worker.py")

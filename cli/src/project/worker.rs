@@ -1,4 +1,4 @@
-//! Runs a project's worker for `kalam dev`, and restarts it when it exits or its file is saved.
+//! Runs a project's worker for `kalam dev`, and restarts it when it exits or one of its files is saved.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,7 @@ use super::process_group::ProcessGroup;
 use super::{VIRTUAL_ENVIRONMENT, print};
 use crate::error::Error;
 
-const SOURCES: [&str; 2] = ["worker.ts", "worker.py"];
+const SOURCES: [&str; 3] = ["worker.ts", "worker.py", ".env"];
 const API_KEY: &str = "kalam-dev";
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
 
@@ -19,7 +19,7 @@ const RESTART_PAUSE: Duration = Duration::from_secs(5);
 pub(super) struct Worker {
     command: Command,
     state: State,
-    sources: [Option<Vec<u8>>; 2],
+    sources: [Option<Vec<u8>>; SOURCES.len()],
 }
 
 enum State {
@@ -101,6 +101,6 @@ impl Worker {
     }
 }
 
-fn read_sources() -> [Option<Vec<u8>>; 2] {
+fn read_sources() -> [Option<Vec<u8>>; SOURCES.len()] {
     SOURCES.map(|path| fs::read(path).ok())
 }

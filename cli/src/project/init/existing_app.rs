@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::project::{CONFIG, MANIFEST, MIGRATIONS, ProjectError, print, read_json};
 
 /// The template's dependencies that its worker needs.
-const WORKER_PACKAGES: [&str; 2] = ["openai", "tsx"];
+const WORKER_PACKAGES: [&str; 4] = ["@ai-sdk/openai-compatible", "ai", "tsx", "zod"];
 
 const CLIENT: &str = r#"// The connection to KalamDB. `kalam dev` sets the URL.
 import { createClient } from "kalam-link";
@@ -96,7 +96,7 @@ impl ExistingApp {
             .append(true)
             .create(true)
             .open(ignored))
-        .and_then(|mut file| file.write_all(b"\n.kalam\n"))
+        .and_then(|mut file| file.write_all(b"\n.env\n.kalam\n"))
         .map_err(Error::writing(ignored))?;
         print(&format!(
             "Added {MIGRATIONS}/, {CONFIG} and the client in {client}. Install the new packages, and run `kalam dev`."
