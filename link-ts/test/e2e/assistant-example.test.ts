@@ -1,34 +1,30 @@
 // Runs docs/examples/assistant in Chromium, with each of its workers.
 // @tier slow
 import { execFileSync, spawn } from "node:child_process";
-import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
-import { homedir, tmpdir } from "node:os";
+
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
-import { Auth, createClient, type Queries } from "../../dist/node.js";
+import {
+  attach,
+  EXAMPLE,
+  type Language,
+  PASSWORD,
+  pdfOf,
+  REPOSITORY,
+  rowsOf,
+  startBackend,
+} from "../support/assistant.js";
 import { checkAccessibility, fill, screenshot } from "../support/chat-page.js";
-import { TestCluster } from "../support/cluster.js";
+
 import { byForm, isLong } from "../support/form.js";
 import { startMockModel } from "../support/mock-model.js";
 import { launch, newProfile, Pages } from "../support/pages.js";
-import { TestServer, until } from "../support/server.js";
+import { until } from "../support/server.js";
 
 vi.setConfig({ testTimeout: 600_000, hookTimeout: 600_000 });
-
-const REPOSITORY = join(import.meta.dirname, "../../..");
-const EXAMPLE = join(REPOSITORY, "docs/examples/assistant");
-const PASSWORD = "Analytical-1843";
-const WORKERS = {
-  TypeScript: [process.execPath, "--import", "tsx", "worker.ts"],
-  Python: [
-    join(homedir(), ".cache/kalamdb/python/bin/python"),
-    "-B",
-    "worker.py",
-  ],
-} as const;
-type Language = keyof typeof WORKERS;
 
 const dist = mkdtempSync(join(tmpdir(), "kalam-assistant-"));
 const pages = new Pages(dist);
@@ -49,6 +45,18 @@ beforeAll(async () => {
     cwd: EXAMPLE,
     stdio: "inherit",
   });
+  // The page must work under the policy that it is deployed with. Only the server's origin differs.
+  const [, policy] = /Content-Security-Policy "(.*)"/.exec(
+    readFileSync(join(EXAMPLE, "deploy/Caddyfile"), "utf8"),
+  ) as string[];
+  const index = join(dist, "index.html");
+  writeFileSync(
+    index,
+    readFileSync(index, "utf8").replace(
+      "<head>",
+      `<head><meta http-equiv="Content-Security-Policy" content="${policy}; connect-src *">`,
+    ),
+  );
   [browser] = await Promise.all([launch(), pages.start()]);
 });
 
@@ -58,76 +66,25 @@ afterAll(async () => {
   rmSync(dist, { recursive: true });
 });
 
-/** Starts the database, and signs `ada` in. In a cluster, the browser and the worker use different nodes. */
+/** Starts the database, and signs `ada` in. */
 async function deploy(
   language: Language,
   isCluster: boolean,
   modelUrl: string,
 ) {
-  const database = isCluster
-    ? new TestCluster({ KALAMDB_CLUSTER_INITIAL_GROUPS: "2" })
-    : new TestServer();
-  onTestFinished(() => database.dispose());
-  await database.start();
-  const [server, other] =
-    database instanceof TestCluster ? database.nodes : [database, database];
-  server.shell("migrate", "up", "--dir", join(EXAMPLE, "migrations"));
-  const root = createClient({
-    url: server.url,
-    namespace: "ai",
-    auth: Auth.basic(server.user, server.password),
-  });
-  await root.query(
-    `CREATE USER ada WITH PASSWORD '${PASSWORD}'; CREATE USER assistant WITH INTERNAL ROLE service`,
-  );
-  const key = await root.queryOne<{ api_key: string }>(
-    "CREATE API KEY 'worker' FOR 'assistant'",
-  );
-
-  /** Starts the worker, and returns a function that kills it. */
-  function startWorker() {
-    const [program, ...args] = WORKERS[language];
-    const env = {
-      ...process.env,
-      KALAM_URL: other.url,
-      KALAM_TOKEN: key?.api_key,
-      OPENAI_MODEL: "test",
-      OPENAI_BASE_URL: modelUrl,
-      OPENAI_API_KEY: "",
-      PYTHONPATH: join(REPOSITORY, "link-core/python"),
-    };
-    const worker = spawn(program, args, {
-      cwd: EXAMPLE,
-      env,
-      stdio: ["ignore", "ignore", "inherit"],
-    });
-    const exited = once(worker, "exit");
-    const kill = async () => {
-      worker.kill("SIGKILL");
-      await exited;
-    };
-    onTestFinished(kill);
-    return kill;
-  }
-
+  const backend = await startBackend(language, isCluster, modelUrl);
   const profile = await newProfile(browser);
   async function openTab(): Promise<Page> {
     const page = await profile.newPage();
     page.on("dialog", (dialog) => dialog.accept());
-    await page.goto(`${pages.url}/?server=${server.url}`);
+    await page.goto(`${pages.url}/?server=${backend.server.url}`);
     return page;
   }
   const page = await openTab();
   await page.getByLabel("Email or user name").fill("ada");
   await fill(page, "Password", PASSWORD);
   await page.getByText("100 credits").waitFor();
-  const isIdle = () =>
-    until(
-      async () =>
-        !!(await root.queryOne("SELECT 1 FROM system.topics WHERE lag = 0")),
-      "no lag",
-    );
-  return { root, page, openTab, startWorker, isIdle };
+  return { ...backend, page, openTab };
 }
 
 async function ask(page: Page, question: string): Promise<void> {
@@ -135,21 +92,11 @@ async function ask(page: Page, question: string): Promise<void> {
   await page.locator(".question").getByText(question).waitFor();
 }
 
-const rowsOf = async (client: Queries, sql: string) =>
-  (await client.query(sql)).rows();
-
 const answers = (page: Page, text: string) =>
   page.locator(".answer").getByText(text, { exact: true }).waitFor();
 
 const click = (page: Page, name: string) =>
   page.getByRole("button", { name, exact: true }).click();
-
-const attach = (page: Page, text: string) =>
-  page.getByLabel("Attach a text file").setInputFiles({
-    name: "notes.txt",
-    mimeType: "text/plain",
-    buffer: Buffer.from(text),
-  });
 
 const CASES: [Language, string][] = [
   ["TypeScript", "one node"],
@@ -176,6 +123,7 @@ test.each(CASES.slice(0, byForm(2, 4)))(
     // Two conversations stream at once, and only one of them gets the attachment's best passages.
     await attach(
       page,
+      "notes.txt",
       `${"Nothing here. ".repeat(2_000)}The ferry leaves at nine.`,
     );
     await ask(page, "When does the ferry leave?");
@@ -191,6 +139,7 @@ test.each(CASES.slice(0, byForm(2, 4)))(
     // Deleting a conversation ends its answer.
     await click(tab, "Delete");
     await story.closed;
+    await tab.getByText("What can I help with?").waitFor();
 
     // Stop ends a model that has sent nothing. The history includes cold rows.
     await root.query("STORAGE FLUSH ALL");
@@ -218,7 +167,7 @@ test.each(CASES.slice(0, byForm(2, 4)))(
     await until(
       async () =>
         !(await ada.queryOne(
-          "SELECT 1 FROM turns WHERE question = 'Forget this'",
+          "SELECT 1 FROM messages WHERE text = 'Forget this'",
         )),
       "the delete",
     );
@@ -237,7 +186,7 @@ test.each(CASES.slice(0, byForm(2, 4)))(
     );
     await ask(page, "Write a book");
     (await model.call("Write a book")).send("Long. ".repeat(10_000)).end();
-    await page.getByText("The answer has failed").waitFor();
+    await page.getByText("Your storage is full").waitFor();
     await isIdle();
     expect(
       await rowsOf(
@@ -246,14 +195,17 @@ test.each(CASES.slice(0, byForm(2, 4)))(
       ),
     ).toEqual([{ user_id: "ada", attempts: 1n }]);
     await root.query(
-      "ALTER USER ada SET QUOTA UNLIMITED; ALTER TOPIC questions RETRY FAILED FOR GROUP 'assistant'",
+      "ALTER USER ada SET QUOTA UNLIMITED; ALTER TOPIC requests RETRY FAILED FOR GROUP 'assistant'",
     );
     (await model.call("Write a book", 1)).send("The end.").end();
     await answers(page, "The end.");
     await isIdle();
 
     expect(
-      await rowsOf(ada, "SELECT answer, status FROM turns ORDER BY position"),
+      await rowsOf(
+        ada,
+        "SELECT text AS answer, status FROM messages WHERE role = 'assistant' ORDER BY position",
+      ),
     ).toEqual([
       { answer: "At nine.", status: "done" },
       { answer: "", status: "stopped" },
@@ -268,6 +220,212 @@ test.each(CASES.slice(0, byForm(2, 4)))(
     expect(model.questions()).toHaveLength(8);
   },
 );
+
+const REPORT = `Revenue grew **18%** in the third quarter, mostly from team plans.
+
+| Plan | Revenue | Change |
+|---|---|---|
+| Team | $412,000 | +31% |
+| Personal | $268,000 | +2% |
+
+This query tracks the same figures from your \`invoices\` table:
+
+\`\`\`sql
+-- Revenue by plan and quarter
+SELECT plan, date_trunc('quarter', paid_at) AS quarter, sum(total)
+FROM invoices GROUP BY 1, 2;
+\`\`\``;
+
+const HOSTILE = `![chart](/leak) <img src="/leak" onerror="document.title = 1"> [link](javascript:alert(1))
+
+<script>document.title = 1</script>
+
+\`\`\`unknown
+<img src="/leak">
+\`\`\`
+
+Done.`;
+
+/** Checks that the page is accessible, and that the conversation fills a phone. */
+async function inspect(page: Page, name: string): Promise<void> {
+  for (const width of [375, 1440]) {
+    await page.setViewportSize({ width, height: 812 });
+    await checkAccessibility(page);
+    expect(
+      await page
+        .locator(".thread")
+        .evaluate((thread) => [
+          thread.clientHeight > 700,
+          thread.scrollWidth - thread.clientWidth,
+          document.documentElement.scrollWidth,
+        ]),
+    ).toEqual([true, 0, width]);
+    for (const colorScheme of ["dark", "light"] as const) {
+      await page.emulateMedia({ colorScheme });
+      await screenshot(page, `assistant-${name}-${width}-${colorScheme}`);
+    }
+  }
+}
+
+test("the screens", async () => {
+  const model = await startMockModel();
+  const { root, page, startWorker } = await deploy(
+    "TypeScript",
+    false,
+    model.url,
+  );
+  startWorker();
+  const [ada, input] = [root.as("ada"), page.getByLabel("Question")];
+  await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
+  await ada.query(
+    "INSERT INTO conversations (id, title) VALUES ('long', 'A weekend in Lisbon'), ('a', 'Payment reminder'), ('b', 'SQL window functions')",
+  );
+  if (isLong) await inspect(page, "welcome");
+
+  // A rejected question stays in the input.
+  await fill(page, "Question", "word ".repeat(10_001));
+  await page.getByText("Attach longer text as a file").waitFor();
+  expect(await input.inputValue()).toHaveLength(50_005);
+  const question = "Summarise this report, and write a query to track it.";
+  await attach(page, "damaged.pdf", "%PDF");
+  await page.getByText("This PDF is damaged").waitFor();
+  await fill(page, "Question", question);
+  await click(page, "Remove damaged.pdf");
+  expect(await input.inputValue()).toBe(question);
+
+  // A PDF, a tool, Markdown, copying and renaming.
+  await attach(page, "q3-report.pdf", pdfOf("Revenue grew by 18 percent."));
+  await click(page, "Send");
+  const first = await model.call(question);
+  expect(first.prompt[0]?.content).toContain("Revenue grew by 18 percent.");
+  first.callTool("search_conversations", { query: "invoices" });
+  await page.getByText("Searched your conversations for “invoices”").waitFor();
+  (await model.call(question, 1)).send(REPORT).end();
+  await page.getByRole("cell", { name: "$412,000" }).waitFor();
+  await page.locator(".hljs-keyword").getByText("SELECT").waitFor();
+  await page.getByLabel("Regenerate").waitFor();
+  await fill(page, "Title", "Third-quarter revenue");
+  await page.getByRole("link", { name: "Third-quarter revenue" }).waitFor();
+  await inspect(page, "answer");
+  await page.locator(".answer footer").getByLabel("Copy").click();
+  await until(
+    async () =>
+      (await page.evaluate("navigator.clipboard.readText()")) === REPORT,
+    "the copy",
+  );
+
+  // A failure has a reason, a refund and a Retry button.
+  await click(page, "Regenerate");
+  (await model.call(question, 2)).fail(401, "wrong key");
+  await page.getByText("The model responded with status 401.").waitFor();
+  await page.getByText("99 credits").waitFor();
+  if (isLong) await inspect(page, "failure");
+  await click(page, "Retry");
+  const retried = (await model.call(question, 3)).send(HOSTILE);
+  await answers(page, "Done.");
+  expect(
+    await page.locator(".answer :is(img, script, [href^=javascript])").count(),
+  ).toBe(0);
+
+  // A long question with two lines waits behind the running answer.
+  await attach(page, "later.txt", "Later");
+  await input.fill("One");
+  await input.press("Shift+Enter");
+  await page.keyboard.insertText("two ".repeat(2_500).trim());
+  await input.press("Enter");
+  await page.getByText("Waiting…").waitFor();
+  retried.end();
+  (await model.call(`One\n${"two ".repeat(2_500).trim()}`))
+    .send("Three")
+    .end("length");
+  await page.getByText("reached the model's length limit").waitFor();
+
+  // An edit keeps its attachment, and deletes the later messages with theirs.
+  await page.getByLabel("Edit").first().click();
+  await fill(page, "Edited text", "Shorter");
+  const edited = await model.call("Shorter");
+  expect(edited.prompt).toHaveLength(2);
+  edited.send("Up.").end();
+  await answers(page, "Up.");
+  expect(await page.locator(".question, .answer").count()).toBe(2);
+  expect(await rowsOf(ada, "SELECT body FROM passages")).toEqual([
+    { body: "Revenue grew by 18 percent." },
+  ]);
+
+  // A conversation of 1,000 messages opens with one page, from the drawer of a phone.
+  await ada.insert(
+    "messages",
+    Array.from({ length: 1_000 }, (_, position) => ({
+      conversation_id: "long",
+      id: `m${position}`,
+      position,
+      role: position % 2 ? "assistant" : "user",
+      text: `Message ${position}`,
+      parts: JSON.stringify([{ type: "text", text: `Message ${position}` }]),
+    })),
+  );
+  const received = new Set<string>();
+  page.on("websocket", (socket) =>
+    socket.on("framereceived", ({ payload }) => {
+      for (const [text] of String(payload).matchAll(/Message \d+/g))
+        received.add(text);
+    }),
+  );
+  await page.setViewportSize({ width: 375, height: 812 });
+  await page.reload();
+  await click(page, "Menu");
+  await screenshot(page, "assistant-drawer");
+  await page.getByRole("link", { name: "A weekend in Lisbon" }).click();
+  await page.locator("aside").waitFor({ state: "hidden" });
+  await answers(page, "Message 999");
+  expect(received.size).toBe(50);
+  await click(page, "Show earlier messages");
+  await answers(page, "Message 901");
+  expect(await page.locator(".question, .answer").count()).toBe(100);
+
+  // While 20 kB stream, nothing else renders. React gives an element new props whenever its component renders.
+  await ask(page, "Continue");
+  const long = (await model.call("Continue")).send("Start\n\n");
+  await answers(page, "Start");
+  const findRendered = await page.evaluateHandle(() => {
+    const propsOf = (element: Element) =>
+      Object.entries(element).find(([key]) =>
+        key.startsWith("__reactProps"),
+      )?.[1];
+    const before = [
+      ...document.querySelectorAll("[data-message-id], [data-message-id] *"),
+    ].map((element) => ({
+      element,
+      props: propsOf(element),
+      id: element.closest<HTMLElement>("[data-message-id]")?.dataset.messageId,
+    }));
+    return () =>
+      new Set(
+        before
+          .filter(
+            ({ element, props }) =>
+              !element.isConnected || propsOf(element) !== props,
+          )
+          .map(({ id }) => id),
+      );
+  });
+  for (let part = 0; part < 10; part += 1) {
+    long.send(`${"word ".repeat(400)}\n\nPart ${part}\n\n`);
+    await answers(page, `Part ${part}`);
+  }
+  expect(await findRendered.evaluate((find) => [...find()])).toEqual([
+    await page.locator(".answer").last().getAttribute("data-message-id"),
+  ]);
+
+  // Sharing copies more than the loaded pages.
+  await click(page, "Share");
+  await page.getByLabel("Link to the shared copy").waitFor();
+  expect(
+    await rowsOf(ada, "SELECT count(*) AS n FROM shared_messages"),
+  ).toEqual([{ n: 1_001n }]);
+  await click(page, "Delete");
+  await long.closed;
+});
 
 test.runIf(isLong).each(["TypeScript", "Python"] as const)(
   "the %s worker with llama.cpp",
@@ -305,12 +463,12 @@ test.runIf(isLong).each(["TypeScript", "Python"] as const)(
     startWorker();
     await ask(page, "What is the capital of France?");
     await page.locator(".answer").getByText("Paris").waitFor();
-    await attach(page, "The name of our cat is Marmalade.");
+    await attach(page, "cat.pdf", pdfOf("The name of our cat is Marmalade."));
     await ask(page, "What is the name of our cat?");
     await page.locator(".answer").getByText("Marmalade").waitFor();
     await isIdle();
     expect(
-      await rowsOf(root.as("ada"), "SELECT DISTINCT status FROM turns"),
+      await rowsOf(root.as("ada"), "SELECT DISTINCT status FROM messages"),
     ).toEqual([{ status: "done" }]);
   },
 );

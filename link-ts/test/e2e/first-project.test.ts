@@ -1,9 +1,17 @@
 // Follows docs/getting-started/first-project.md with each template, in an empty directory outside the repository.
 // @tier slow
-import { readFileSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import { attach } from "../support/assistant.js";
 import {
   checkAccessibility,
   createRoom,
@@ -33,6 +41,9 @@ afterAll(() => browser?.close());
 /** Creates and starts a project, whose types must match its migrations. */
 async function start(...template: string[]): Promise<Project> {
   const project = new Project({}, ...template);
+  expect(project.read("README.md")).toContain("kalam dev");
+  expect(project.read("AGENTS.md")).toContain("## Table types");
+  expect(project.read(".gitignore").split("\n")).toContain(".env");
   const types = project.read("src/schema.ts");
   await project.start();
   expect(project.read("src/schema.ts")).toBe(types);
@@ -122,6 +133,10 @@ test("saved migrations are applied, and a user exports and deletes their notes",
   await inspect(page, "sign-in");
   await page.close();
 
+  project.kalam(
+    "-c",
+    project.read("AGENTS.md").split(/```(?:sql)?/)[1] as string,
+  );
   project.kalam("-c", "INSERT INTO app.notes (body) VALUES ('kept')");
   expect(() => project.kalam("dev", "--reset")).toThrow("already running");
   for (const args of [[], ["--reset"]]) {
@@ -183,13 +198,15 @@ test("the dashboard charts each device live, and shows an alert", async () => {
 
 const ECHO = "[Echo model: set OPENAI_MODEL for real answers.]";
 
+/** The assistant's npm packages, which the short form installs only once. */
+const packages = join(tmpdir(), `kalam-packages-${crypto.randomUUID()}`);
+afterAll(() => rmSync(packages, { recursive: true, force: true }));
+
 test("the assistant answers offline questions, shares a conversation, and erases it with the account", async () => {
   const project = await start("assistant");
   const ada = await signUp(project, "ada@example.com");
   const buffer = Buffer.from("The ferry leaves at nine.");
-  await ada
-    .getByLabel("Attach a text file")
-    .setInputFiles({ name: "ferry.txt", mimeType: "text/plain", buffer });
+  await attach(ada, "ferry.txt", String(buffer));
   await fill(ada, "Question", "When is the ferry?");
   await ada.getByText(`${ECHO} When is the ferry?`).waitFor();
   await ada.context().setOffline(true);
@@ -216,17 +233,23 @@ test("the assistant answers offline questions, shares a conversation, and erases
   await ada.getByText("Your account").click();
   await fill(ada, "Password", PASSWORD);
   await bob.getByText("This conversation is not shared.").waitFor();
+  await Promise.all([ada.close(), bob.close()]);
+  await project.stop();
+  renameSync(join(project.directory, "node_modules"), packages);
 });
 
 test("`--python` runs the Python worker with the client of this build", async () => {
   const project = new Project({}, "assistant", "--python");
   expect(project.read("requirements.txt")).not.toContain("kalam-link");
+  expect(project.read("docker-compose.yml")).toContain("target: python-worker");
   if (!isLong) {
+    if (existsSync(packages))
+      renameSync(packages, join(project.directory, "node_modules"));
     // Without a registry, only the client of this build can satisfy the requirement.
     project.write("requirements.txt", "--no-index\nkalam-link\n");
     // The worker calls no model, so a stub saves the installation.
-    project.write("openai/__init__.py", "AsyncOpenAI = dict");
-    project.write("openai/types/chat.py", "ChatCompletionMessageParam = dict");
+    project.write("openai/__init__.py", "AsyncOpenAI = APIStatusError = dict");
+    project.write("dotenv.py", "load_dotenv = str");
   }
   await project.start();
   project.run(".kalam/venv/bin/python", "-c", "import kalam_link");
@@ -241,8 +264,9 @@ const ASK = `
   const client = connect("ada");
   const [conversation_id, id] = [crypto.randomUUID(), crypto.randomUUID()];
   await client.insert("ai.conversations", { id: conversation_id, title: "" });
-  await client.insert("ai.turns", { conversation_id, id, question: "Hello" });
-  for await (const [turn] of client.live("SELECT answer FROM ai.turns WHERE id = $1", [id])) document.title = turn.answer;`;
+  await client.insert("ai.messages", { conversation_id, id: "question", role: "user", parts: '[{"type": "text", "text": "Hello"}]', text: "Hello" });
+  await client.insert("ai.messages", { conversation_id, id, role: "assistant", parts: "[]", status: "waiting" });
+  for await (const [answer] of client.live("SELECT text FROM ai.messages WHERE id = $1", [id])) document.title = answer.text;`;
 
 const APPS = {
   Vite: {

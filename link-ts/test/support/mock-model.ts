@@ -21,29 +21,71 @@ export class ModelCall {
   }
 
   send(content: string): this {
-    const chunk = { choices: [{ index: 0, delta: { content } }] };
+    return this.choice({ delta: { content } });
+  }
+
+  choice(fields: object): this {
+    const chunk = { choices: [{ index: 0, ...fields }] };
     this.#response.write(`data: ${JSON.stringify(chunk)}\n\n`);
     return this;
   }
 
-  end(): void {
+  end(finish_reason = "stop"): void {
+    this.choice({ delta: {}, finish_reason });
     this.#response.end("data: [DONE]\n\n");
   }
+
+  /** Ends the response without a finish reason, as a proxy does after a timeout. */
+  cutOff(): void {
+    this.#response.end();
+  }
+
+  callTool(name: string, input: object): void {
+    const text = JSON.stringify(input);
+    for (const piece of [
+      { id: "call", function: { name, arguments: text.slice(0, 1) } },
+      { function: { arguments: text.slice(1) } },
+    ])
+      this.choice({ delta: { tool_calls: [{ index: 0, ...piece }] } });
+    this.end("tool_calls");
+  }
+
+  fail(status: number, message: string, headers = {}): void {
+    this.#response
+      .writeHead(status, { "content-type": "application/json", ...headers })
+      .end(JSON.stringify({ error: { message } }));
+  }
 }
+
+/** An embedding that knows one pair of synonyms. */
+const embed = (text: string, index: number) => ({
+  index,
+  embedding: /cat|feline/.test(text) ? [1, 0.5] : [0.5, 1],
+});
+
+const questionOf = ({ prompt }: ModelCall) =>
+  prompt.filter(({ role }) => role === "user").at(-1)?.content;
 
 export async function startMockModel() {
   const calls: ModelCall[] = [];
   const server = createServer(async (request, response) => {
-    const { messages } = (await json(request)) as { messages: Prompt };
-    calls.push(new ModelCall(messages, response));
+    const { messages, input } = (await json(request)) as {
+      messages: Prompt;
+      input?: string[];
+    };
+    if (input)
+      response
+        .setHeader("content-type", "application/json")
+        .end(JSON.stringify({ data: input.map(embed) }));
+    else calls.push(new ModelCall(messages, response));
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
   onTestFinished(() => server.close().closeAllConnections());
   const callsFor = (question: string) =>
-    calls.filter(({ prompt }) => prompt.at(-1)?.content === question);
+    calls.filter((call) => questionOf(call) === question);
   return {
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}/v1`,
-    questions: () => calls.map(({ prompt }) => prompt.at(-1)?.content),
+    questions: () => calls.map(questionOf),
     /** Waits for the first call with this question, or for a later one. */
     async call(question: string, index = 0): Promise<ModelCall> {
       await until(() => callsFor(question).length > index, question);

@@ -7,21 +7,18 @@ CREATE USER TABLE ai.credit_entries (
 
 CREATE VIEW ai.balance AS SELECT 100 + coalesce(sum(amount), 0) AS credits FROM ai.credit_entries;
 
--- Charges for a question, and returns whether the worker should answer it. `charge_id` is the sequence number of the
--- question's insert, so a redelivered question is charged once.
-CREATE FUNCTION ai.start_answer(conversation UUID, turn UUID, charge_id BIGINT) RETURNS BOOLEAN
-LANGUAGE plpgsql AS $$
-DECLARE
-  is_paid BOOLEAN := EXISTS (SELECT 1 FROM credit_entries WHERE id = charge_id);
-  can_pay BOOLEAN := is_paid OR (SELECT credits FROM balance) > 0;
+-- Charges for an answer, and returns whether it is paid. `charge_id` is the sequence number of the request, so a
+-- redelivered request is charged once. A refund deletes the entry, which also works with a full quota.
+CREATE FUNCTION ai.charge(charge_id BIGINT) RETURNS BOOLEAN LANGUAGE plpgsql AS $$
 BEGIN
-  UPDATE turns SET status = CASE WHEN can_pay THEN 'thinking' ELSE 'unpaid' END, answer = ''
-  WHERE conversation_id = conversation AND id = turn AND status IN ('waiting', 'thinking', 'failed');
-  IF NOT FOUND OR NOT can_pay THEN
-    RETURN false;
+  IF (SELECT credits FROM balance) > 0 THEN
+    INSERT INTO credit_entries VALUES (charge_id, -1) ON CONFLICT DO NOTHING;
   END IF;
-  INSERT INTO credit_entries VALUES (charge_id, -1) ON CONFLICT DO NOTHING;
-  RETURN true;
+  RETURN EXISTS (SELECT 1 FROM credit_entries WHERE id = charge_id);
 END
 $$;
-GRANT EXECUTE ON FUNCTION ai.start_answer TO user;
+GRANT EXECUTE ON FUNCTION ai.charge TO user;
+
+-- Limits what one credit can buy.
+ALTER TABLE ai.messages ADD CONSTRAINT question_length CHECK (role <> 'user' OR length(text) <= 50000);
+ALTER TABLE ai.conversations ADD CONSTRAINT title_length CHECK (length(title) <= 100);

@@ -1,54 +1,138 @@
--- Retrieval. Attachments are split into passages, and the prompt has those that match the question best.
+-- Retrieval. The prompt has small attachments whole, and the best passages of large ones.
+CREATE USER TABLE ai.attachments (
+  conversation_id TEXT REFERENCES ai.conversations ON DELETE CASCADE,
+  id BIGINT DEFAULT SNOWFLAKE_ID(),
+  message_id TEXT NOT NULL,
+  file FILE NOT NULL CHECK ((file ->> 'size')::BIGINT <= 10000000),
+  -- The file's text, which the web app extracts.
+  content TEXT NOT NULL CHECK (length(content) <= 200000),
+  PRIMARY KEY (conversation_id, id)
+);
+
+-- An attachment is stored before its question, so a foreign key cannot do this.
+CREATE FUNCTION ai.delete_attachments() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+  DELETE FROM attachments WHERE conversation_id = OLD.conversation_id AND message_id = OLD.id;
+  RETURN NULL;
+END
+$$;
+CREATE TRIGGER delete_attachments AFTER DELETE ON ai.messages
+FOR EACH ROW WHEN (OLD.metadata ->> 'hasAttachments' = 'true') EXECUTE FUNCTION ai.delete_attachments();
+
 CREATE USER TABLE ai.passages (
-  conversation_id UUID,
-  turn_id UUID,
+  conversation_id TEXT,
+  attachment_id BIGINT,
   number INT,
   body TEXT NOT NULL CHECK (length(body) <= 1000),
-  PRIMARY KEY (conversation_id, turn_id, number),
-  FOREIGN KEY (conversation_id, turn_id) REFERENCES ai.turns ON DELETE CASCADE
+  -- Once you have chosen a model, EMBEDDING(n) is smaller and faster.
+  embedding VECTOR,
+  embedding_model TEXT NOT NULL DEFAULT '',
+  PRIMARY KEY (conversation_id, attachment_id, number),
+  FOREIGN KEY (conversation_id, attachment_id) REFERENCES ai.attachments ON DELETE CASCADE
 );
 CREATE INDEX passages_by_word ON ai.passages USING fulltext (body) WITH (LANGUAGE = 'english');
+CREATE INDEX messages_by_word ON ai.messages USING fulltext (text) WITH (LANGUAGE = 'english');
 
 -- Passages overlap, so that a sentence at a boundary is complete in one of them.
-CREATE PROCEDURE ai.index_attachment(conversation UUID, turn UUID, content TEXT) LANGUAGE sql AS $$
-  INSERT INTO passages
-  SELECT conversation, turn, n, substr(content, n * 800 + 1, 1000) FROM generate_series(0, length(content) / 800) AS numbers (n)
-  ON CONFLICT DO NOTHING
-$$;
-
--- Returns the messages for the model: the instructions with the passages, and the last ten turns.
-CREATE FUNCTION ai.prompt(conversation UUID, turn UUID) RETURNS TABLE (role TEXT, content TEXT)
-LANGUAGE plpgsql STABLE AS $$
+CREATE PROCEDURE ai.attach(conversation TEXT, message TEXT, upload JSON, extracted TEXT) LANGUAGE plpgsql AS $$
 DECLARE
-  asked RECORD;
-  earlier RECORD;
-  words TEXT;
+  attachment BIGINT;
 BEGIN
-  SELECT position, question INTO asked FROM turns WHERE conversation_id = conversation AND id = turn;
-  -- A search accepts 32 words.
-  words := regexp_replace(lower(left(asked.question, 120)), '[\W_]+', ' ', 'g');
-  words := array_to_string((string_to_array(trim(words), ' '))[1:24], ' OR ');
-  SELECT string_agg(body, E'\n\n') INTO content FROM (
-    SELECT body FROM text_search('passages', 'body', words) WHERE conversation_id = conversation ORDER BY _score DESC LIMIT 4
-  ) best;
-  -- A question such as "Summarise this" matches nothing, so the model gets the start of the attachments.
-  IF content IS NULL THEN
-    SELECT string_agg(body, E'\n\n') INTO content FROM (
-      SELECT body FROM passages WHERE conversation_id = conversation ORDER BY number LIMIT 4
-    ) leading_passages;
-  END IF;
-  role := 'system';
-  content := 'You are a helpful assistant.' || coalesce(E'\n\nExcerpts from the attachments:\n\n' || content, '');
-  RETURN NEXT;
-  FOR earlier IN SELECT * FROM (
-    SELECT position, question, left(answer, 8000) AS answer FROM turns
-    WHERE conversation_id = conversation AND position < asked.position AND answer <> '' ORDER BY position DESC LIMIT 10
-  ) recent ORDER BY position LOOP
-    RETURN QUERY VALUES ('user', earlier.question), ('assistant', earlier.answer);
-  END LOOP;
-  RETURN QUERY VALUES ('user', asked.question);
+  INSERT INTO attachments (conversation_id, message_id, file, content) VALUES (conversation, message, upload, extracted)
+  RETURNING id INTO attachment;
+  INSERT INTO passages (conversation_id, attachment_id, number, body)
+  SELECT conversation, attachment, n, substr(extracted, n * 800 + 1, 1000)
+  FROM generate_series(0, (length(extracted) - 1) / 800) AS numbers (n);
 END
 $$;
 
-GRANT EXECUTE ON PROCEDURE ai.index_attachment TO user;
-GRANT EXECUTE ON FUNCTION ai.prompt TO user;
+-- Returns the best passages of some attachments, by reciprocal rank fusion. The third ranking is the start of the
+-- newest attachment, because a question such as "Summarise this" matches nothing useful.
+CREATE FUNCTION ai.best_passages(conversation TEXT, ids BIGINT[], question TEXT, meaning VECTOR, model TEXT, wanted INT)
+RETURNS TABLE (attachment_id BIGINT, number INT, body TEXT) LANGUAGE sql STABLE AS $$
+  SELECT attachment_id, number, body FROM (
+    SELECT attachment_id, number, body, row_number() OVER (ORDER BY _score DESC, attachment_id DESC, number) AS place
+    FROM text_search('passages', 'body', replace(trim(left(question, 30)), ' ', ' OR '))
+    WHERE conversation_id = conversation AND attachment_id = ANY (ids)
+    UNION ALL
+    SELECT attachment_id, number, body, row_number() OVER (ORDER BY embedding <=> meaning, number) FROM passages
+    WHERE conversation_id = conversation AND attachment_id = ANY (ids) AND embedding_model = model AND meaning IS NOT NULL
+    UNION ALL
+    SELECT attachment_id, number, body, 1 + row_number() OVER (ORDER BY attachment_id DESC, number) FROM passages
+    WHERE conversation_id = conversation AND attachment_id = ANY (ids)
+  ) places GROUP BY attachment_id, number, body ORDER BY sum(1e0 / place) DESC, attachment_id DESC, number LIMIT wanted
+$$;
+
+-- Returns the messages that precede a question in the prompt, with about `budget` characters. Whole attachments and
+-- passages get up to a third each, and the latest messages get the rest. `meaning` is the question's embedding, or NULL.
+CREATE FUNCTION ai.context(conversation TEXT, question TEXT, budget INT, meaning VECTOR, model TEXT)
+RETURNS TABLE (role TEXT, content TEXT) LANGUAGE plpgsql STABLE AS $$
+DECLARE
+  asked RECORD;
+  item RECORD;
+  large BIGINT[] := '{}';
+  sources TEXT := '';
+  oldest BIGINT;
+  room INT;
+BEGIN
+  SELECT position, text INTO asked FROM messages WHERE conversation_id = conversation AND id = question;
+  FOR item IN SELECT a.id, a.message_id, a.file ->> 'name' AS name, left(a.content, budget) AS body
+    FROM attachments a JOIN messages m ON m.conversation_id = conversation AND m.id = a.message_id
+    WHERE a.conversation_id = conversation AND m.position <= asked.position ORDER BY a.id DESC LIMIT 100
+  LOOP
+    IF length(sources) + length(item.body) <= budget / 3 THEN
+      sources := E'\n\nThe file ' || item.name || E':\n' || item.body || sources;
+    ELSE
+      large := array_append(large, item.id);
+    END IF;
+    IF item.message_id = question THEN
+      content := coalesce(content || ', ', E'\n\nAttached to the latest question: ') || item.name;
+    END IF;
+  END LOOP;
+  IF cardinality(large) > 0 THEN
+    FOR item IN SELECT a.file ->> 'name' AS name, p.body
+      FROM best_passages(conversation, large, asked.text, meaning, model, greatest(budget / 3000, 1)) p
+      JOIN attachments a ON a.conversation_id = conversation AND a.id = p.attachment_id ORDER BY a.id, p.number
+    LOOP
+      sources := sources || E'\n\nFrom the file ' || item.name || E':\n' || item.body;
+    END LOOP;
+  END IF;
+  role := 'system';
+  content := 'You are a helpful assistant.' || sources || coalesce(content, '');
+  RETURN NEXT;
+
+  -- Many models require the history to start with a question.
+  room := budget - length(content);
+  FOR item IN SELECT m.position, m.role, least(length(m.text), budget / 4) AS size FROM messages m
+    WHERE conversation_id = conversation AND position < asked.position ORDER BY position DESC LIMIT 40
+  LOOP
+    room := room - item.size;
+    EXIT WHEN room < 0;
+    IF item.role = 'user' THEN
+      oldest := item.position;
+    END IF;
+  END LOOP;
+  -- They also require alternating roles, so a question without an answer is left out.
+  content := NULL;
+  FOR item IN SELECT m.role, left(m.text, budget / 4) AS body FROM messages m
+    WHERE conversation_id = conversation AND position >= oldest AND position < asked.position ORDER BY position LIMIT 40
+  LOOP
+    IF item.role = 'assistant' AND item.body <> '' AND content IS NOT NULL THEN
+      RETURN QUERY VALUES ('user', content), ('assistant', item.body);
+    END IF;
+    content := CASE WHEN item.role = 'user' THEN item.body END;
+  END LOOP;
+END
+$$;
+
+-- The model's tool. It runs on behalf of the user, so it cannot find anyone else's messages.
+CREATE FUNCTION ai.search_conversations(conversation TEXT, question TEXT) RETURNS TABLE (title TEXT, excerpt TEXT)
+LANGUAGE sql STABLE AS $$
+  SELECT c.title, left(m.text, 1000) FROM text_search('messages', 'text', replace(trim(left(question, 30)), ' ', ' OR ')) m
+  JOIN conversations c ON c.id = m.conversation_id WHERE c.id <> conversation ORDER BY m._score DESC LIMIT 5
+$$;
+
+GRANT EXECUTE ON PROCEDURE ai.attach TO user;
+GRANT EXECUTE ON FUNCTION ai.best_passages TO user;
+GRANT EXECUTE ON FUNCTION ai.context TO user;
+GRANT EXECUTE ON FUNCTION ai.search_conversations TO user;

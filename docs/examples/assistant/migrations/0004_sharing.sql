@@ -3,16 +3,17 @@
 CREATE SHARED TABLE ai.shares (
   id UUID PRIMARY KEY,
   owner TEXT NOT NULL,
-  conversation_id UUID NOT NULL
+  conversation_id TEXT NOT NULL
 ) WITH (OWNER_COLUMN = 'owner', ON_PURGE = 'DELETE');
 
-CREATE SHARED TABLE ai.shared_turns (
+-- Only the text is copied, because a tool's result can quote other conversations. Each attachment has its own row.
+CREATE SHARED TABLE ai.shared_messages (
   share_id UUID REFERENCES ai.shares ON DELETE CASCADE,
   position BIGINT,
   owner TEXT NOT NULL,
-  question TEXT NOT NULL,
+  role TEXT NOT NULL CHECK (role IN ('user', 'assistant')),
+  text TEXT NOT NULL,
   attachment FILE,
-  answer TEXT NOT NULL,
   PRIMARY KEY (share_id, position)
 ) WITH (OWNER_COLUMN = 'owner', ON_PURGE = 'DELETE');
 
@@ -29,8 +30,8 @@ $$;
 GRANT EXECUTE ON PROCEDURE ai.open_share TO user;
 
 CREATE POLICY owner_manages ON ai.shares USING (owner = CURRENT_USER());
-CREATE POLICY owner_writes ON ai.shared_turns FOR INSERT
+CREATE POLICY owner_writes ON ai.shared_messages FOR INSERT
   WITH CHECK (share_id IN (SELECT id FROM ai.shares WHERE owner = CURRENT_USER())) WITH (security_invoker = true);
-CREATE POLICY owner_reads ON ai.shared_turns FOR SELECT USING (owner = CURRENT_USER());
-CREATE POLICY reader_reads ON ai.shared_turns FOR SELECT
+CREATE POLICY owner_reads ON ai.shared_messages FOR SELECT USING (owner = CURRENT_USER());
+CREATE POLICY reader_reads ON ai.shared_messages FOR SELECT
   USING (share_id IN (SELECT share_id FROM ai.share_readers WHERE reader = CURRENT_USER()));

@@ -1,12 +1,15 @@
+import { KalamChatTransport } from "kalam-link/ai";
 import type { Outbox } from "kalam-link/offline";
-import { KalamProvider, useLiveQuery } from "kalam-link/react";
-import { useSyncExternalStore } from "react";
+import { KalamProvider, useKalam, useLiveQuery } from "kalam-link/react";
+import { useMemo, useRef, useSyncExternalStore } from "react";
 import { Conversation } from "./conversation";
+import { Icon, IconButton } from "./icon";
 import { type Conversations, type Database, keys } from "./schema";
 import { Account } from "./shared/account";
 import type { User } from "./shared/session";
 import { useOfflineClient } from "./shared/use-offline-client";
 import { SharedConversation } from "./sharing";
+import { Toolbar } from "./toolbar";
 
 export function App({ user }: { user: User }) {
   const { client, failure, signOut } = useOfflineClient<Database>(
@@ -55,42 +58,66 @@ function Screen({
     "SELECT credits FROM ai.balance",
   ).rows;
   const rejected = useSyncExternalStore(outbox.onChange, () => outbox.rejected);
-  const current = rows.find(({ id }) => id === route.get("conversation"));
+  const client = useKalam();
+  const transport = useMemo(() => new KalamChatTransport(client), [client]);
+  // A new conversation has an id before its first question stores it.
+  const selected = route.get("conversation");
+  const id = useMemo(() => selected ?? crypto.randomUUID(), [selected]);
+  const current = rows.find((row) => row.id === id);
+  const drawer = useRef<HTMLElement>(null);
+  const link = (hash: string, isCurrent: boolean) => ({
+    href: `#${hash}`,
+    "aria-current": isCurrent,
+    onClick: () => drawer.current?.hidePopover(),
+  });
   return (
     <div className="assistant">
-      <aside>
+      <aside id="drawer" popover="auto" ref={drawer}>
         <h1>{document.title}</h1>
         <nav aria-label="Conversations">
-          <a href="#new" aria-current={!current && !share}>
-            + New conversation
+          <a {...link("new", !current && !share)}>
+            <Icon name="plus" /> New conversation
           </a>
-          {rows.map(({ id, title }) => (
+          {rows.map((row) => (
             <a
-              key={id}
-              href={`#conversation=${id}`}
-              aria-current={id === current?.id}
+              key={row.id}
+              {...link(`conversation=${row.id}`, row === current)}
             >
-              {title}
+              {row.title}
             </a>
           ))}
         </nav>
-        {status === "offline" && (
-          <output>Offline. Your questions are sent when you reconnect.</output>
-        )}
-        {balance && <p>{String(balance.credits)} credits</p>}
-        <p>{user.email ?? user.id}</p>
-        <Account user={user} />
-        <button type="button" onClick={onSignOut}>
-          Sign out
-        </button>
+        <footer>
+          <p>
+            {user.email ?? user.id}
+            {balance && <small>{String(balance.credits)} credits</small>}
+          </p>
+          <button type="button" onClick={onSignOut}>
+            Sign out
+          </button>
+          <Account user={user} />
+        </footer>
       </aside>
       <main>
+        <header>
+          <IconButton icon="menu" label="Menu" popoverTarget="drawer" />
+          {current ? (
+            <Toolbar key={id} conversation={current} outbox={outbox} />
+          ) : (
+            <h2>{share ? "A shared conversation" : "New conversation"}</h2>
+          )}
+        </header>
+        {status === "offline" && (
+          <output className="notice">
+            Offline. Your questions are sent when you reconnect.
+          </output>
+        )}
         {rejected.map(({ id, error }) => (
-          <p key={id} role="alert">
-            A change was not saved: {error.message}{" "}
+          <p key={id} className="notice" role="alert">
+            <span>A change was not saved: {error.message}</span>
             <button type="button" onClick={() => outbox.retry(id)}>
               Retry
-            </button>{" "}
+            </button>
             <button type="button" onClick={() => outbox.dismiss(id)}>
               Dismiss
             </button>
@@ -99,11 +126,7 @@ function Screen({
         {share ? (
           <SharedConversation key={share} id={share} />
         ) : (
-          <Conversation
-            key={current?.id}
-            conversation={current}
-            outbox={outbox}
-          />
+          <Conversation key={id} id={id} transport={transport} />
         )}
       </main>
     </div>

@@ -1,138 +1,97 @@
-import type { Outbox } from "kalam-link/offline";
-import { useKalam, useLiveQuery } from "kalam-link/react";
-import { useRef } from "react";
-import type { Conversations, Database, Turns } from "./schema";
-import { Form } from "./shared/form";
-import { ShareControls } from "./sharing";
-import { Turn } from "./turn";
+// Connects the AI SDK's `useChat`, which `kalam-link/ai` keeps in sync with the database, to assistant-ui.
+import { useChat } from "@ai-sdk/react";
+import {
+  type AppendMessage,
+  AssistantRuntimeProvider,
+  MessageNotSentError,
+  useExternalStoreRuntime,
+} from "@assistant-ui/react";
+import type { KalamChatTransport } from "kalam-link/ai";
+import { useKalam, useLiveQuery, useSyncedChat } from "kalam-link/react";
+import { useState } from "react";
+import { attachmentAdapter, storeAttachments, textOf } from "./attachments";
+import {
+  type AttachedFile,
+  convertMessage,
+  identity,
+  isUnfinished,
+} from "./convert-message";
+import { QUESTION_CHARACTERS_MAX, TOO_LONG } from "./message";
+import { WritableThread } from "./thread";
 
-const STOP =
-  "UPDATE ai.turns SET status = 'stopped' WHERE conversation_id = $1 AND id = $2 AND status IN ('waiting', 'thinking')";
+const ADAPTERS = { attachments: attachmentAdapter };
 
-/** The values of a question that is still in the outbox. It sorts after all others. */
-const UNSENT = { position: 2n ** 63n - 1n, answer: "", status: "unsent" };
-
-const NOTES: Record<string, string> = {
-  unsent: "Sending…",
-  waiting: "Waiting…",
-  stopped: "Stopped.",
-  failed:
-    "The answer has failed. Your storage may be full, or the model unavailable.",
-  unpaid: "You have no credits left.",
-};
-
-/** Shows a conversation, or starts one with the first question. */
 export function Conversation({
-  conversation,
-  outbox,
+  id,
+  transport,
 }: {
-  conversation: Conversations | undefined;
-  outbox: Outbox<Database>;
+  id: string;
+  transport: KalamChatTransport;
 }) {
   const client = useKalam();
-  const picker = useRef<HTMLInputElement>(null);
-
-  const ask = async (question: string) => {
-    // An upload needs the server. Everything else goes through the outbox, which also works offline.
-    const file = picker.current?.files?.[0];
-    const attachment = file ? await client.uploadFile("ai.turns", file) : null;
-    const conversation_id = conversation?.id ?? crypto.randomUUID();
-    const title = [...question].slice(0, 60).join("");
-    if (!conversation)
-      await outbox.insert("ai.conversations", { id: conversation_id, title });
-    await outbox.insert("ai.turns", {
-      conversation_id,
-      id: crypto.randomUUID(),
-      question,
-      attachment,
-    });
-    location.hash = `conversation=${conversation_id}`;
-  };
-
-  return (
-    <>
-      {conversation ? (
-        <History conversation={conversation} outbox={outbox} />
-      ) : (
-        <p className="welcome">What can I help with?</p>
-      )}
-      <div className="composer">
-        <Form button="Send" onSubmit={(field) => ask(field("question"))}>
-          <input
-            name="question"
-            aria-label="Question"
-            placeholder="Ask anything"
-            autoComplete="off"
-            maxLength={8000}
-            required
-          />
-          <label>
-            Attach a text file{" "}
-            <input ref={picker} type="file" accept=".txt,.md,.log" />
-          </label>
-        </Form>
-      </div>
-    </>
-  );
-}
-
-function History({
-  conversation,
-  outbox,
-}: {
-  conversation: Conversations;
-  outbox: Outbox<Database>;
-}) {
-  const { id, title } = conversation;
-  const { rows, error } = useLiveQuery<Turns>(
-    "SELECT * FROM ai.turns WHERE conversation_id = $1 ORDER BY position",
+  const chat = useSyncedChat(useChat({ id, transport }), transport);
+  const files = useLiveQuery<AttachedFile>(
+    "SELECT conversation_id, id, message_id, file FROM ai.attachments WHERE conversation_id = $1 ORDER BY id",
     [id],
-    {
-      optimistic: {
-        table: "ai.turns",
-        map: (row) =>
-          row.conversation_id === id
-            ? ({ ...UNSENT, ...row } as Turns)
-            : undefined,
-      },
-    },
-  );
+  ).rows;
+  const [failure, setFailure] = useState<string>();
+  // Unlike the rows, the messages have the text that is streaming, and lack empty answers.
+  const messages = new Map(chat.messages.map((one) => [one.id, one]));
 
-  const remove = async () => {
-    if (!confirm("Delete this conversation and its shared copy?")) return;
-    await outbox.transaction([
-      ["DELETE FROM ai.shares WHERE conversation_id = $1", [id]],
-    ]);
-    await outbox.delete("ai.conversations", { id });
-  };
+  /** Shows the reason, and keeps the question in the input. */
+  function reject(reason: string): never {
+    setFailure(reason);
+    throw new MessageNotSentError();
+  }
 
+  async function onNew(message: AppendMessage) {
+    const question = { id: crypto.randomUUID(), text: textOf(message.content) };
+    if (!question.text.trim()) reject("Add a question.");
+    if (question.text.length > QUESTION_CHARACTERS_MAX) reject(TOO_LONG);
+    setFailure(undefined);
+    const { attachments = [] } = message;
+    const hasAttachments = attachments.length > 0;
+    if (hasAttachments)
+      await storeAttachments(client, id, question, attachments).catch((error) =>
+        reject(`The upload failed: ${error.message}`),
+      );
+    void chat.sendMessage({
+      id: question.id,
+      parts: [{ type: "text", text: question.text }],
+      metadata: hasAttachments ? { hasAttachments } : undefined,
+    });
+    location.hash = `conversation=${id}`;
+  }
+
+  async function onEdit(message: AppendMessage) {
+    const old = messages.get(message.sourceId ?? "");
+    void chat.sendMessage({
+      messageId: old?.id,
+      text: textOf(message.content),
+      metadata: old?.metadata,
+    });
+  }
+
+  const runtime = useExternalStoreRuntime({
+    messages: chat.rows.map((row) =>
+      convertMessage(row, messages.get(row.id), files),
+    ),
+    convertMessage: identity,
+    adapters: ADAPTERS,
+    isLoading: chat.isLoading,
+    isRunning: chat.rows.some(isUnfinished),
+    hasEarlier: chat.hasMore,
+    onLoadEarlier: async () => chat.loadMore(),
+    onNew,
+    onEdit,
+    onReload: () => chat.regenerate(),
+    onCancel: chat.stop,
+  });
+  // A failed answer shows its own error.
+  const error = chat.rows.at(-1)?.status === "failed" ? undefined : chat.error;
   return (
-    <>
-      <header>
-        <h2>{title}</h2>
-        <ShareControls conversation={conversation} turns={rows} />
-        <Form button="Delete" onSubmit={remove} />
-      </header>
-      {error && <p role="alert">{error.message}</p>}
-      <div className="history">
-        <ol>
-          {rows.map((turn) => (
-            <Turn key={turn.id} table="ai.turns" turn={turn}>
-              <output>
-                {turn.status === "thinking" && !turn.answer
-                  ? "Thinking…"
-                  : NOTES[turn.status]}
-              </output>
-              {["waiting", "thinking"].includes(turn.status) && (
-                <Form
-                  button="Stop"
-                  onSubmit={() => outbox.transaction([[STOP, [id, turn.id]]])}
-                />
-              )}
-            </Turn>
-          ))}
-        </ol>
-      </div>
-    </>
+    <AssistantRuntimeProvider runtime={runtime}>
+      <WritableThread failure={failure ?? error?.message} />
+    </AssistantRuntimeProvider>
   );
 }

@@ -1,43 +1,57 @@
 // Shares a copy of a conversation with every user who opens its link.
+import {
+  AssistantRuntimeProvider,
+  type ThreadMessageLike,
+  useExternalStoreRuntime,
+} from "@assistant-ui/react";
 import { useKalam, useLiveQuery } from "kalam-link/react";
 import { useEffect, useState } from "react";
-import type { Conversations, SharedTurns, Shares, Turns } from "./schema";
+import type { AttachedFile } from "./convert-message";
+import { Icon } from "./icon";
+import type { Messages, SharedMessages, Shares } from "./schema";
 import { Form } from "./shared/form";
-import { Turn } from "./turn";
+import { Thread } from "./thread";
 
-export function ShareControls({
-  conversation,
-  turns,
-}: {
-  conversation: Conversations;
-  turns: readonly Turns[];
-}) {
+const COPIES = "ai.shared_messages";
+
+export function ShareControls({ id }: { id: string }) {
   const client = useKalam();
   const [existing] = useLiveQuery<Shares>(
     "SELECT * FROM ai.shares WHERE conversation_id = $1",
-    [conversation.id],
+    [id],
   ).rows;
 
   const share = async () => {
-    const share_id = crypto.randomUUID();
-    const copies: Partial<SharedTurns>[] = [];
-    for (const { position, question, attachment, answer } of turns.filter(
-      (turn) => turn.answer,
-    )) {
-      // A file has the permissions of its row, so the shared row needs its own copy.
-      const copy =
-        attachment &&
-        (await client.copyFile("ai.turns", attachment, "ai.shared_turns"));
-      copies.push({ share_id, position, question, attachment: copy, answer });
-    }
-    if (copies.length === 0)
+    const messages = await client.query(
+      "SELECT id, role, text FROM ai.messages WHERE conversation_id = $1 AND text <> '' ORDER BY position",
+      [id],
+    );
+    if (!messages.rows().some(({ role }) => role === "assistant"))
       throw new Error("There is no answer to share yet.");
+    const files = (
+      await client.query(
+        "SELECT message_id, file FROM ai.attachments WHERE conversation_id = $1 ORDER BY id",
+        [id],
+      )
+    ).rows<AttachedFile>();
+    const copies: Partial<SharedMessages>[] = [];
+    for (const { id, role, text } of messages.rows<Messages>()) {
+      // A file has the permissions of its row, so the shared row needs its own copy.
+      for (const { file } of files.filter((one) => one.message_id === id))
+        copies.push({
+          role,
+          text: "",
+          attachment: await client.copyFile("ai.attachments", file, COPIES),
+        });
+      copies.push({ role, text, attachment: null });
+    }
+    const share_id = crypto.randomUUID();
     await client.transaction(async (tx) => {
-      await tx.insert("ai.shares", {
-        id: share_id,
-        conversation_id: conversation.id,
-      });
-      await tx.insert("ai.shared_turns", copies);
+      await tx.insert("ai.shares", { id: share_id, conversation_id: id });
+      await tx.insert(
+        COPIES,
+        copies.map((copy, position) => ({ ...copy, share_id, position })),
+      );
     });
   };
 
@@ -45,46 +59,67 @@ export function ShareControls({
   return (
     <Form
       button="Stop sharing"
-      onSubmit={() =>
-        client.delete("ai.shares", { conversation_id: conversation.id })
-      }
+      onSubmit={() => client.delete("ai.shares", { conversation_id: id })}
     >
-      <a href={`#share=${existing.id}`}>Link to the shared copy</a>
+      <a
+        className="icon-button"
+        href={`#share=${existing.id}`}
+        aria-label="Link to the shared copy"
+        title="Link to the shared copy"
+      >
+        <Icon name="link" />
+      </a>
     </Form>
   );
+}
+
+function convertMessage({
+  position,
+  role,
+  text,
+  attachment,
+}: SharedMessages): ThreadMessageLike {
+  const files = attachment ? [{ table: COPIES, file: attachment }] : [];
+  return {
+    id: String(position),
+    role: role as ThreadMessageLike["role"],
+    content: text || [],
+    metadata: { custom: { files } },
+  };
 }
 
 export function SharedConversation({ id }: { id: string }) {
   const client = useKalam();
   const [state, setState] = useState<"opening" | "open" | Error>("opening");
-  const { rows, status } = useLiveQuery<SharedTurns>(
-    "SELECT * FROM ai.shared_turns WHERE share_id = $1 ORDER BY position",
+  const { rows, status } = useLiveQuery<SharedMessages>(
+    `SELECT * FROM ${COPIES} WHERE share_id = $1 ORDER BY position`,
     [id],
-    {
-      persist: false,
-    },
+    { persist: false },
   );
   useEffect(() => {
     client
       .call("ai.open_share", [id], { sync: true })
       .then(() => setState("open"), setState);
   }, [client, id]);
+  const runtime = useExternalStoreRuntime({
+    messages: rows,
+    convertMessage,
+    isDisabled: true,
+    onNew: async () => {},
+  });
   return (
-    <>
-      <header>
-        <h2>A shared conversation</h2>
-      </header>
-      {state instanceof Error && <p role="alert">{state.message}</p>}
-      {state === "open" && status === "live" && rows.length === 0 && (
-        <p role="alert">This conversation is not shared.</p>
+    <AssistantRuntimeProvider runtime={runtime}>
+      {state instanceof Error && (
+        <p className="notice" role="alert">
+          {state.message}
+        </p>
       )}
-      <div className="history">
-        <ol>
-          {rows.map((turn) => (
-            <Turn key={turn.position} table="ai.shared_turns" turn={turn} />
-          ))}
-        </ol>
-      </div>
-    </>
+      {state === "open" && status === "live" && rows.length === 0 && (
+        <p className="notice" role="alert">
+          This conversation is not shared.
+        </p>
+      )}
+      <Thread />
+    </AssistantRuntimeProvider>
   );
 }

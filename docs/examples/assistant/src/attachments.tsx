@@ -1,0 +1,124 @@
+// Reads, stores and downloads attachments. The browser extracts their text, so a hostile PDF cannot stall the worker.
+import type {
+  AttachmentAdapter,
+  CompleteAttachment,
+} from "@assistant-ui/react";
+import type { FileInfo, KalamClient } from "kalam-link";
+import { useKalam } from "kalam-link/react";
+import { Icon } from "./icon";
+import { useAction } from "./shared/use-action";
+
+// The table `ai.attachments` enforces the same limits.
+const BYTES_MAX = 10_000_000;
+const CHARACTERS_MAX = 200_000;
+
+export const attachmentAdapter: AttachmentAdapter = {
+  accept: "*",
+  async *add({ file }) {
+    const base = {
+      id: crypto.randomUUID(),
+      type: "document",
+      name: file.name,
+      file,
+    };
+    yield {
+      ...base,
+      status: { type: "running", reason: "uploading", progress: 0 },
+    };
+    try {
+      const text = await readText(file);
+      yield {
+        ...base,
+        content: [{ type: "text", text }],
+        status: { type: "requires-action", reason: "composer-send" },
+      };
+    } catch (error) {
+      const { message } = error as Error;
+      yield {
+        ...base,
+        status: { type: "incomplete", reason: "error", message },
+      };
+    }
+  },
+  async send({ content, status, ...rest }) {
+    // The question then stays in the input.
+    if (status.type === "incomplete") throw new Error(status.message);
+    return { ...rest, content: content ?? [], status: { type: "complete" } };
+  },
+  async remove() {},
+};
+
+async function readText(file: File): Promise<string> {
+  if (file.size > BYTES_MAX) throw new Error("A file can have at most 10 MB.");
+  const text = /\.pdf$/i.test(file.name)
+    ? await readPdf(file)
+    : await file.text();
+  if (text.includes("\0"))
+    throw new Error("Attach a PDF or a UTF-8 text file.");
+  if (!text.trim()) throw new Error("This file has no text.");
+  if (text.length > CHARACTERS_MAX)
+    throw new Error("A file can have at most 200,000 characters.");
+  return text;
+}
+
+async function readPdf(file: File): Promise<string> {
+  const { extractText } = await import("unpdf");
+  const { text } = await extractText(
+    new Uint8Array(await file.arrayBuffer()),
+  ).catch((cause) => {
+    throw new Error("This PDF is damaged or needs a password.", { cause });
+  });
+  return text.join("\n\n").replaceAll("\0", "");
+}
+
+export const textOf = (parts: readonly { type: string; text?: string }[]) =>
+  parts.map(({ text }) => text ?? "").join("");
+
+/** Stores the attachments of a question before it is sent. Unlike the outbox, an upload needs the server. */
+export async function storeAttachments(
+  client: KalamClient,
+  conversation: string,
+  question: { id: string; text: string },
+  attachments: readonly CompleteAttachment[],
+) {
+  const calls: [string, unknown[]][] = [];
+  for (const { file, content } of attachments) {
+    const upload = await client.uploadFile("ai.attachments", file as File);
+    calls.push([
+      "CALL ai.attach($1, $2, $3, $4)",
+      [conversation, question.id, upload, textOf(content)],
+    ]);
+  }
+  await client.transaction([
+    [
+      "INSERT INTO ai.conversations (id, title) VALUES ($1, left($2, 60)) ON CONFLICT DO NOTHING",
+      [conversation, question.text],
+    ],
+    ...calls,
+  ]);
+}
+
+export function Download({ table, file }: { table: string; file: FileInfo }) {
+  const client = useKalam();
+  const { run, failure } = useAction();
+  const download = async () => {
+    const response = await client.downloadFile(table, file);
+    const link = document.createElement("a");
+    link.href = URL.createObjectURL(await response.blob());
+    link.download = file.name;
+    link.click();
+  };
+  return (
+    <>
+      <button
+        type="button"
+        className="attachment"
+        onClick={() => run(download)}
+      >
+        <Icon name="file" />
+        {file.name}
+      </button>
+      {failure && <p role="alert">{failure}</p>}
+    </>
+  );
+}

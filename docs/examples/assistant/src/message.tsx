@@ -1,0 +1,156 @@
+import {
+  ActionBarPrimitive,
+  ComposerPrimitive,
+  MessagePrimitive,
+  type ReasoningMessagePartProps,
+  type ToolCallMessagePartProps,
+  useAuiState,
+} from "@assistant-ui/react";
+import type { FileInfo } from "kalam-link";
+import { Download } from "./attachments";
+import { IconButton } from "./icon";
+import { Markdown } from "./markdown";
+
+/** The custom metadata of a message in assistant-ui. */
+export type Details = {
+  note?: string;
+  failure?: string;
+  files?: { table: string; file: FileInfo }[];
+};
+
+// The table `ai.messages` enforces the same limit.
+export const QUESTION_CHARACTERS_MAX = 50_000;
+export const TOO_LONG =
+  "A question can have 50,000 characters. Attach longer text as a file.";
+
+export const MESSAGES = {
+  UserMessage: Question,
+  AssistantMessage: Answer,
+  EditComposer: Editor,
+};
+const PARTS = { Text: Markdown, Reasoning, tools: { Fallback: ToolCall } };
+
+const useDetails = () =>
+  useAuiState(({ message }) => message.metadata.custom as Details);
+
+function Question() {
+  const { files } = useDetails();
+  const canEdit = useAuiState(({ thread }) => thread.capabilities.edit);
+  return (
+    <MessagePrimitive.Root className="question">
+      {files?.map((one) => (
+        <Download key={one.file.id} {...one} />
+      ))}
+      <div className="bubble">
+        <MessagePrimitive.Parts />
+      </div>
+      {canEdit && (
+        <footer>
+          <Copy />
+          <ActionBarPrimitive.Edit asChild>
+            <IconButton icon="edit" label="Edit" />
+          </ActionBarPrimitive.Edit>
+        </footer>
+      )}
+    </MessagePrimitive.Root>
+  );
+}
+
+function Editor() {
+  const isTooLong = useAuiState(
+    ({ composer }) => composer.text.length > QUESTION_CHARACTERS_MAX,
+  );
+  return (
+    <ComposerPrimitive.Root className="composer editor">
+      <ComposerPrimitive.Input
+        aria-label="Edited text"
+        maxRows={12}
+        submitMode={isTooLong ? "none" : "enter"}
+        addAttachmentOnPaste={false}
+        autoFocus
+      />
+      <small>
+        {isTooLong ? TOO_LONG : "Saving replaces the later messages."}
+      </small>
+      <ComposerPrimitive.Cancel>Cancel</ComposerPrimitive.Cancel>
+      <ComposerPrimitive.Send disabled={isTooLong}>Save</ComposerPrimitive.Send>
+    </ComposerPrimitive.Root>
+  );
+}
+
+function Answer() {
+  const { note, failure } = useDetails();
+  const isRunning = useAuiState(
+    ({ message }) => message.status?.type === "running",
+  );
+  // Repeating an earlier answer would delete the later messages.
+  const canRepeat = useAuiState(
+    ({ thread, message }) => thread.capabilities.reload && message.isLast,
+  );
+  return (
+    <MessagePrimitive.Root className="answer">
+      <MessagePrimitive.Parts components={PARTS} />
+      {failure ? (
+        <p className="notice" role="alert">
+          <span>{failure}</span>
+          {canRepeat && (
+            <ActionBarPrimitive.Reload>Retry</ActionBarPrimitive.Reload>
+          )}
+        </p>
+      ) : (
+        <footer>
+          <output>{note}</output>
+          {!isRunning && <Copy />}
+          {!isRunning && canRepeat && (
+            <ActionBarPrimitive.Reload asChild>
+              <IconButton icon="repeat" label="Regenerate" />
+            </ActionBarPrimitive.Reload>
+          )}
+        </footer>
+      )}
+    </MessagePrimitive.Root>
+  );
+}
+
+function Copy() {
+  const isCopied = useAuiState(({ message }) => message.isCopied);
+  return (
+    <ActionBarPrimitive.Copy asChild>
+      <IconButton icon={isCopied ? "check" : "copy"} label="Copy" />
+    </ActionBarPrimitive.Copy>
+  );
+}
+
+function Reasoning({ text }: ReasoningMessagePartProps) {
+  return (
+    <details>
+      <summary>Reasoning</summary>
+      <p>{text}</p>
+    </details>
+  );
+}
+
+function ToolCall({
+  toolName,
+  args,
+  result,
+  isError,
+}: ToolCallMessagePartProps) {
+  const isSearch = toolName === "search_conversations" && Array.isArray(result);
+  return (
+    <details>
+      <summary>
+        {isSearch
+          ? `Searched your conversations for “${args.query}”`
+          : `${toolName}${isError ? " failed" : ""}`}
+      </summary>
+      <p>
+        {isSearch
+          ? result
+              .map(({ title, excerpt }) => `${title}: ${excerpt}`)
+              .join("\n\n") || "No results."
+          : JSON.stringify({ args, result }, null, 2)}
+      </p>
+    </details>
+  );
+}

@@ -1,0 +1,126 @@
+// The messages and the input, built from assistant-ui's primitives.
+import {
+  AttachmentPrimitive,
+  AuiIf,
+  ComposerPrimitive,
+  ThreadPrimitive,
+  useAui,
+  useAuiState,
+} from "@assistant-ui/react";
+import { type KeyboardEvent, memo, type ReactNode } from "react";
+import { Icon, IconButton } from "./icon";
+import { MESSAGES } from "./message";
+
+const SUGGESTIONS = [
+  "Plan a weekend in Lisbon",
+  "Explain SQL window functions",
+  "Draft a payment reminder",
+];
+
+export function Thread({ children }: { children?: ReactNode }) {
+  return (
+    <ThreadPrimitive.Viewport className="thread">
+      <div className="messages">
+        <ThreadPrimitive.LoadEarlier className="earlier">
+          Show earlier messages
+        </ThreadPrimitive.LoadEarlier>
+        <ThreadPrimitive.Messages components={MESSAGES} />
+      </div>
+      {children}
+    </ThreadPrimitive.Viewport>
+  );
+}
+
+/** Reads its state from the runtime, so that a streaming answer does not render it again. */
+export const WritableThread = memo(({ failure }: { failure?: string }) => (
+  <Thread>
+    <AuiIf condition={({ thread }) => thread.isEmpty}>
+      <div className="welcome">
+        <p>What can I help with?</p>
+        {SUGGESTIONS.map((prompt) => (
+          <ThreadPrimitive.Suggestion key={prompt} prompt={prompt}>
+            {prompt}
+          </ThreadPrimitive.Suggestion>
+        ))}
+      </div>
+    </AuiIf>
+    <ThreadPrimitive.ViewportFooter className="bottom">
+      <ThreadPrimitive.ScrollToBottom asChild>
+        <IconButton icon="down" label="Scroll to the end" />
+      </ThreadPrimitive.ScrollToBottom>
+      {failure && (
+        <p className="notice" role="alert">
+          {failure}
+        </p>
+      )}
+      <Composer />
+    </ThreadPrimitive.ViewportFooter>
+  </Thread>
+));
+
+function Composer() {
+  const isRunning = useAuiState(({ thread }) => thread.isRunning);
+  const canSend = useAuiState(({ composer }) => composer.canSend);
+  // assistant-ui's own controls wait for the running answer, but the topic queues a question behind it.
+  const aui = useAui();
+  const sendOnEnter = (event: KeyboardEvent) => {
+    if (
+      event.key !== "Enter" ||
+      event.shiftKey ||
+      matchMedia("(pointer: coarse)").matches
+    )
+      return;
+    // This Enter belongs to an input method. Safari reports that only through the key code.
+    if (event.nativeEvent.isComposing || event.keyCode === 229) return;
+    event.preventDefault();
+    aui.composer.send();
+  };
+  return (
+    <ComposerPrimitive.AttachmentDropzone asChild>
+      <ComposerPrimitive.Root className="composer">
+        <ComposerPrimitive.Attachments components={{ Attachment }} />
+        <ComposerPrimitive.Input
+          aria-label="Question"
+          placeholder="Ask anything"
+          maxRows={10}
+          cancelOnEscape={false}
+          submitMode="none"
+          onKeyDown={sendOnEnter}
+          autoFocus
+        />
+        <ComposerPrimitive.AddAttachment asChild>
+          <IconButton icon="plus" label="Attach a PDF or text file" />
+        </ComposerPrimitive.AddAttachment>
+        {isRunning && (
+          <ComposerPrimitive.Cancel asChild>
+            <IconButton icon="stop" label="Stop" />
+          </ComposerPrimitive.Cancel>
+        )}
+        {(canSend || !isRunning) && (
+          <IconButton
+            icon="up"
+            label="Send"
+            disabled={!canSend}
+            onClick={() => aui.composer.send()}
+          />
+        )}
+      </ComposerPrimitive.Root>
+    </ComposerPrimitive.AttachmentDropzone>
+  );
+}
+
+function Attachment() {
+  const { name, status } = useAuiState(({ attachment }) => attachment);
+  return (
+    <AttachmentPrimitive.Root className="attachment">
+      <Icon name="file" />
+      <span>
+        {name}
+        {status.type === "incomplete" && <p role="alert">{status.message}</p>}
+      </span>
+      <AttachmentPrimitive.Remove asChild>
+        <IconButton icon="close" label={`Remove ${name}`} />
+      </AttachmentPrimitive.Remove>
+    </AttachmentPrimitive.Root>
+  );
+}
