@@ -11,12 +11,14 @@ import os
 import re
 import secrets
 import signal
+import time
 from collections.abc import AsyncGenerator, AsyncIterator
+from email.utils import parsedate_to_datetime
 from typing import Any
 
 import openai
 from dotenv import load_dotenv
-from kalam_link import AsyncClient, Event, KalamError, PermanentError, Row
+from kalam_link import AsyncClient, Event, KalamError, PermanentError, RetryError, Row
 
 load_dotenv(".env")
 MODEL = os.environ.get("OPENAI_MODEL", "")
@@ -219,6 +221,16 @@ def is_too_long(error: openai.APIStatusError) -> bool:
     return is_permanent(error) and bool(re.search("(?i)context|too (long|large)|number of tokens", error.message))
 
 
+def retry_delay(error: openai.APIStatusError) -> float | None:
+    """Returns the seconds of `Retry-After`, which can also be a date."""
+    header = error.response.headers.get("retry-after", "")
+    with contextlib.suppress(ValueError):
+        return float(header)
+    with contextlib.suppress(ValueError):
+        return parsedate_to_datetime(header).timestamp() - time.time()
+    return None
+
+
 def explain(error: Exception) -> str:
     """Returns the reason that the user sees. A provider's own message can contain details of your account."""
     if isinstance(error, PermanentError):
@@ -265,6 +277,8 @@ async def handle(event: Event) -> None:
         if is_permanent(error) or event.attempt >= ATTEMPTS_MAX:
             await store_failure(db, key, charge_id, explain(error))
             raise PermanentError(str(error)) from error
+        if isinstance(error, openai.APIStatusError) and (delay := retry_delay(error)) is not None:
+            raise RetryError(str(error), delay) from error
         raise
 
 

@@ -78,10 +78,14 @@ type Setup = Awaited<ReturnType<typeof start>>;
 async function checkRetries({ model, ask, check }: Setup) {
   (await ask("Cut")).send("Hal").cutOff();
   (await ask("Down")).fail(503, "down");
-  (await ask("Busy")).fail(429, "slow down", { "retry-after": "3" });
+  const busy = await ask("Busy");
+  const rejectedAt = performance.now();
+  busy.fail(429, "slow down", { "retry-after": "3" });
   (await model.call("Cut", 1)).send("Whole").end();
   (await model.call("Down", 1)).fail(503, "down");
   (await model.call("Busy", 1)).send("Now").end();
+  // The default delay is one second. A slow machine can only make the time longer.
+  expect(performance.now() - rejectedAt).toBeGreaterThan(2_500);
   (await model.call("Down", 2)).fail(503, "down");
   await check("Cut", { text: "Whole" });
   await check("Busy", { text: "Now" });
@@ -165,7 +169,10 @@ async function checkRetrieval({ ask }: Setup) {
   expect(
     await sourcesOf("And that?", "small", { "small.txt": small }),
   ).toContain(small);
-  await sourcesOf(`${"2026年1月2日と3月4日と".repeat(10)}の支払期限は?`);
+  await sourcesOf(
+    `${"2026年1月2日と3月4日と".repeat(10)}の支払期限は?`,
+    "files",
+  );
 }
 
 test.each(["TypeScript", "Python"] as const)(

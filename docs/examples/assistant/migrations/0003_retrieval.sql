@@ -52,7 +52,7 @@ CREATE FUNCTION ai.best_passages(conversation TEXT, ids BIGINT[], question TEXT,
 RETURNS TABLE (attachment_id BIGINT, number INT, body TEXT) LANGUAGE sql STABLE AS $$
   SELECT attachment_id, number, body FROM (
     SELECT attachment_id, number, body, row_number() OVER (ORDER BY _score DESC, attachment_id DESC, number) AS place
-    FROM text_search('passages', 'body', replace(trim(left(question, 30)), ' ', ' OR '))
+    FROM text_search('passages', 'body', question, 'natural')
     WHERE conversation_id = conversation AND attachment_id = ANY (ids)
     UNION ALL
     SELECT attachment_id, number, body, row_number() OVER (ORDER BY embedding <=> meaning, number) FROM passages
@@ -128,7 +128,7 @@ $$;
 -- The model's tool. It runs on behalf of the user, so it cannot find anyone else's messages.
 CREATE FUNCTION ai.search_conversations(conversation TEXT, question TEXT) RETURNS TABLE (title TEXT, excerpt TEXT)
 LANGUAGE sql STABLE AS $$
-  SELECT c.title, left(m.text, 1000) FROM text_search('messages', 'text', replace(trim(left(question, 30)), ' ', ' OR ')) m
+  SELECT c.title, left(m.text, 1000) FROM text_search('messages', 'text', question, 'natural') m
   JOIN conversations c ON c.id = m.conversation_id WHERE c.id <> conversation ORDER BY m._score DESC LIMIT 5
 $$;
 
