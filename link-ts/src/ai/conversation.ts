@@ -45,6 +45,8 @@ export class Conversation {
   #draining: string | undefined;
   /** The `metadata` that marks the next request as one that only follows a row. */
   #following: { row: MessageRow; messages: UIMessage[] } | undefined;
+  /** This device's last request, whose row may not have arrived yet. */
+  #submitted: Submission | undefined;
   #pauses = 0;
   #error: Error | undefined;
   /** The last failed request, and its error until that is cleared. */
@@ -153,8 +155,9 @@ export class Conversation {
     const submission = this.#compare(options);
     const { request, removed, changed } = submission;
     const answer = new AnswerStream(request, this.#files);
-    for (const row of removed.filter(isUnfinished))
-      this.#ended.add(row.request_id);
+    this.#submitted = submission;
+    for (const { request_id } of removed)
+      if (request_id) this.#ended.add(request_id);
     this.#writes
       .submit(submission)
       .then(async () => {
@@ -182,7 +185,7 @@ export class Conversation {
       isSubmit && target?.role === "assistant" ? target : undefined;
     const ids = new Set(messages.map(({ id }) => id));
     let isRemoved = false;
-    const removed = rows.filter(({ id }, index) => {
+    const removed: RequestKey[] = rows.filter(({ id }, index) => {
       // An empty answer is not among the messages. It goes if its question is removed or asked again.
       const isOrphan =
         isRemoved ||
@@ -190,6 +193,15 @@ export class Conversation {
       isRemoved = !ids.has(id) && (this.#shown.has(id) || isOrphan);
       return isRemoved;
     });
+    // A double click on Regenerate repeats a question before the row of the first request arrives.
+    const last = this.#submitted;
+    if (
+      !continued &&
+      last &&
+      last.changed.at(-1)?.id === target?.id &&
+      ![...messages, ...rows].some(({ id }) => id === last.request.id)
+    )
+      removed.push(last.request);
     const changed = messages.filter((message) => {
       if (message === target) return !continued;
       const row = rows.find(({ id }) => id === message.id);

@@ -1,5 +1,6 @@
 // The worker's side of a chat: claims each requested answer, streams it into its row, and compacts the row.
 import {
+  isToolUIPart,
   readUIMessageStream,
   type UIMessage,
   type UIMessageChunk,
@@ -99,6 +100,7 @@ export interface AnswerOptions
 
 const HISTORY_MESSAGES = 100;
 const ATTEMPTS_MAX = 3;
+const NO_RESULT = "The call was interrupted. The tool may or may not have run.";
 const CUT_OFF = "the model's stream ended before the answer was complete";
 
 /**
@@ -199,6 +201,9 @@ async function loadHistory(
   const rows = result.rows<MessageRow>().reverse();
   const messages = rows
     .map(toMessage)
+    .map((message) =>
+      message.id === row.id ? message : settleApprovals(message),
+    )
     .filter(({ parts }) => parts.length > 0)
     .slice(-limit);
   // Some providers reject a history that starts with an answer.
@@ -210,6 +215,30 @@ async function loadHistory(
       mapFiles(message, (part) => files.download(part, signal)),
     ),
   );
+}
+
+/**
+ * Adds a result to the approved and denied calls of an earlier answer that have none, for example after Stop. The AI SDK
+ * would reject every later question, even with `ignoreIncompleteToolCalls`.
+ */
+function settleApprovals(message: UIMessage): UIMessage {
+  const parts = message.parts.map((part): UIMessage["parts"][number] => {
+    if (!isToolUIPart(part) || part.state !== "approval-responded") return part;
+    const { approved } = part.approval;
+    return approved
+      ? {
+          ...part,
+          state: "output-error",
+          errorText: NO_RESULT,
+          approval: { ...part.approval, approved },
+        }
+      : {
+          ...part,
+          state: "output-denied",
+          approval: { ...part.approval, approved },
+        };
+  });
+  return { ...message, parts };
 }
 
 /** Returns the filter of an attempt's writes. It no longer matches after Stop, or once another attempt has begun. */

@@ -26,7 +26,7 @@ export interface Submission {
   body: object | undefined;
   /** The stored rows that this device knows. */
   rows: readonly MessageRow[];
-  removed: readonly MessageRow[];
+  removed: readonly RequestKey[];
   changed: readonly UIMessage[];
   /** The answer that continues, after a tool's approval or output. */
   continued: UIMessage | undefined;

@@ -216,6 +216,42 @@ test("Stop needs no worker, and queued questions are answered in order", async (
   ]);
 });
 
+test.each([true, false])(
+  "a conversation continues after an approval (%s) whose tool has no result",
+  async (approved) => {
+    const { chat, statuses } = await open(`unresolved-${approved}`);
+    work();
+    await chat.sendMessage({ text: "pay" });
+    // Stop leaves this state, and so does a response to only one of two approvals.
+    chat.messages = chat.messages.map((message) => ({
+      ...message,
+      parts: message.parts.map((part) =>
+        isToolUIPart(part) && part.state === "approval-requested"
+          ? {
+              ...part,
+              state: "approval-responded",
+              approval: { ...part.approval, approved },
+            }
+          : part,
+      ),
+    }));
+    void chat.sendMessage({ text: "next" });
+    await eventually(statuses).toMatch(/^done,done,done,(done|failed)$/);
+    expect(statuses()).toBe("done,done,done,done");
+  },
+);
+
+test("a double click on Regenerate leaves one answer", async () => {
+  const { chat, client } = await open("twice");
+  work();
+  await chat.sendMessage({ text: "hello" });
+  await Promise.all([chat.regenerate(), chat.regenerate()]);
+  await answered(chat);
+  const stored = await storedMessages(client, "twice");
+  expect(stored).toHaveLength(2);
+  await eventually(() => chat.messages).toEqual(stored);
+});
+
 test("a device that has missed the chunks still runs its tool", async () => {
   const { chat, client, statuses } = await open("missed");
   void chat.sendMessage({ text: "locate" });
