@@ -240,6 +240,8 @@ const HOSTILE = `![chart](/leak) <img src="/leak" onerror="document.title = 1"> 
 
 <script>document.title = 1</script>
 
+[![badge](/leak)](/target) [section](#section)
+
 \`\`\`unknown
 <img src="/leak">
 \`\`\`
@@ -287,6 +289,9 @@ test("the screens", async () => {
   await page.getByText("Attach longer text as a file").waitFor();
   expect(await input.inputValue()).toHaveLength(50_005);
   const question = "Summarise this report, and write a query to track it.";
+  await attach(page, "latin1.csv", Buffer.from("Müller", "latin1"));
+  await page.getByText("Attach a PDF or a UTF-8 text file.").waitFor();
+  await click(page, "Remove latin1.csv");
   await attach(page, "damaged.pdf", "%PDF");
   await page.getByText("This PDF is damaged").waitFor();
   await fill(page, "Question", question);
@@ -324,7 +329,9 @@ test("the screens", async () => {
   const retried = (await model.call(question, 3)).send(HOSTILE);
   await answers(page, "Done.");
   expect(
-    await page.locator(".answer :is(img, script, [href^=javascript])").count(),
+    await page
+      .locator(".answer :is(img, script, [href^=javascript], [href^='#'], a a)")
+      .count(),
   ).toBe(0);
 
   // A long question with two lines waits behind the running answer.
@@ -340,9 +347,12 @@ test("the screens", async () => {
     .end("length");
   await page.getByText("reached the model's length limit").waitFor();
 
-  // An edit keeps its attachment, and deletes the later messages with theirs.
+  // An edit keeps its attachment, and deletes the later messages with theirs. It also stops a running answer.
+  await ask(page, "Unfinished");
+  const unfinished = await model.call("Unfinished");
   await page.getByLabel("Edit").first().click();
   await fill(page, "Edited text", "Shorter");
+  await unfinished.closed;
   const edited = await model.call("Shorter");
   expect(edited.prompt).toHaveLength(2);
   edited.send("Up.").end();

@@ -102,7 +102,7 @@ export async function startBackend(
 export const rowsOf = async (client: Queries, sql: string) =>
   (await client.query(sql)).rows();
 
-export async function attach(page: Page, name: string, text: string) {
+export async function attach(page: Page, name: string, text: string | Buffer) {
   const [chooser] = await Promise.all([
     page.waitForEvent("filechooser"),
     page.getByLabel("Attach a PDF or text file").click(),

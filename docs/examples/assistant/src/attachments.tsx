@@ -12,6 +12,8 @@ import { useAction } from "./shared/use-action";
 const BYTES_MAX = 10_000_000;
 const CHARACTERS_MAX = 200_000;
 
+const NOT_TEXT = "Attach a PDF or a UTF-8 text file.";
+
 export const attachmentAdapter: AttachmentAdapter = {
   accept: "*",
   async *add({ file }) {
@@ -52,13 +54,21 @@ async function readText(file: File): Promise<string> {
   if (file.size > BYTES_MAX) throw new Error("A file can have at most 10 MB.");
   const text = /\.pdf$/i.test(file.name)
     ? await readPdf(file)
-    : await file.text();
-  if (text.includes("\0"))
-    throw new Error("Attach a PDF or a UTF-8 text file.");
+    : decodeUtf8(await file.arrayBuffer());
+  if (text.includes("\0")) throw new Error(NOT_TEXT);
   if (!text.trim()) throw new Error("This file has no text.");
   if (text.length > CHARACTERS_MAX)
     throw new Error("A file can have at most 200,000 characters.");
   return text;
+}
+
+/** Rejects other encodings, whose letters `file.text()` would silently replace. */
+function decodeUtf8(bytes: ArrayBuffer): string {
+  try {
+    return new TextDecoder("utf-8", { fatal: true }).decode(bytes);
+  } catch (cause) {
+    throw new Error(NOT_TEXT, { cause });
+  }
 }
 
 async function readPdf(file: File): Promise<string> {

@@ -5,7 +5,13 @@ import {
   type SyntaxHighlighterProps,
 } from "@assistant-ui/react-markdown";
 import highlighter from "highlight.js/lib/common";
-import { type ComponentProps, useMemo, useState } from "react";
+import {
+  type ComponentProps,
+  createContext,
+  useContext,
+  useMemo,
+  useState,
+} from "react";
 import remarkGfm from "remark-gfm";
 import { IconButton } from "./icon";
 
@@ -40,10 +46,16 @@ export function Markdown() {
   );
 }
 
-function Link({ href, children }: ComponentProps<"a">) {
-  return href ? (
+/** Keeps the link of an image from covering the link around it. */
+const IsInLink = createContext(false);
+
+function Link({ href, children, ...rest }: ComponentProps<"a">) {
+  const isInLink = useContext(IsInLink);
+  if ("data-footnote-backref" in rest) return null;
+  // The URL's fragment selects the conversation, so a link to a footnote would open an empty chat.
+  return href && !href.startsWith("#") && !isInLink ? (
     <a href={href} target="_blank" rel="noreferrer">
-      {children}
+      <IsInLink value>{children}</IsInLink>
     </a>
   ) : (
     children

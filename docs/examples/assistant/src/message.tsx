@@ -4,9 +4,11 @@ import {
   MessagePrimitive,
   type ReasoningMessagePartProps,
   type ToolCallMessagePartProps,
+  useAui,
   useAuiState,
 } from "@assistant-ui/react";
 import type { FileInfo } from "kalam-link";
+import type { KeyboardEvent } from "react";
 import { Download } from "./attachments";
 import { IconButton } from "./icon";
 import { Markdown } from "./markdown";
@@ -56,16 +58,35 @@ function Question() {
   );
 }
 
+/** Returns a key handler that sends on Enter, except on a touch screen. */
+export const onEnter = (send: () => void) => (event: KeyboardEvent) => {
+  if (
+    event.key !== "Enter" ||
+    event.shiftKey ||
+    matchMedia("(pointer: coarse)").matches
+  )
+    return;
+  // This Enter belongs to an input method. Safari reports that only through the key code.
+  if (event.nativeEvent.isComposing || event.keyCode === 229) return;
+  event.preventDefault();
+  send();
+};
+
 function Editor() {
   const isTooLong = useAuiState(
     ({ composer }) => composer.text.length > QUESTION_CHARACTERS_MAX,
   );
+  const canSave = useAuiState(({ composer }) => composer.canSend) && !isTooLong;
+  // assistant-ui's own controls wait for the running answer, but an edit replaces that answer.
+  const aui = useAui();
+  const save = () => canSave && aui.composer.send();
   return (
     <ComposerPrimitive.Root className="composer editor">
       <ComposerPrimitive.Input
         aria-label="Edited text"
         maxRows={12}
-        submitMode={isTooLong ? "none" : "enter"}
+        submitMode="none"
+        onKeyDown={onEnter(save)}
         addAttachmentOnPaste={false}
         autoFocus
       />
@@ -73,7 +94,9 @@ function Editor() {
         {isTooLong ? TOO_LONG : "Saving replaces the later messages."}
       </small>
       <ComposerPrimitive.Cancel>Cancel</ComposerPrimitive.Cancel>
-      <ComposerPrimitive.Send disabled={isTooLong}>Save</ComposerPrimitive.Send>
+      <button type="button" disabled={!canSave} onClick={save}>
+        Save
+      </button>
     </ComposerPrimitive.Root>
   );
 }

@@ -7,9 +7,9 @@ import {
   useAui,
   useAuiState,
 } from "@assistant-ui/react";
-import { type KeyboardEvent, memo, type ReactNode } from "react";
+import { memo, type ReactNode } from "react";
 import { Icon, IconButton } from "./icon";
-import { MESSAGES } from "./message";
+import { MESSAGES, onEnter } from "./message";
 
 const SUGGESTIONS = [
   "Plan a weekend in Lisbon",
@@ -63,18 +63,7 @@ function Composer() {
   const canSend = useAuiState(({ composer }) => composer.canSend);
   // assistant-ui's own controls wait for the running answer, but the topic queues a question behind it.
   const aui = useAui();
-  const sendOnEnter = (event: KeyboardEvent) => {
-    if (
-      event.key !== "Enter" ||
-      event.shiftKey ||
-      matchMedia("(pointer: coarse)").matches
-    )
-      return;
-    // This Enter belongs to an input method. Safari reports that only through the key code.
-    if (event.nativeEvent.isComposing || event.keyCode === 229) return;
-    event.preventDefault();
-    aui.composer.send();
-  };
+  const send = () => aui.composer.send();
   return (
     <ComposerPrimitive.AttachmentDropzone asChild>
       <ComposerPrimitive.Root className="composer">
@@ -85,7 +74,7 @@ function Composer() {
           maxRows={10}
           cancelOnEscape={false}
           submitMode="none"
-          onKeyDown={sendOnEnter}
+          onKeyDown={onEnter(send)}
           autoFocus
         />
         <ComposerPrimitive.AddAttachment asChild>
@@ -101,7 +90,7 @@ function Composer() {
             icon="up"
             label="Send"
             disabled={!canSend}
-            onClick={() => aui.composer.send()}
+            onClick={send}
           />
         )}
       </ComposerPrimitive.Root>
