@@ -49,8 +49,8 @@ interface SharedSession {
   state?: SessionState;
   /** The secret that lets a refresh be repeated after a reload has interrupted it. */
   retryKey?: string;
-  /** Whether the user has signed out, and the server has not revoked the session yet. */
-  owesLogout?: boolean;
+  /** The id of a sign-out whose session must be revoked. */
+  owesLogout?: string;
 }
 
 const SIGNED_OUT: SessionState = { kind: "signed_out" };
@@ -131,7 +131,7 @@ export class BrowserSession {
   /** Signs out all tabs immediately. The session is revoked on the server as soon as that can be reached. */
   async signOut(): Promise<void> {
     const { token } = this.#tab;
-    this.#shared = { state: SIGNED_OUT, owesLogout: true };
+    this.#shared = { state: SIGNED_OUT, owesLogout: newRequestId() };
     this.#forget();
     await this.#exclusively(async () => {
       await this.#logOut();
@@ -193,7 +193,7 @@ export class BrowserSession {
   #start(request: () => Promise<LoginResponse>): Promise<void> {
     const signOuts = this.#signOuts;
     return this.#exclusively(async () => {
-      await this.#logOut();
+      await this.#logOut(true);
       const response = await request();
       if (signOuts === this.#signOuts) this.#accept(response);
     });
@@ -227,10 +227,16 @@ export class BrowserSession {
   }
 
   /** Revokes the session of the cookie, if a sign-out has left that to be done. */
-  async #logOut(): Promise<void> {
-    if (!this.#shared.owesLogout) return;
-    await this.#http.logout().catch(ignoreUnauthorized);
-    this.#shared = { state: SIGNED_OUT };
+  async #logOut(isSigningIn?: true): Promise<void> {
+    const { owesLogout, state } = this.#shared;
+    if (!owesLogout) return;
+    // A write can reach the other tabs after the lock does. Under the session's key, it would undo their sign-in.
+    const key = `${this.#key}.revoked`;
+    if (localStorage.getItem(key) !== owesLogout)
+      await this.#http.logout().catch(ignoreUnauthorized);
+    localStorage.setItem(key, owesLogout);
+    if (isSigningIn || state?.kind !== "signed_out")
+      this.#shared = { state: SIGNED_OUT };
   }
 
   #changed(): Promise<void> {

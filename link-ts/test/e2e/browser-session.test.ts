@@ -70,6 +70,11 @@ test("a sign-out while offline holds in all tabs, and revokes the session later"
   await second.waitForFunction("session.state.kind === 'signed_out'");
   await first.reload();
   expect(await stateOf(first)).toBe("signed_out");
+  // The page's own attempt must have failed, or the reload could discard the response that deletes the cookies.
+  const settle = "navigator.locks.request('kalam-session', () => {})";
+  await first.evaluate(settle);
+  const shared = "localStorage.getItem('kalam-session')";
+  const signedOut = await first.evaluate(shared);
 
   proxy.setOffline(false);
   await first.reload();
@@ -80,6 +85,8 @@ test("a sign-out while offline holds in all tabs, and revokes the session later"
     headers: { cookie },
   });
   expect(refresh.status).toBe(401);
+  await first.evaluate(settle);
+  expect(await first.evaluate(shared)).toBe(signedOut);
   await signIn(second, "ann");
   expect(await second.evaluate("whoAmI()")).toBe("ann");
 });
