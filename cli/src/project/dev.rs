@@ -212,12 +212,16 @@ fn start_app(
         .env("PORT", port.to_string())
         .env("VITE_KALAM_URL", server_url)
         .env("NEXT_PUBLIC_KALAM_URL", server_url);
+    let script = manifest.scripts.get("dev").map_or("", String::as_str);
+    // By default, Next.js listens on all interfaces, and serves its development scripts only to `localhost`.
+    if matches!(
+        script,
+        "next" | "next dev" | "next dev --turbopack" | "next dev --webpack"
+    ) {
+        command.args(["--", "--hostname", HOST]);
+    }
     // Unlike Next.js, Vite ignores PORT.
-    if manifest
-        .scripts
-        .get("dev")
-        .is_some_and(|script| script == "vite")
-    {
+    if script == "vite" {
         command.args([
             "--",
             "--host",

@@ -279,7 +279,7 @@ const APPS = {
   },
   "Next.js": {
     "package.json": JSON.stringify({
-      scripts: { dev: "next dev --hostname 127.0.0.1" },
+      scripts: { dev: "next dev" },
       dependencies: { next: "16", react: "19", "react-dom": "19" },
       devDependencies: {
         typescript: "5.9.3",
