@@ -35,5 +35,15 @@ pub const TRANSACTION_BACKOFF: BackoffOptions = BackoffOptions {
 /// The delay before a statement that the client sends on its own, such as a consumer's, is sent again.
 pub const PAUSE_MS: u64 = 250;
 
+/// The longest delay of [`outage_pause_ms`].
+pub const OUTAGE_PAUSE_MS_MAX: u64 = 2_000;
+
+/// Returns the delay before a request that has failed for `failing_ms` is sent again. The delay grows, so that the retries
+/// of a long outage leave CPU time for the client's other requests.
+#[must_use]
+pub fn outage_pause_ms(failing_ms: u64) -> u64 {
+    (failing_ms / 4).clamp(PAUSE_MS, OUTAGE_PAUSE_MS_MAX)
+}
+
 /// How long a client ignores leader hints after a server has failed. They might lead back to a server that it cannot reach.
 pub const HINT_PAUSE_MS: u64 = 60_000;

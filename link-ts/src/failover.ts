@@ -62,9 +62,10 @@ export class Servers {
   async request(request: HttpRequest): Promise<RawResponse> {
     const count = this.#bases.length;
     if (count > 1) await this.#loadCore?.();
+    const first = this.#preferred;
     const failover =
       count > 1
-        ? new Failover(count, this.#preferred, !request.isSentOnce, Date.now())
+        ? new Failover(count, first, !request.isSentOnce, Date.now())
         : undefined;
     const results: (RawResponse | KalamError)[] = [];
     try {
@@ -75,7 +76,12 @@ export class Servers {
         results.push(result);
         const pauseMs = failover?.record(status, text, Date.now()) ?? -1;
         const next = failover?.server() ?? 0;
-        if (next !== index) {
+        // The rule of the core's `PreferredServer::record`. A status below 2 stands for no response.
+        if (
+          next === index
+            ? index !== first
+            : index === this.#preferred && (status < 2 || request.isSentOnce)
+        ) {
           this.#preferred = next;
           this.#failedAt = Date.now();
         }

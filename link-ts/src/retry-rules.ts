@@ -5,4 +5,5 @@ export const NOT_COMMITTED_CODES: string[] = ["CONFLICT", "RATE_LIMIT_EXCEEDED"]
 export const TEMPORARY_STATUSES: [number, number][] = [[429, 429], [500, 599]];
 export const TRANSACTION_BACKOFF: [number, number] = [10, 1000];
 export const PAUSE_MS: number = 250;
+export const OUTAGE_PAUSE_MS_MAX: number = 2000;
 export const HINT_PAUSE_MS: number = 60000;

@@ -7,7 +7,10 @@ import {
 } from "./build-statements.js";
 import { KalamError, unlessAborted } from "./errors.js";
 import { newRequestId } from "./request-id.js";
-import { PAUSE_MS as RETRY_PAUSE_MS } from "./retry-rules.js";
+import {
+  OUTAGE_PAUSE_MS_MAX,
+  PAUSE_MS as RETRY_PAUSE_MS,
+} from "./retry-rules.js";
 import type { StreamBatches } from "./stream-batches.js";
 import type { QueryOptions, Row } from "./types.js";
 import { toCheckedParams } from "./values.js";
@@ -94,15 +97,21 @@ export function columnWriter(
     });
   };
   const retried = async <T>(attempt: () => Promise<T>) => {
-    for (let deadline: number | undefined; ; )
+    for (let since: number | undefined; ; )
       try {
         return await attempt();
       } catch (error) {
-        deadline ??= Date.now() + RETRY_MS_MAX;
+        since ??= Date.now();
+        const failingMs = Date.now() - since;
         const isTemporary = error instanceof KalamError && error.retryable;
-        if (!canRetry?.() || !isTemporary || Date.now() > deadline) throw error;
+        if (!canRetry?.() || !isTemporary || failingMs > RETRY_MS_MAX)
+          throw error;
+        const pauseMs = Math.min(
+          Math.max(failingMs / 4, RETRY_PAUSE_MS),
+          OUTAGE_PAUSE_MS_MAX,
+        );
         await unlessAborted(
-          new Promise((resolve) => setTimeout(resolve, RETRY_PAUSE_MS)),
+          new Promise((resolve) => setTimeout(resolve, pauseMs)),
           signal,
         );
       }

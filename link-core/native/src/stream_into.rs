@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
 use kalam_link_core::message::RowObject;
-use kalam_link_core::retry::{PAUSE_MS, TEMPORARY_CODES, TEMPORARY_STATUSES};
+use kalam_link_core::retry::{TEMPORARY_CODES, TEMPORARY_STATUSES, outage_pause_ms};
 use kalam_link_core::{ErrorCode, ServerError, quote};
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::client::{Client, Transport, request};
 use crate::error::Error;
+use crate::http::millis;
 use crate::stream_batches::BatchKey;
 
 /// How long a stream retries temporary failures.
@@ -249,11 +250,11 @@ impl Append {
 
 /// Waits before a retry, or returns the error if it is final.
 async fn back_off(error: Error, failing_since: &mut Option<Instant>) -> Result<(), Error> {
-    if !is_temporary(&error) || failing_since.get_or_insert_with(Instant::now).elapsed() > RETRY_MAX
-    {
+    let failing = failing_since.get_or_insert_with(Instant::now).elapsed();
+    if !is_temporary(&error) || failing > RETRY_MAX {
         return Err(error);
     }
-    sleep(Duration::from_millis(PAUSE_MS)).await;
+    sleep(Duration::from_millis(outage_pause_ms(millis(failing)))).await;
     Ok(())
 }
 

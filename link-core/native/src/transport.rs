@@ -145,8 +145,7 @@ impl HttpTransport {
         let (servers, first) = (self.addresses.len(), self.preferred().index);
         let mut failover = Failover::new(servers, first, repeat, self.now());
         loop {
-            let index = failover.server();
-            let address = &self.addresses[index];
+            let address = &self.addresses[failover.server()];
             let health = if failover.needs_health_check() {
                 self.check_health(address).await
             } else {
@@ -163,9 +162,9 @@ impl HttpTransport {
                 },
                 Err(error) => (Err(unreachable(address, error)), Some(Failure::Unreachable)),
             };
-            if failure.is_some() || result.is_err() {
-                self.preferred().record_failure(index, servers, self.now());
-            }
+            let timeout = result.is_err().then_some(Failure::Interrupted);
+            self.preferred()
+                .record(&failover, failure.or(timeout), self.now());
             let Some(failure) = failure else {
                 return result;
             };

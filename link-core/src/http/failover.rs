@@ -3,7 +3,7 @@
 
 use crate::error::ErrorCode;
 use crate::json::{field, items, text_field};
-use crate::retry::HINT_PAUSE_MS;
+use crate::retry::{HINT_PAUSE_MS, outage_pause_ms};
 use crate::statements::{Piece, pieces, split};
 use crate::time::Millis;
 
@@ -18,9 +18,6 @@ pub const LEADER_HEADER: &str = "kalamdb-leader";
 
 /// The time after which a request no longer waits for the cluster to elect a leader.
 const RETRY_MS_MAX: u64 = 30_000;
-
-/// The pause after every server has been tried.
-const PAUSE_MS: u64 = 250;
 
 /// The first words of the statements that only read, or that a request id makes idempotent.
 const IDEMPOTENT: [&str; 14] = [
@@ -129,6 +126,18 @@ pub struct PreferredServer {
 }
 
 impl PreferredServer {
+    /// Records the current attempt of `failover`. A server that reports an outage stays preferred until another server does
+    /// better, because the outage may affect only one Raft group.
+    pub fn record<T>(&mut self, failover: &Failover<T>, failure: Option<Failure>, now: Millis) {
+        let index = failover.server();
+        match failure {
+            None if index != failover.first => (self.index, self.failed_at) = (index, Some(now)),
+            Some(Failure::Rejected | Failure::Incomplete) if failover.repeat == Repeat::Safe => {}
+            Some(_) if index == self.index => self.record_failure(index, failover.servers, now),
+            _ => {}
+        }
+    }
+
     /// Moves on from the server with this index.
     pub const fn record_failure(&mut self, index: usize, servers: usize, now: Millis) {
         (self.index, self.failed_at) = ((index + 1) % servers, Some(now));
@@ -154,7 +163,7 @@ pub struct Failover<T> {
     servers: usize,
     first: usize,
     repeat: Repeat,
-    deadline: Millis,
+    started_at: Millis,
     attempts: usize,
     /// Whether a server has responded in the current round, which is one attempt per server.
     has_response: bool,
@@ -180,7 +189,7 @@ impl<T> Failover<T> {
             servers,
             first,
             repeat,
-            deadline: now.plus_ms(RETRY_MS_MAX),
+            started_at: now,
             attempts: 0,
             has_response: false,
             undecided: None,
@@ -214,8 +223,9 @@ impl<T> Failover<T> {
         let mut is_over = self.servers == 1 || (is_undecided && self.repeat == Repeat::Unsafe);
         let mut pause_ms = 0;
         if self.attempts.is_multiple_of(self.servers) {
-            is_over |= !self.has_response || now >= self.deadline;
-            (self.has_response, pause_ms) = (false, PAUSE_MS);
+            let failing_ms = now.0.saturating_sub(self.started_at.0);
+            is_over |= !self.has_response || failing_ms >= RETRY_MS_MAX;
+            (self.has_response, pause_ms) = (false, outage_pause_ms(failing_ms));
         }
         match (is_over, is_undecided) {
             (true, true) => return Next::GiveUp(result),
@@ -260,6 +270,33 @@ mod tests {
         for (now, index) in [(HINT_PAUSE_MS - 1, 2), (HINT_PAUSE_MS, 1)] {
             preferred.follow_hint("b", &urls, Millis(now));
             assert_eq!(preferred.index, index);
+        }
+    }
+
+    #[test]
+    fn the_outage_of_one_group_does_not_move_other_requests() {
+        let mut preferred = PreferredServer::default();
+        let mut failover = Failover::new(3, 0, Repeat::Safe, Millis(0));
+        for failure in [Rejected, Interrupted, Incomplete, Incomplete, Unreachable] {
+            preferred.record(&failover, Some(failure), Millis(0));
+            failover.fail(failure, (), Millis(0));
+            assert_eq!(preferred.index, 0);
+        }
+        preferred.record(&failover, None, Millis(0));
+        assert_eq!(preferred.index, 2);
+        preferred.record(&failover, Some(Interrupted), Millis(0));
+        assert_eq!(preferred.index, 0);
+    }
+
+    #[test]
+    fn the_pause_between_rounds_grows_with_the_outage() {
+        let mut failover = Failover::new(2, 0, Repeat::Safe, Millis(0));
+        for (now, pause_ms) in [(0, 250), (4_000, 1_000), (20_000, 2_000)] {
+            failover.fail(Rejected, (), Millis(now));
+            assert_eq!(
+                failover.fail(Rejected, (), Millis(now)),
+                Next::Retry { pause_ms }
+            );
         }
     }
 

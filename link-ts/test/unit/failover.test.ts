@@ -162,3 +162,21 @@ test("a leader hint is followed only to a known URL, and not after a failure", a
   await client.query("SELECT 1");
   expect(hosts.join("")).toBe("aabbaa");
 });
+
+test("the outage of one group does not move other requests", async () => {
+  const hosts: string[] = [];
+  const client = createClient({
+    url: ["http://a", "http://b"],
+    auth: Auth.jwt("token"),
+    fetch: async (url, init) => {
+      const { host } = new URL(String(url));
+      if (String(init?.body).includes("healthy")) hosts.push(host);
+      else if (host === "b") await client.query("SELECT 'healthy'");
+      else return Response.json({ error: NO_LEADER }, { status: 503 });
+      return Response.json({ status: "success", results: [{ rows: [] }] });
+    },
+  });
+  await client.query("SELECT 'down'");
+  await client.query("SELECT 'healthy'");
+  expect(hosts).toEqual(["a", "b"]);
+});

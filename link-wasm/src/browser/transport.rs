@@ -55,8 +55,7 @@ impl Transport {
         let (servers, clock) = (self.urls.len(), || Millis(whole(now())));
         let mut failover = Failover::new(servers, self.preferred.borrow().index, repeat, clock());
         loop {
-            let index = failover.server();
-            let url = &self.urls[index];
+            let url = &self.urls[failover.server()];
             let (result, failure) = attempt(&failover, url, &build(url)).await;
             let result = result.map(|(status, body, leader)| {
                 leader.inspect(|leader| {
@@ -66,12 +65,12 @@ impl Transport {
                 });
                 (status, body)
             });
+            self.preferred
+                .borrow_mut()
+                .record(&failover, failure, clock());
             let Some(failure) = failure else {
                 return result;
             };
-            self.preferred
-                .borrow_mut()
-                .record_failure(index, servers, clock());
             match failover.fail(failure, result, clock()) {
                 Next::Retry { pause_ms } => sleep(pause_ms).await,
                 Next::GiveUp(result) => return result,

@@ -3,8 +3,8 @@
 use kalam_link::BackoffOptions;
 use kalam_link::core::ErrorCode;
 use kalam_link::core::retry::{
-    HINT_PAUSE_MS, NOT_COMMITTED_CODES, PAUSE_MS, TEMPORARY_CODES, TEMPORARY_STATUSES,
-    TRANSACTION_BACKOFF,
+    HINT_PAUSE_MS, NOT_COMMITTED_CODES, OUTAGE_PAUSE_MS_MAX, PAUSE_MS, TEMPORARY_CODES,
+    TEMPORARY_STATUSES, TRANSACTION_BACKOFF,
 };
 
 fn typescript() -> String {
@@ -23,6 +23,7 @@ fn typescript() -> String {
         export const TEMPORARY_STATUSES: [number, number][] = {statuses:?};\n\
         export const TRANSACTION_BACKOFF: [number, number] = [{delay_first_ms}, {delay_max_ms}];\n\
         export const PAUSE_MS: number = {PAUSE_MS};\n\
+        export const OUTAGE_PAUSE_MS_MAX: number = {OUTAGE_PAUSE_MS_MAX};\n\
         export const HINT_PAUSE_MS: number = {HINT_PAUSE_MS};\n",
         names(&TEMPORARY_CODES),
         names(&NOT_COMMITTED_CODES),
