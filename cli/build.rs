@@ -11,14 +11,8 @@ const PYTHON: &str = "../link-core/python";
 /// The variable with the absolute path of the Python package's native module. Only `packaging/build.sh` sets it, because
 /// the module has to be built first.
 const NATIVE_MODULE: &str = "KALAM_PYTHON_MODULE";
-/// Generated files and directories, and a page whose links work only in the repository. Each matches the end of a path.
-const SKIPPED: [&str; 5] = [
-    "node_modules",
-    "dist",
-    "__pycache__",
-    "_native.abi3.so",
-    "chat/README.md",
-];
+/// Generated files and directories. Each matches the end of a path.
+const SKIPPED: [&str; 4] = ["node_modules", "dist", "__pycache__", "_native.abi3.so"];
 
 fn main() -> io::Result<()> {
     let mut files = String::new();
