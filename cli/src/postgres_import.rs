@@ -1,15 +1,18 @@
 //! `kalam import postgres://…`: copies the schema, the rows and Supabase's users from one snapshot of a PostgreSQL database.
 //!
 //! `source` reads the `plan`, whose statements `target` runs. `rows` copies and verifies each table. The tables stay closed to
-//! users until `access` finds that their rules are complete. `progress` records what a repeated command can skip.
+//! users unless `access` has understood all their rules. `progress` records what a repeated command can skip.
 
 mod access;
+mod accounts;
 mod checksum;
 mod error;
+mod libpq;
 mod plan;
 mod progress;
 mod rehearsal;
 mod report;
+mod review;
 mod rows;
 mod source;
 mod target;
@@ -18,22 +21,22 @@ mod tls;
 use std::ffi::OsStr;
 use std::process::ExitCode;
 
-use futures::TryStreamExt;
 use kalam_cli_common::stop_signal::stop_signal;
 use kalam_link::Client;
+use twox_hash::XxHash64;
 
 pub use self::error::ImportError;
 use self::plan::{Plan, Stage};
 use self::progress::Progress;
 use self::report::Report;
 use self::source::Source;
+use self::target::Target;
 use crate::connection::{ConnectionArgs, connect};
 use crate::error::Error;
 
 /// The name of the hidden subcommand that `import` stands for if its argument is a URL.
 pub const COMMAND: &str = "postgres-import";
-/// The number of accounts that are created concurrently, so that they share fsyncs.
-const CONCURRENT_ACCOUNTS: usize = 32;
+const DEFAULT_ROLE: &str = "authenticated";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -66,6 +69,15 @@ pub struct Args {
     /// Role whose privileges and policies your users get [default: authenticated, if it exists]
     #[arg(long, value_name = "ROLE")]
     role: Option<String>,
+    /// Schemas that your users can address [default: all, or for Supabase its pgrst.db_schemas or public]
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    exposed_schemas: Vec<String>,
+}
+
+impl Args {
+    fn role(&self) -> &str {
+        self.role.as_deref().unwrap_or(DEFAULT_ROLE)
+    }
 }
 
 #[must_use]
@@ -82,6 +94,12 @@ pub async fn run(args: &Args, connection: &ConnectionArgs) -> Result<ExitCode, E
         let mut report = Report::default();
         let plan = source.plan(args, &mut report).await?;
         let result = if args.check {
+            match connect(connection).await {
+                Ok(client) => drop(Progress::read(&client, &source.identity, &plan).await?),
+                Err(error) => {
+                    report.differ("target", &format!("its tables were not checked: {error}"))
+                }
+            }
             let server = rehearsal::Server::start().await?;
             import(args, &source, &plan, &server.client, &mut report).await
         } else {
@@ -111,58 +129,49 @@ async fn import(
     client: &Client,
     report: &mut Report,
 ) -> Result<(), Error> {
-    let progress = Progress::open(client, &source.identity, plan).await?;
-    let target = target::Target {
+    let progress = Progress::read(client, &source.identity, plan).await?;
+    progress.begin().await?;
+    let target = Target {
         client,
         is_resumed: progress.is_resumed(),
     };
     target.run_stage(plan, Stage::Types, report).await?;
-    if !progress.has_rows() {
-        for table in &plan.tables {
-            let loading = async {
-                let table = &target.create_table(table, report).await?;
-                match args.schema_only {
-                    true => Ok(0),
-                    false => rows::copy(source, client, table).await,
-                }
-            };
-            match loading.await {
-                Ok(rows) => report.add_table(rows),
-                Err(error) => report.lose_for(&format!("table {}", table.name), error)?,
+    for table in &plan.tables {
+        let loading = async {
+            let table = &target.create_table(table, report).await?;
+            match args.schema_only {
+                true => Ok(0),
+                false => rows::copy(source, client, table, &progress, report).await,
+            }
+        };
+        match loading.await {
+            Ok(rows) => report.add_table(rows),
+            Err(error) => {
+                report.lose_for(&format!("table {}", table.name), error)?;
+                report.doubt(&table.name, "that table is not imported".to_owned());
             }
         }
-        // A table cannot be reloaded after its foreign keys and triggers are created.
-        if report.tables() < plan.tables.len() && !args.check {
-            return Err(ImportError::IncompleteRows.into());
-        }
-        progress.finish_rows().await?;
+    }
+    // A table cannot be reloaded after its foreign keys and triggers are created.
+    if report.tables() < plan.tables.len() && !args.check {
+        return Err(ImportError::IncompleteRows.into());
+    }
+    progress.finish_rows().await?;
+    // An object that an earlier run has created keeps its definition.
+    let statements = plan.steps.iter().filter_map(|step| step.sql.as_deref());
+    let hash = statements.fold(0, |hash, sql| XxHash64::oneshot(hash, sql.as_bytes()));
+    if progress.has_changed("schema", hash).await? {
+        let what = "the schema".to_owned();
+        return Err(ImportError::SourceChanged { what }.into());
     }
     if plan.has_accounts && !args.schema_only {
-        import_accounts(source, client, report).await?;
+        accounts::import(source, args.role(), client, &progress, report).await?;
     }
     for stage in [Stage::Constraints, Stage::Validation, Stage::Code] {
         target.run_stage(plan, stage, report).await?;
     }
-    access::grant(&target, plan, report).await?;
+    let review = access::grant(&target, plan, report).await?;
     target.run_stage(plan, Stage::Review, report).await?;
+    report.review_file = review.write(args.check)?;
     progress.remove().await
-}
-
-async fn import_accounts(
-    source: &Source,
-    client: &Client,
-    report: &mut Report,
-) -> Result<(), Error> {
-    let accounts = source.accounts().await?;
-    let creating = accounts.map_ok(|account| async move {
-        Ok((target::execute(client, &account.sql).await, account))
-    });
-    let mut results = std::pin::pin!(creating.try_buffer_unordered(CONCURRENT_ACCOUNTS));
-    while let Some((result, account)) = results.try_next().await? {
-        match result {
-            Ok(_) => report.add_account(account.has_password),
-            Err(error) => report.lose_for(&format!("account {}", account.id), error)?,
-        }
-    }
-    Ok(())
 }

@@ -1,90 +1,172 @@
-//! Carries over the triggers, privileges and policies. A restrictive policy keeps each table closed meanwhile, and stays if users
-//! could otherwise do more than in the source.
+//! Opens tables, views and routines to users, but only those for which the import has understood everything that can affect access.
+//!
+//! A subject stays closed if it has a doubt, or uses a subject that has one. A doubt comes from the catalog (`subjects.sql`), or is a
+//! step that is missing. `review` writes the SQL that opens the closed subjects.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::plan::{Plan, Stage, Table};
-use super::report::Report;
-use super::target::{Target, execute};
+use kalam_link::Client;
+
+use super::plan::{Plan, Stage, Subject, SubjectKind};
+use super::report::{Report, is_rejection};
+use super::review::Review;
+use super::target::{Target, execute, query};
 use crate::error::Error;
 
 const CLOSING_POLICY: &str = "\"Closed by kalam import\"";
 
+/// The subjects by name.
+struct Graph<'a>(BTreeMap<&'a str, &'a Subject>);
+
+/// Carries over the triggers, privileges and policies, and returns the subjects that stay closed.
 pub(super) async fn grant(
     target: &Target<'_>,
     plan: &Plan,
     report: &mut Report,
-) -> Result<(), Error> {
+) -> Result<Review, Error> {
     if !plan.has_role {
         report.differ(
             "all tables",
             "only services and administrators can use them; \
             to carry over the access of your users, pass --role",
         );
-        return target
-            .run_stage(plan, Stage::Access, report)
-            .await
-            .map(drop);
     }
-    let mut tables = Vec::new();
-    for table in &plan.tables {
-        match target
-            .create(&format!(
-                "CREATE POLICY {CLOSING_POLICY} ON {} AS RESTRICTIVE USING (false)",
-                table.name
-            ))
-            .await
-        {
-            Ok(_) => tables.push(table),
-            Err(_) if report.is_lost(&format!("table {}", table.name)) => {}
-            Err(error) => return Err(error),
+    let graph = Graph(BTreeMap::from_iter(
+        plan.subjects.iter().map(|one| (one.name.as_str(), one)),
+    ));
+    let exists = |one: &&Subject| !report.is_lost(&one.object);
+    let mut subjects = Vec::from_iter(plan.subjects.iter().filter(exists));
+    // A closed table looks empty to a negated subquery, so it is opened before its readers.
+    subjects.sort_by_cached_key(|one| graph.reachable(one, |from| &from.reads).len());
+    let is_table = |one: &&Subject| one.kind == SubjectKind::Table;
+    let tables = Vec::from_iter(subjects.iter().copied().filter(is_table));
+    close_tables(target.client, &tables).await?;
+    for stage in [Stage::Access, Stage::Binding] {
+        target.run_stage(plan, stage, report).await?;
+    }
+    for table in &tables {
+        find_recursion(target.client, table, report).await?;
+    }
+    // Each repetition has a doubt about one more table.
+    while !open_tables(target.client, &graph, &tables, report).await? {
+        close_tables(target.client, &tables).await?;
+    }
+    let mut review = Review::default();
+    for subject in subjects.into_iter().filter(|one| one.is_granted) {
+        match (graph.reason_to_close(subject, report), &subject.grant) {
+            (Some(reason), _) => {
+                let (state, opening) = keep_closed(target.client, plan, subject).await?;
+                let object = format!("access to {}", subject.name);
+                report.lose(&object, format!("{state}, because {reason}"));
+                review.add(&subject.name, &reason, &opening);
+            }
+            (None, Some(grant)) => drop(execute(target.client, grant).await?),
+            (None, None) => {}
         }
     }
-    let missing = target.run_stage(plan, Stage::Access, report).await?;
-    let mut incomplete = BTreeSet::from_iter(missing.iter().filter_map(|step| step.table.as_ref()));
-    incomplete.extend(
-        plan.tables
-            .iter()
-            .filter(|table| !table.is_readable)
-            .map(|table| &table.name),
-    );
-    // A closed table looks empty to a negated subquery, so those that have one are opened last.
-    tables.sort_by_key(|table| !table.negates.is_empty());
-    for table in tables {
-        add_readers(&mut incomplete, &plan.tables);
-        let guard = missing
-            .iter()
-            .find(|step| step.is_guard && step.table.as_ref() == Some(&table.name));
-        let opening = format!("DROP POLICY {CLOSING_POLICY} ON {}", table.name);
-        let reason = match (
-            guard,
-            table.negates.iter().find(|name| incomplete.contains(name)),
-        ) {
-            (Some(step), _) => format!("the {} is missing", step.object),
-            (None, Some(other)) => {
-                format!("a policy may allow more while rows of {other} are hidden")
-            }
-            (None, None) => match execute(target.client, &opening).await {
-                Ok(_) => continue,
-                Err(error) if super::report::is_rejection(&error) => error.to_string(),
-                Err(error) => return Err(error),
-            },
-        };
-        incomplete.insert(&table.name);
-        let problem = format!(
-            "the table is closed to users, because {reason}; after correcting that, run {opening}"
-        );
-        report.lose(&format!("access to {}", table.name), problem);
+    Ok(review)
+}
+
+impl<'a> Graph<'a> {
+    fn reason_to_close(&self, subject: &'a Subject, report: &Report) -> Option<String> {
+        let used = self.reachable(subject, |from| &from.uses);
+        used.into_iter().find_map(|one| {
+            let doubt = report.doubt_about(&one.name).or(one.doubt.as_deref())?;
+            Some(match one.name == subject.name {
+                true => doubt.to_owned(),
+                false => format!("it depends on {}, and {doubt}", one.name),
+            })
+        })
+    }
+
+    /// Returns `start` and the subjects that it leads to, the nearest first.
+    fn reachable(&self, start: &'a Subject, edges: fn(&Subject) -> &[String]) -> Vec<&'a Subject> {
+        let (mut found, mut seen, mut at) = (vec![start], BTreeSet::from([&start.name]), 0);
+        while let Some(&from) = found.get(at) {
+            let new = edges(from).iter().filter(|name| seen.insert(*name));
+            found.extend(new.filter_map(|name| self.0.get(name.as_str()).copied()));
+            at += 1;
+        }
+        found
+    }
+}
+
+async fn close_tables(client: &Client, tables: &[&Subject]) -> Result<(), Error> {
+    for Subject { name, .. } in tables.iter().rev() {
+        let policy = format!("{CLOSING_POLICY} ON {name} AS RESTRICTIVE USING (false)");
+        execute(client, &format!("CREATE POLICY IF NOT EXISTS {policy}")).await?;
     }
     Ok(())
 }
 
-/// Adds the tables whose policies read an incomplete table, and so may show users fewer rows than the source does.
-fn add_readers<'a>(incomplete: &mut BTreeSet<&'a String>, tables: &'a [Table]) {
-    while let Some(table) = tables.iter().find(|table| {
-        !incomplete.contains(&table.name)
-            && table.reads.iter().any(|name| incomplete.contains(name))
-    }) {
-        incomplete.insert(&table.name);
+/// Records a doubt for a policy that fails with infinite recursion in PostgreSQL. KalamDB turns off its `security_invoker` instead.
+async fn find_recursion(
+    client: &Client,
+    table: &Subject,
+    report: &mut Report,
+) -> Result<(), Error> {
+    let sql = format!("SHOW POLICIES FOR TABLE {}", table.name);
+    for result in query(client, &sql).await?.results {
+        for row in result.rows.iter().flatten() {
+            let names = result.schema.iter().map(|field| field.name.as_str());
+            let row = BTreeMap::from_iter(names.zip(row));
+            let name = row["policy_name"];
+            if row["security_invoker"] == false && table.policies.iter().any(|own| name == own) {
+                let doubt = format!("the policy {name} is recursive, and would see all rows");
+                report.doubt(&table.name, doubt);
+            }
+        }
     }
+    Ok(())
+}
+
+/// Returns false if KalamDB has rejected the opening of a table, on which an opened table may depend.
+async fn open_tables(
+    client: &Client,
+    graph: &Graph<'_>,
+    tables: &[&Subject],
+    report: &mut Report,
+) -> Result<bool, Error> {
+    for table in tables {
+        if graph.reason_to_close(table, report).is_none() {
+            match execute(client, &table_opening(table)).await {
+                Err(error) if is_rejection(&error) => {
+                    report.doubt(&table.name, error.to_string());
+                    return Ok(false);
+                }
+                result => drop(result?),
+            }
+        }
+    }
+    Ok(true)
+}
+
+fn table_opening(table: &Subject) -> String {
+    format!("DROP POLICY {CLOSING_POLICY} ON {}", table.name)
+}
+
+/// Returns the subject's state, and the statement that opens it. Views and the sign-in procedure need no grant, so they are dropped.
+async fn keep_closed(
+    client: &Client,
+    plan: &Plan,
+    subject: &Subject,
+) -> Result<(&'static str, String), Error> {
+    let state = match subject.kind {
+        SubjectKind::Table => return Ok(("the table is closed to users", table_opening(subject))),
+        SubjectKind::Routine => {
+            let grant = subject.grant.clone().unwrap_or_default();
+            return Ok(("the routine is closed to users", grant));
+        }
+        SubjectKind::View => "the view is left out",
+        SubjectKind::Hook => "the procedure is left out",
+    };
+    execute(client, &format!("DROP {}", subject.object)).await?;
+    let steps = plan
+        .steps
+        .iter()
+        .filter(|step| step.object == subject.object);
+    Ok((
+        state,
+        steps.filter_map(|step| step.sql.as_deref()).collect(),
+    ))
 }

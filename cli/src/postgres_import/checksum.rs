@@ -3,7 +3,7 @@
 use twox_hash::XxHash64;
 
 use super::ImportError;
-use super::plan::{Column, Transfer};
+use super::plan::{Column, Table, Transfer};
 
 /// A value in the form that both databases can return.
 #[derive(Clone, Copy)]
@@ -14,7 +14,6 @@ pub(super) enum Scalar<'a> {
     Bytes(&'a [u8]),
 }
 
-#[derive(Clone, PartialEq, Eq)]
 pub(super) struct Checksum {
     pub rows: u64,
     /// The sum of each column's hashes, with which an error can name the columns.
@@ -23,15 +22,18 @@ pub(super) struct Checksum {
     total: u64,
     /// The hash of the current row's values so far.
     row: u64,
+    /// The number of columns that precede the generated ones.
+    sent: usize,
 }
 
 impl Checksum {
-    pub fn new(columns: usize) -> Self {
+    pub fn new(table: &Table) -> Self {
         Self {
             rows: 0,
-            columns: vec![0; columns],
+            columns: vec![0; table.columns.len()],
             total: 0,
             row: 0,
+            sent: table.sent_columns().len(),
         }
     }
 
@@ -54,12 +56,22 @@ impl Checksum {
             }),
             (Scalar::Bytes(bytes), _) => XxHash64::oneshot(0, bytes),
         };
-        self.columns[at] = self.columns[at].wrapping_add(hash);
-        self.row = XxHash64::oneshot(self.row, &hash.to_le_bytes());
+        let in_row = XxHash64::oneshot(self.row, &hash.to_le_bytes());
+        if at < self.sent {
+            self.columns[at] = self.columns[at].wrapping_add(hash);
+            self.row = in_row;
+        } else {
+            self.columns[at] = self.columns[at].wrapping_add(in_row);
+        }
         if at + 1 == self.columns.len() {
             self.total = self.total.wrapping_add(std::mem::take(&mut self.row));
             self.rows += 1;
         }
+    }
+
+    /// Returns whether the rows are equal, apart from their generated columns.
+    pub fn has_rows_of(&self, other: &Self) -> bool {
+        (self.rows, self.total) == (other.rows, other.total)
     }
 
     /// Fails unless `found` has the same rows.
@@ -75,7 +87,7 @@ impl Checksum {
             .enumerate()
             .filter(|(at, _)| self.columns[*at] != found.columns[*at]);
         let columns = Vec::from_iter(different.map(|(_, column)| column.name.as_str())).join(", ");
-        if self == found {
+        if self.has_rows_of(found) && columns.is_empty() {
             Ok(())
         } else {
             Err(ImportError::Checksum { columns })

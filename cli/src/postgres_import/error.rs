@@ -8,8 +8,11 @@ pub enum ImportError {
     Source(#[from] tokio_postgres::Error),
     #[error("cannot set up TLS: {0}")]
     Tls(#[from] rustls::Error),
-    #[error("cannot read the certificates in {}: {problem}", path.display())]
-    Certificates { path: PathBuf, problem: String },
+    #[error("cannot read the PEM file {}: {source}", path.display())]
+    Pem {
+        path: PathBuf,
+        source: rustls::pki_types::pem::Error,
+    },
     #[error("the catalog of the source has an unexpected form: {0}")]
     Catalog(#[from] serde_json::Error),
     #[error("cannot convert the rows: {0}")]
@@ -30,6 +33,10 @@ pub enum ImportError {
     Checksum { columns: String },
     #[error("the import has stopped, because a table was not copied")]
     IncompleteRows,
+    #[error("the tables of the source have changed while they were being locked")]
+    TablesChanged,
+    #[error("{what} has changed since the interrupted import copied it")]
+    SourceChanged { what: String },
 }
 
 impl ImportError {
@@ -41,6 +48,10 @@ impl ImportError {
             }
             Self::IncompleteRows => {
                 "correct the source or pass --exclude, and repeat the command to resume"
+            }
+            Self::TablesChanged => "repeat the command",
+            Self::SourceChanged { .. } => {
+                "stop the application's writes, and import into an empty database"
             }
             _ => return None,
         };

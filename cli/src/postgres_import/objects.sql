@@ -1,14 +1,14 @@
 -- Returns the JSON form of a `Step` for everything except the tables, their rows and the accounts. A step has a statement, a
--- difference, or the reason for a loss.
+-- difference, or the reason for a loss. Its subjects stay closed to users if it is missing.
 , routines AS (
-  SELECT p.*, format('%I.%I', nspname, proname) AS name, CASE prokind WHEN 'p' THEN 'PROCEDURE' ELSE 'FUNCTION' END AS kind,
+  SELECT p.*,
     CASE
       WHEN prokind NOT IN ('f', 'p') THEN 'aggregate and window functions cannot be defined; use built-in functions'
       WHEN count(*) OVER (PARTITION BY pronamespace, proname) > 1 THEN 'overloading is not supported; give each variant its own name'
       WHEN prosecdef AND NOT (rolsuper OR rolbypassrls) AND EXISTS (
         SELECT FROM tables WHERE NOT pg_has_role(proowner, relowner, 'USAGE') OR relrowsecurity AND relforcerowsecurity)
         THEN 'its owner has limited access, but a definer would have full access; review the body, and create it yourself'
-      WHEN prosrc ~* '\m(current_user|session_user|current_role)\M'
+      WHEN name || '()' IN (SELECT subject FROM code WHERE source ~* '\m(current_user|session_user|current_role)\M')
         THEN 'it tests the current role, which is an account here; use auth.uid() or auth.role()'
       ELSE (
         SELECT format('it uses %s.%s, which is not imported; move that data to your own schema', used[1], used[2])
@@ -17,8 +17,7 @@
           AND NOT (used[1] = 'auth' AND (used[2] IN ('uid', 'email', 'role') OR coalesce(used[3], '') IN ('sub', 'email', 'role')))
         LIMIT 1)
     END AS loss
-  FROM pg_proc p JOIN schemas s ON s.oid = pronamespace JOIN pg_roles owner ON owner.oid = proowner
-  WHERE ('pg_proc'::regclass::oid, p.oid) NOT IN (TABLE extension_members)
+  FROM own_routines p JOIN pg_roles owner ON owner.oid = proowner
 ), constraints AS (
   SELECT c.*, t.name AS table_name, format('constraint %I on %s', conname, t.name) AS object,
     format('ALTER TABLE %s ADD CONSTRAINT %I %s', t.name, conname, regexp_replace(pg_get_constraintdef(c.oid), ' NOT VALID$', '')) AS sql,
@@ -27,25 +26,23 @@
 ), owners AS (
   SELECT DISTINCT ON (conrelid) c.oid, attname, confdeltype FROM constraints c JOIN pg_attribute ON attrelid = conrelid AND attnum = conkey[1]
   WHERE references_accounts AND atttypid = 'uuid'::regtype AND confdeltype IN ('c', 'n') ORDER BY conrelid, confdeltype, attnum
-), access AS (
-  SELECT t.*, a.oid AS role, has_schema_privilege(a.oid, relnamespace, 'USAGE') AS has_schema,
-    relrowsecurity AND NOT bypasses AND (relforcerowsecurity OR NOT pg_has_role(a.oid, relowner, 'USAGE')) AS has_policies
-  FROM tables t, app_role a
-), steps (stage, rank, object, "table", is_guard, sql, difference, loss) AS (
-  SELECT 'types', 0, format('schema %I', nspname), NULL, false, format('CREATE NAMESPACE IF NOT EXISTS %I', nspname), NULL, NULL
-  FROM schemas WHERE nspname <> 'public'
+), steps (stage, rank, object, subjects, sql, difference, loss) AS (
+  SELECT 'types', 0, format('schema %I', nspname), NULL::text[], format('CREATE NAMESPACE IF NOT EXISTS %I', nspname), NULL, NULL
+  FROM (SELECT nspname FROM schemas UNION SELECT 'kalam_auth' FROM triggers WHERE is_sign_up) s WHERE nspname <> 'public'
 UNION ALL
-  SELECT 'types', 1, format('extension %I', extname), NULL, false,
-    CASE WHEN extname IN ('vector', 'citext', 'unaccent', 'pgcrypto', 'uuid-ossp') THEN format('CREATE EXTENSION IF NOT EXISTS %I', extname) END,
-    CASE WHEN extname NOT IN ('vector', 'citext', 'unaccent', 'pgcrypto', 'uuid-ossp') THEN 'its functions are not available' END, NULL
+  SELECT 'types', 1, format('extension %I', extname), NULL,
+    CASE WHEN oid IN (TABLE built_in_extensions) THEN format('CREATE EXTENSION IF NOT EXISTS %I', extname) END,
+    CASE WHEN oid NOT IN (TABLE built_in_extensions) THEN 'its functions are not available' END, NULL
   FROM pg_extension WHERE extname <> 'plpgsql'
 UNION ALL
-  SELECT 'types', 2, format('type %s', t.oid::regtype), NULL, false, format('CREATE TYPE %I.%I AS ENUM (%s)', nspname, typname,
+  SELECT 'types', 2, format('type %s', t.oid::regtype), ARRAY(SELECT table_name FROM columns WHERE base IN (t.oid, typarray)),
+    format('CREATE TYPE %I.%I AS ENUM (%s)', nspname, typname,
     (SELECT string_agg(quote_literal(enumlabel), ', ' ORDER BY enumsortorder) FROM pg_enum WHERE enumtypid = t.oid)), NULL, NULL
   FROM pg_type t JOIN schemas s ON s.oid = typnamespace WHERE typtype = 'e'
 UNION ALL
-  SELECT 'constraints', 0, object, NULL, false, NULL, concat_ws('; ',
+  SELECT 'constraints', 0, object, ARRAY[table_name], NULL, concat_ws('; ',
       CASE WHEN supported_type IS NULL THEN format('the type %s is stored as text, and compares as text', format_type(base, modifier)) END,
+      CASE WHEN element = 'time' AND modifier BETWEEN 0 AND 5 THEN 'new values are not rounded' END,
       CASE WHEN attcollation <> 0 AND attcollation <> (SELECT oid FROM pg_collation WHERE collname = 'default') THEN 'its collation is ignored' END),
     CASE
       WHEN has_domain THEN 'it has the base type of its domain; add the constraints and the default of the domain to the table'
@@ -53,7 +50,7 @@ UNION ALL
     END
   FROM columns
 UNION ALL
-  SELECT CASE WHEN calls_routine THEN 'code' ELSE 'constraints' END, 0, 'default of ' || object, NULL, false, concat_ws('; ',
+  SELECT CASE WHEN calls_routine THEN 'code' ELSE 'constraints' END, 0, 'default of ' || object, ARRAY[table_name], concat_ws('; ',
     CASE WHEN counter IS NOT NULL AND attidentity = '' THEN format('ALTER SEQUENCE %s OWNED BY %s.%I', counter::regclass, table_name, attname) END,
     format('ALTER TABLE %s ALTER COLUMN %I SET DEFAULT ', table_name, attname) || default_sql,
     format('ALTER TABLE %s ALTER COLUMN %I RESTART WITH ', table_name, attname) || CASE WHEN counter IS NOT NULL THEN coalesce(
@@ -63,7 +60,7 @@ UNION ALL
     END), NULL, NULL
   FROM columns WHERE counter IS NOT NULL OR default_sql IS NOT NULL AND attgenerated = ''
 UNION ALL
-  SELECT 'constraints', 0, CASE relkind WHEN 'S' THEN 'sequence ' ELSE 'relation ' END || name, NULL, false, NULL,
+  SELECT 'constraints', 0, CASE relkind WHEN 'S' THEN 'sequence ' ELSE 'relation ' END || name, NULL, NULL,
     CASE WHEN relkind = 'p' THEN 'its partitions become one table'
       WHEN relkind = 'r' AND relhassubclass THEN 'its queries do not include the tables that inherit from it' END,
     CASE
@@ -74,92 +71,125 @@ UNION ALL
     END
   FROM relations
 UNION ALL
-  SELECT 'constraints', 1, format('index %s', indexrelid::regclass), NULL, false,
+  SELECT 'constraints', 1, format('index %s', indexrelid::regclass), CASE WHEN indisunique THEN ARRAY[name] END,
     regexp_replace(pg_get_indexdef(indexrelid), 'INDEX (.*?) ON (?:ONLY )?(\S)', 'INDEX IF NOT EXISTS \1 ON \2'), NULL, NULL
   FROM pg_index JOIN tables t ON t.oid = indrelid
-  WHERE indisvalid AND indexrelid NOT IN (SELECT conindid FROM pg_constraint WHERE contype IN ('p', 'u', 'x'))
+  WHERE (indisvalid OR indisunique AND indisready) AND indexrelid NOT IN (SELECT conindid FROM pg_constraint WHERE contype IN ('p', 'u', 'x'))
 UNION ALL
-  SELECT 'constraints', CASE contype WHEN 'f' THEN 3 ELSE 2 END, object, NULL, false,
+  SELECT 'constraints', CASE contype WHEN 'f' THEN 3 ELSE 2 END, object, ARRAY(SELECT name FROM tables WHERE oid IN (conrelid, confrelid)),
     sql || CASE WHEN contype IN ('c', 'f') THEN ' NOT VALID' ELSE '' END, NULL, NULL
   FROM constraints WHERE NOT references_accounts
 UNION ALL
-  SELECT 'validation', 0, object, NULL, false, format('ALTER TABLE %s VALIDATE CONSTRAINT %I', table_name, conname), NULL, NULL
+  SELECT 'constraints', 2, format('constraint %I on %s', conname, name), ARRAY[name], NULL, NULL,
+    'WITHOUT OVERLAPS is not enforced; check the periods in a trigger'
+  FROM pg_constraint c JOIN tables t ON t.oid = conrelid WHERE contype = 'p' AND conexclop IS NOT NULL
+UNION ALL
+  SELECT DISTINCT 'constraints', 2, pg_describe_object(classid, objid, objsubid), ARRAY[name], NULL, NULL,
+    'it belongs to one partition; define it for the whole table'
+  FROM tables t, pg_partition_tree(t.oid) part, LATERAL (
+    SELECT tableoid, oid, 0 FROM pg_constraint WHERE relid IN (conrelid, confrelid) AND conparentid = 0 AND coninhcount = 0
+    UNION ALL SELECT 'pg_class'::regclass, oid, 0 FROM pg_index JOIN pg_class ON oid = indexrelid WHERE indrelid = relid AND indisunique AND NOT relispartition
+    UNION ALL SELECT g.tableoid, g.oid, 0 FROM pg_trigger g LEFT JOIN pg_trigger parent ON parent.oid = g.tgparentid
+      WHERE g.tgrelid = relid AND coalesce(g.tgenabled <> parent.tgenabled, NOT g.tgisinternal)
+    UNION ALL SELECT 'pg_class'::regclass, relid, a.attnum FROM pg_attribute a JOIN pg_attribute root USING (attname)
+      WHERE a.attrelid = relid AND root.attrelid = t.oid AND a.attnotnull > root.attnotnull
+  ) own (classid, objid, objsubid) WHERE level > 0
+UNION ALL
+  SELECT 'validation', 0, object, ARRAY[table_name], format('ALTER TABLE %s VALIDATE CONSTRAINT %I', table_name, conname), NULL, NULL
   FROM constraints WHERE NOT references_accounts AND contype IN ('c', 'f') AND convalidated
 UNION ALL
-  SELECT 'constraints', 4, object, NULL, false,
+  SELECT 'constraints', 4, object, ARRAY[table_name],
     CASE WHEN attname IS NOT NULL THEN format('ALTER TABLE %s SET TBLPROPERTIES (OWNER_COLUMN = %L, OWNER_CHECK = ''ACCOUNT'', ON_PURGE = %L)',
       table_name, attname, CASE o.confdeltype WHEN 'c' THEN 'DELETE' ELSE 'SET NULL' END) END,
     CASE WHEN attname IS NULL THEN 'it is not enforced, and the purge of an account leaves these rows; only one reference to auth.users '
       'with ON DELETE CASCADE or SET NULL becomes the owner column' END, NULL
   FROM constraints c LEFT JOIN owners o USING (oid) WHERE references_accounts
 UNION ALL
-  SELECT 'constraints', 5, 'comment on ' || name, NULL, false, format('COMMENT ON %s IS %L',
+  SELECT 'constraints', 5, 'comment on ' || name, NULL, format('COMMENT ON %s IS %L',
     CASE objsubid WHEN 0 THEN 'TABLE ' || name ELSE format('COLUMN %s.%I', name, attname) END, description), NULL, NULL
   FROM pg_description JOIN tables t ON classoid = 'pg_class'::regclass AND objoid = t.oid
   LEFT JOIN pg_attribute ON attrelid = t.oid AND attnum = objsubid
 UNION ALL
-  SELECT 'code', 0, lower(kind) || ' ' || name, NULL, false,
-    CASE WHEN loss IS NULL THEN regexp_replace(pg_get_functiondef(oid), '^CREATE OR REPLACE', 'CREATE') END,
+  SELECT 'code', 0, lower(kind) || ' ' || name, ARRAY[name || '()'],
+    CASE WHEN loss IS NULL THEN regexp_replace(regexp_replace(pg_get_functiondef(oid), '^CREATE OR REPLACE', 'CREATE'),
+      '\n(?: SET search_path TO [^\n]*\n)?(AS \$|RETURN )', concat(E'\n', ' SET search_path TO ' || quote_literal(home) || E'\n', '\1')) END,
     CASE WHEN loss IS NULL AND prosrc ~* '\mfloat\M' THEN 'FLOAT has 32 bits in its body; write DOUBLE PRECISION' END, loss
-  FROM routines
+  FROM routines LEFT JOIN homes ON routine = oid
 UNION ALL
-  SELECT 'code', 1, 'view ' || name, NULL, false, format('CREATE VIEW %s AS %s', name, rtrim(pg_get_viewdef(oid), ';')),
-    CASE WHEN EXISTS (TABLE app_role) AND coalesce(reloptions::text, '') !~ 'security_invoker=(true|on|1|yes)'
-      THEN 'it runs with the permissions of its caller, not its owner; use a definer to show more' END, NULL
+  SELECT 'code', 1, 'view ' || name, ARRAY[name], format('CREATE VIEW %s AS %s', name, rtrim(pg_get_viewdef(oid), ';')), NULL, NULL
   FROM relations WHERE relkind = 'v'
 UNION ALL
-  SELECT 'access', 0, format('trigger %I on %s', tgname, tgrelid::regclass), t.name, true,
-    CASE WHEN t.name IS NOT NULL THEN pg_get_triggerdef(g.oid) END, NULL,
-    CASE WHEN t.name IS NULL THEN 'its table is not imported; for accounts, use the setting accounts.on_sign_in' END
-  FROM pg_trigger g LEFT JOIN tables t ON t.oid = tgrelid
-  WHERE NOT tgisinternal AND tgenabled IN ('O', 'A') AND (t.name IS NOT NULL OR tgrelid = to_regclass('auth.users'))
+  SELECT DISTINCT 'constraints', 4, 'owner column of kalam_auth.users', ARRAY[subject],
+    'ALTER TABLE kalam_auth.users SET TBLPROPERTIES (OWNER_COLUMN = ''id'', OWNER_CHECK = ''ACCOUNT'', ON_PURGE = ''DELETE'')', NULL, NULL
+  FROM triggers WHERE is_sign_up
 UNION ALL
-  SELECT 'access', 0, format('rule %I on %s', rulename, name), name, true, NULL, NULL, 'rules are not supported; use a trigger'
+  SELECT 'code', 2, 'procedure kalam_auth.on_sign_in', '{kalam_auth.on_sign_in()}', format(
+    'CREATE PROCEDURE kalam_auth.on_sign_in() LANGUAGE plpgsql SECURITY DEFINER AS $procedure$ BEGIN
+  IF auth.uid() IS NOT NULL AND NOT EXISTS (SELECT 1 FROM kalam_auth.users WHERE id = auth.uid()) THEN
+    INSERT INTO kalam_auth.users (%s) VALUES (%s);
+  END IF;
+END $procedure$', string_agg(attname, ', ' ORDER BY attnum), string_agg(value, ', ' ORDER BY attnum)),
+    'to run the triggers of auth.users for new accounts, set accounts.on_sign_in to this procedure; their metadata is empty', NULL
+  FROM pg_attribute JOIN (VALUES ('^id$', 'auth.uid()'), ('^email$', 'auth.email()'), ('^(role|aud)$', 'auth.role()'), ('^raw_(user|app)_meta_data$', '''{}'''),
+    ('^(created|updated)_at$', 'now()'), ('^(email_)?confirmed_at$', 'CASE WHEN auth.email() IS NOT NULL THEN now() END'),
+    ('^is_anonymous$', 'auth.email() IS NULL'), ('^is_sso_user$', 'false')) known (pattern, value) ON attname ~ pattern
+  WHERE attrelid IN (SELECT tgrelid FROM triggers WHERE is_sign_up) HAVING count(*) > 0
+UNION ALL
+  SELECT 'access', 0, object, ARRAY[subject],
+    CASE WHEN is_sign_up THEN regexp_replace(pg_get_triggerdef(oid), ' ON auth\.users ', ' ON kalam_auth.users ')
+      WHEN table_name IS NOT NULL THEN pg_get_triggerdef(oid) END, NULL,
+    CASE WHEN subject IS NULL OR is_sign_up AND tgtype > 7
+      THEN 'it does not fire for a changed or deleted account; use the settings accounts.on_sign_in and accounts.on_delete' END
+  FROM triggers
+UNION ALL
+  SELECT 'access', 0, format('rule %I on %s', rulename, name), ARRAY[name], NULL, NULL, 'rules are not supported; use a trigger'
   FROM pg_rewrite JOIN tables t ON t.oid = ev_class
 UNION ALL
-  SELECT 'access', 1, format('privileges of %s %s', lower(kind), name), NULL, false, format('GRANT EXECUTE ON %s %s TO %s', kind, name,
-    CASE WHEN (SELECT has_schema_privilege(oid, pronamespace, 'USAGE') AND has_function_privilege(oid, r.oid, 'EXECUTE') FROM app_role)
-      THEN 'user' ELSE 'service' END), NULL, NULL
+  SELECT 'access', 1, lower(kind) || ' ' || name, ARRAY[name || '()'],
+    format('REVOKE EXECUTE ON %s %s FROM user; GRANT EXECUTE ON %1$s %2$s TO service', kind, name), NULL, NULL
   FROM routines r WHERE loss IS NULL AND prorettype <> 'trigger'::regtype
 UNION ALL
-  SELECT 'access', 2, format('%s privilege on %s', command, name), name, true,
+  SELECT 'access', 2, format('%s privilege on %s', command, name), ARRAY[name],
     format('CREATE POLICY "No %s privilege" ON %s AS RESTRICTIVE FOR %1$s %3$s (false)', command, name, clause), NULL,
     CASE WHEN command <> 'DELETE' AND has_schema AND has_any_column_privilege(role, oid, replace(command, 'DELETE', 'SELECT'))
       THEN 'only UPDATE can be granted for single columns, so the command is denied; move the other columns to their own table' END
   FROM access, (VALUES ('SELECT', 'USING'), ('INSERT', 'WITH CHECK'), ('DELETE', 'USING')) commands (command, clause)
   WHERE NOT (has_schema AND has_table_privilege(role, oid, command))
 UNION ALL
-  SELECT 'access', 2, 'UPDATE privilege on ' || name, name, true, format('REVOKE UPDATE ON %s FROM user', name) || coalesce((
+  SELECT 'access', 2, 'UPDATE privilege on ' || name, ARRAY[name], format('REVOKE UPDATE ON %s FROM user', name) || coalesce((
     SELECT format('; GRANT UPDATE (%s) ON %s TO user', string_agg(quote_ident(attname), ', ' ORDER BY attnum), name) FROM columns
     WHERE attrelid = a.oid AND has_schema AND attgenerated = '' AND has_column_privilege(role, attrelid, attnum, 'UPDATE') HAVING count(*) > 0), ''), NULL, NULL
   FROM access a
   WHERE NOT (has_schema AND has_table_privilege(role, oid, 'UPDATE')) OR oid IN (SELECT attrelid FROM columns WHERE attgenerated <> '')
 UNION ALL
-  SELECT 'access', 3, 'privileges on ' || name, name, false, format('CREATE POLICY "Granted" ON %s USING (true)', name), NULL, NULL
+  SELECT 'access', 3, 'privileges on ' || name, ARRAY[name], format('CREATE POLICY "Granted" ON %s USING (true)', name), NULL, NULL
   FROM access WHERE NOT has_policies
 UNION ALL
-  SELECT 'access', 3, format('policy %I on %s', polname, t.name), t.name, NOT polpermissive,
-    CASE WHEN applies THEN concat(format('CREATE POLICY %I ON %s', polname, t.name), CASE WHEN NOT polpermissive THEN ' AS RESTRICTIVE' END,
+  SELECT 'access', 3, object, ARRAY[table_name],
+    CASE WHEN applies THEN concat(format('CREATE POLICY %I ON %s', polname, table_name), CASE WHEN NOT polpermissive THEN ' AS RESTRICTIVE' END,
       ' FOR ', CASE polcmd WHEN 'r' THEN 'SELECT' WHEN 'a' THEN 'INSERT' WHEN 'w' THEN 'UPDATE' WHEN 'd' THEN 'DELETE' ELSE 'ALL' END,
       ' USING (' || pg_get_expr(polqual, polrelid) || ')', ' WITH CHECK (' || pg_get_expr(polwithcheck, polrelid) || ')',
       ' WITH (security_invoker = auto)') END,
     CASE WHEN NOT applies THEN 'it is skipped, because it does not apply to the role of signed-in users' END,
-    CASE WHEN a.oid IS NULL THEN 'the role of your users is unknown; name it with --role' END
-  FROM pg_policy JOIN tables t ON t.oid = polrelid LEFT JOIN access a ON a.oid = polrelid,
-    LATERAL (SELECT has_policies AND EXISTS (SELECT FROM unnest(polroles) r WHERE CASE r WHEN 0 THEN true ELSE pg_has_role(role, r, 'USAGE') END) AS applies) x
+    CASE WHEN has_policies IS NULL THEN 'the role of your users is unknown; name it with --role' END
+  FROM policies
 ), checked_steps AS (
-  SELECT stage, rank, object, "table", is_guard, CASE WHEN NOT tests_role THEN sql END AS sql, difference,
+  SELECT stage, rank, object, subjects, CASE WHEN NOT tests_role THEN sql END AS sql, difference,
     CASE WHEN tests_role THEN 'it tests the current role, which is an account here; use auth.uid() or auth.role()' ELSE loss END AS loss
   FROM steps, LATERAL (SELECT stage = 'access' AND sql ~ 'CURRENT_USER|SESSION_USER|CURRENT_ROLE'
     AND EXISTS (SELECT FROM pg_roles WHERE strpos(sql, quote_literal(rolname)) > 0) AS tests_role) x
 ), reviews AS (
-  SELECT 'review', rank, object, "table", false, 'ALTER ' || object || ' WITH (security_invoker = auto)', NULL, NULL
+  SELECT 'review', rank, object, NULL::text[], 'ALTER ' || object || ' WITH (security_invoker = auto)', NULL, NULL
   FROM checked_steps WHERE object ^@ 'policy' AND sql IS NOT NULL
 UNION ALL
-  SELECT 'review', 0, lower(kind) || ' ' || name, NULL, false, format('ALTER %s %s VALIDATE', kind, name), NULL, NULL FROM routines WHERE loss IS NULL
+  SELECT 'binding', 0, lower(kind) || ' ' || name, ARRAY[name || '()'], format('ALTER %s %s VALIDATE', kind, name), NULL, NULL FROM routines WHERE loss IS NULL
 )
-SELECT json_build_object('stage', stage, 'object', object, 'table', "table", 'is_guard', is_guard, 'difference', nullif(difference, ''), 'loss', loss,
-  -- In Supabase, auth.uid() is a UUID, and NULL for a service. A policy applies only to users, and needs no cast.
-  'sql', CASE WHEN sql ^@ 'CREATE POLICY' OR sql ^@ 'COMMENT' THEN sql ELSE replace(sql, 'auth.uid()', 'TRY_CAST(auth.uid() AS UUID)') END)::text
+SELECT json_build_object('stage', stage, 'object', object, 'subjects', coalesce(array_remove(subjects, NULL), '{}'),
+  'difference', nullif(difference, ''), 'loss', loss,
+  -- In Supabase, auth.uid() is a UUID, and NULL for a service. A policy applies only to users, and needs no cast. The markers
+  -- enclose each call outside of comments and strings.
+  'sql', CASE WHEN sql ^@ 'CREATE POLICY' THEN sql ELSE replace(replace(regexp_replace(sql,
+    $re$("[^"]*"|--[^\n\r]*|/\*(?:[^*]|\*+[^*/])*\*+/|\m[eE]'(?:[^'\\]|\\.|'')*'|'[^']*'|\$(?!function|procedure)\w*\$[^$]*\$\w*\$)|\m(auth)\.uid\(\)$re$,
+    '\1<kalam:\2>', 'g'), '<kalam:auth>', 'TRY_CAST(auth.uid() AS UUID)'), '<kalam:>', '') END)::text
 FROM (TABLE checked_steps UNION ALL TABLE reviews) s WHERE sql IS NOT NULL OR difference <> '' OR loss IS NOT NULL
 ORDER BY rank, object, sql

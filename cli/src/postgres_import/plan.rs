@@ -7,6 +7,8 @@ pub(super) struct Plan {
     pub tables: Vec<Table>,
     /// The steps of each stage are in the order in which they run.
     pub steps: Vec<Step>,
+    /// Is empty unless the source has the role.
+    pub subjects: Vec<Subject>,
     /// Whether the source has a role that stands for the application's users.
     pub has_role: bool,
     /// Whether the source has Supabase's `auth.users`.
@@ -23,12 +25,37 @@ pub(super) struct Table {
     pub source: String,
     key: Option<String>,
     pub columns: Vec<Column>,
-    /// Whether users may select all columns.
-    pub is_readable: bool,
-    /// The other tables that its policies may read with the caller's permissions.
+}
+
+/// A table, view or routine, which is opened to users or stays closed as a whole.
+#[derive(Deserialize)]
+pub(super) struct Subject {
+    pub name: String,
+    /// The name in the report and in a DROP statement, such as `view public.totals`.
+    pub object: String,
+    pub kind: SubjectKind,
+    /// Whether users can use it once it is open.
+    pub is_granted: bool,
+    /// The statement that opens a routine.
+    pub grant: Option<String>,
+    /// A reason why it may allow more than in the source, even if all its steps succeed.
+    pub doubt: Option<String>,
+    /// The subjects that its code names, or that its changes cascade to.
+    pub uses: Vec<String>,
+    /// Those of `uses` that it accesses with the caller's permissions.
     pub reads: Vec<String>,
-    /// Those of `reads` in which a missing row may grant access.
-    pub negates: Vec<String>,
+    /// The names of a table's policies in the source.
+    pub policies: Vec<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum SubjectKind {
+    Table,
+    View,
+    Routine,
+    /// The procedure that runs the triggers of `auth.users` at sign-in.
+    Hook,
 }
 
 #[derive(Clone, Deserialize)]
@@ -39,6 +66,8 @@ pub(super) struct Column {
     clauses: String,
     /// The GENERATED clause of a generated column.
     pub generation: Option<String>,
+    /// The expression that reads the column in the source.
+    pub value: String,
     pub transfer: Transfer,
 }
 
@@ -54,7 +83,7 @@ pub(super) enum Transfer {
     Timestamp,
     Bytea,
     Text,
-    /// The text of a decimal, or of an array of decimals.
+    /// The text of a decimal, or of an array of decimals or times. Trailing zeros of a fraction are ignored.
     Decimals,
     /// The text of a vector.
     Vector,
@@ -65,10 +94,8 @@ pub(super) enum Transfer {
 pub(super) struct Step {
     pub stage: Stage,
     pub object: String,
-    /// The table whose access rules the object is part of.
-    pub table: Option<String>,
-    /// Whether users could do more in that table without the object.
-    pub is_guard: bool,
+    /// The subjects that stay closed if the object is missing.
+    pub subjects: Vec<String>,
     pub sql: Option<String>,
     pub difference: Option<String>,
     /// The reason why the object, or a part of it, is not imported.
@@ -86,7 +113,9 @@ pub(super) enum Stage {
     Code,
     /// Triggers, privileges and policies.
     Access,
-    /// Statements that only bind the bodies of routines, or repeat the notices of policies once all tables have their rules.
+    /// Statements that only bind the bodies of routines.
+    Binding,
+    /// Statements that only repeat the notices of policies once all tables have their rules.
     Review,
 }
 
@@ -109,16 +138,18 @@ impl Table {
         )
     }
 
-    /// Returns a select list that casts each column to the type that `cast` returns.
-    pub fn select_list(&self, cast: fn(Transfer) -> Option<&'static str>) -> String {
-        let items = self.columns.iter().enumerate().map(|(at, column)| {
-            let name = quote::identifier(&column.name);
-            cast(column.transfer).map_or_else(
-                || name.clone(),
-                |to| format!("CAST({name} AS {to}) AS _value_{at}"),
-            )
-        });
-        Vec::from_iter(items).join(", ")
+    /// Returns a select list with the expression that `value` returns for each column.
+    pub fn select_list(&self, value: fn(&Column) -> String) -> String {
+        let items = self.columns.iter().enumerate();
+        Vec::from_iter(items.map(|(at, column)| format!("{} AS _value_{at}", value(column))))
+            .join(", ")
+    }
+
+    /// Returns the columns whose values are sent. Those that KalamDB generates must follow them.
+    pub fn sent_columns(&self) -> &[Column] {
+        &self.columns[..self
+            .columns
+            .partition_point(|column| column.generation.is_none())]
     }
 }
 

@@ -1,5 +1,5 @@
-//! Records an unfinished import in the target database. A table is only ever emptied if the record shows that the import has
-//! created it.
+//! Records an unfinished import in the target database. A table is only ever emptied, and a view dropped, if the record shows
+//! that the import has created it.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use kalam_link::core::quote;
 use kalam_link::{Client, ErrorCode};
 
 use super::ImportError;
-use super::plan::Plan;
+use super::plan::{Plan, SubjectKind};
 use super::target::{execute, has_code, query};
 use crate::error::Error;
 
@@ -19,11 +19,13 @@ pub(super) struct Progress<'a> {
     client: &'a Client,
     /// The entries of earlier runs.
     entries: BTreeSet<String>,
+    /// The entries for the source and its tables.
+    new: Vec<String>,
 }
 
 impl<'a> Progress<'a> {
-    /// Reads the record, and adds the source and the tables to it. Fails without a change if one of the tables is not the import's.
-    pub async fn open(client: &'a Client, source: &str, plan: &Plan) -> Result<Self, Error> {
+    /// Reads the record, and changes nothing. Fails if one of the tables or views exists and is not the import's.
+    pub async fn read(client: &'a Client, source: &str, plan: &Plan) -> Result<Self, Error> {
         let entries = BTreeSet::from_iter(
             strings(client, "SELECT entry FROM kalam_import.progress")
                 .await?
@@ -40,24 +42,44 @@ impl<'a> Progress<'a> {
             .into());
         }
         let mut new = vec![format!("{SOURCE_PREFIX}{source}")];
-        for table in &plan.tables {
-            let entry = format!("table {}", table.name);
+        let views = plan
+            .subjects
+            .iter()
+            .filter(|one| one.kind == SubjectKind::View);
+        let tables = plan.tables.iter().map(|table| &table.name);
+        for name in tables.chain(views.map(|view| &view.name)) {
+            let entry = format!("table {name}");
             if !entries.contains(&entry)
-                && strings(client, &format!("SELECT 1 FROM {} LIMIT 0", table.name))
+                && strings(client, &format!("SELECT 1 FROM {name} LIMIT 0"))
                     .await?
                     .is_some()
             {
                 return Err(ImportError::TableExists {
-                    table: table.name.clone(),
+                    table: name.clone(),
                 }
                 .into());
             }
             new.push(entry);
         }
-        let progress = Self { client, entries };
-        execute(client, "CREATE NAMESPACE IF NOT EXISTS kalam_import; CREATE SHARED TABLE IF NOT EXISTS kalam_import.progress (entry TEXT PRIMARY KEY)").await?;
-        progress.add(&new).await?;
-        Ok(progress)
+        Ok(Self {
+            client,
+            entries,
+            new,
+        })
+    }
+
+    pub async fn begin(&self) -> Result<(), Error> {
+        execute(self.client, "CREATE NAMESPACE IF NOT EXISTS kalam_import; CREATE SHARED TABLE IF NOT EXISTS kalam_import.progress (entry TEXT PRIMARY KEY)").await?;
+        self.add(&self.new).await
+    }
+
+    /// Returns whether an earlier run has recorded another hash for a part of the source. Records the first one.
+    pub async fn has_changed(&self, part: &str, hash: u64) -> Result<bool, Error> {
+        let own = format!("{part} {hash}");
+        match self.entries.iter().find(|entry| entry.starts_with(part)) {
+            Some(first) => Ok(*first != own),
+            None => self.add(&[own]).await.map(|()| false),
+        }
     }
 
     pub fn is_resumed(&self) -> bool {

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use super::ImportError;
+use super::accounts::SignIn;
 use crate::error::{Error, FAILED};
 use crate::output::pluralize;
 
-/// The number of losses that are listed. Each account can be one.
+/// The number of losses after which those of accounts are only counted.
 const LOSSES_MAX: usize = 10_000;
 
 #[derive(Default)]
@@ -16,11 +18,15 @@ pub(super) struct Report {
     tables: usize,
     rows: u64,
     accounts: u64,
-    accounts_without_password: u64,
+    locked_accounts: u64,
+    accounts_to_reset: u64,
     /// The reason and the workaround for each object.
     losses: BTreeMap<String, String>,
     loss_count: u64,
     differences: Vec<(String, String)>,
+    /// The first reason for each subject why it may allow more than in the source.
+    doubts: BTreeMap<String, String>,
+    pub review_file: Option<PathBuf>,
 }
 
 impl Report {
@@ -33,9 +39,10 @@ impl Report {
         self.tables
     }
 
-    pub fn add_account(&mut self, has_password: bool) {
+    pub fn add_account(&mut self, sign_in: SignIn) {
         self.accounts += 1;
-        self.accounts_without_password += u64::from(!has_password);
+        self.locked_accounts += u64::from(sign_in == SignIn::Locked);
+        self.accounts_to_reset += u64::from(sign_in == SignIn::Reset);
     }
 
     pub fn differ(&mut self, object: &str, difference: &str) {
@@ -45,7 +52,7 @@ impl Report {
 
     pub fn lose(&mut self, object: &str, reason: String) {
         self.loss_count += u64::from(!self.is_lost(object));
-        if self.losses.len() < LOSSES_MAX {
+        if self.losses.len() < LOSSES_MAX || !object.starts_with("account ") {
             self.losses.entry(object.to_owned()).or_insert(reason);
         }
     }
@@ -65,6 +72,20 @@ impl Report {
             hint.map_or_else(|| error.to_string(), |hint| format!("{error}; {hint}")),
         );
         Ok(())
+    }
+
+    pub fn lose_generated(&mut self, table: &str, reason: String) {
+        let object = format!("generated columns of {table}");
+        self.lose(&object, reason);
+        self.doubt(table, format!("the {object} differ"));
+    }
+
+    pub fn doubt(&mut self, subject: &str, reason: String) {
+        self.doubts.entry(subject.to_owned()).or_insert(reason);
+    }
+
+    pub fn doubt_about(&self, subject: &str) -> Option<&str> {
+        self.doubts.get(subject).map(String::as_str)
     }
 
     pub fn is_lost(&self, object: &str) -> bool {
@@ -106,18 +127,25 @@ impl Report {
             out,
             "{verb} {tables}, {rows} with equal checksums, and {accounts}"
         )?;
-        if self.accounts_without_password > 0 {
-            let accounts = pluralize(self.accounts_without_password, "account");
-            writeln!(
-                out,
-                "{accounts} cannot sign in with a password: unconfirmed, banned, deleted or without a bcrypt hash"
-            )?;
+        let locked = "cannot sign in with a password: unconfirmed, banned, deleted or locked";
+        let reset = "must reset the password by mail, because the source has no bcrypt hash";
+        for (count, state) in [
+            (self.locked_accounts, locked),
+            (self.accounts_to_reset, reset),
+        ] {
+            if count > 0 {
+                writeln!(out, "{} {state}", pluralize(count, "account"))?;
+            }
         }
         if self.loss_count == 0 {
             writeln!(out, "no view, policy or routine was rejected")?;
             return Ok(ExitCode::SUCCESS);
         }
         writeln!(out, "{} not imported", pluralize(self.loss_count, "object"))?;
+        if let Some(path) = &self.review_file {
+            let advice = "to open the closed objects after the import, review and run";
+            writeln!(out, "{advice} {}", path.display())?;
+        }
         Ok(ExitCode::from(FAILED))
     }
 }

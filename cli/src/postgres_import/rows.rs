@@ -12,13 +12,16 @@ use arrow::buffer::Buffer;
 use arrow::datatypes::Int64Type;
 use arrow::ipc::reader::StreamDecoder;
 use futures::TryStreamExt;
+use kalam_link::core::quote;
 use kalam_link::{ArrowInsert, Client, SqlRequest, StreamFormat};
 use tokio_util::task::AbortOnDropHandle;
 
 use self::batch::{Batch, comparable, scalar_at, scalar_of};
 use super::ImportError;
 use super::checksum::Checksum;
-use super::plan::Table;
+use super::plan::{Table, Transfer};
+use super::progress::Progress;
+use super::report::Report;
 use super::source::Source;
 use super::target::{execute, unless_rate_limited};
 use crate::error::Error;
@@ -29,47 +32,67 @@ const BATCH_BYTES: usize = 1 << 20;
 const PAGE_BYTES: usize = 32 << 20;
 const FIRST_PAGE_ROWS: usize = 1_000;
 
-/// Returns the number of rows.
-pub(super) async fn copy(source: &Source, client: &Client, table: &Table) -> Result<u64, Error> {
+/// Returns the number of rows. Once a table can have foreign keys and triggers, it cannot be reloaded, and is only compared.
+pub(super) async fn copy(
+    source: &Source,
+    client: &Client,
+    table: &Table,
+    progress: &Progress<'_>,
+    report: &mut Report,
+) -> Result<u64, Error> {
     let mut present = read_checksum(client, table).await?;
-    loop {
-        if let Some(expected) = send_rows(source, client, table, &present).await? {
-            if expected != present {
-                expected.compare(&read_checksum(client, table).await?, &table.columns)?;
+    let expected = loop {
+        match send_rows(source, client, table, &present, progress).await? {
+            Some(expected) => break expected,
+            None if progress.has_rows() => {
+                let what = format!("table {}", table.name);
+                return Err(ImportError::SourceChanged { what }.into());
             }
-            return Ok(expected.rows);
-        }
-        execute(client, &format!("TRUNCATE {}", table.name)).await?;
-        present = Checksum::new(table.columns.len());
+            None => execute(client, &format!("TRUNCATE {}", table.name)).await?,
+        };
+        present = Checksum::new(table);
+    };
+    if !expected.has_rows_of(&present) {
+        present = read_checksum(client, table).await?;
     }
+    match expected.compare(&present, &table.columns) {
+        Err(error) if expected.has_rows_of(&present) => {
+            let reason = format!("KalamDB computes other values: {error}; change the expression");
+            report.lose_generated(&table.name, reason);
+        }
+        result => result?,
+    }
+    Ok(expected.rows)
 }
 
-/// Sends the rows that follow those of `present`, and returns the checksum of all rows. Returns `None` if the first rows differ.
+/// Sends the rows that follow those of `present`, and returns the checksum of all rows. Returns `None` if the first rows differ,
+/// or if it is too late to add rows.
 async fn send_rows(
     source: &Source,
     client: &Client,
     table: &Table,
     present: &Checksum,
+    record: &Progress<'_>,
 ) -> Result<Option<Checksum>, Error> {
-    let (mut checksum, mut batch) = (
-        Checksum::new(table.columns.len()),
-        Batch::new(&table.columns),
-    );
+    let (mut checksum, mut batch) = (Checksum::new(table), Batch::new(table.sent_columns()));
     let (mut rows, progress) = (pin!(source.rows(table).await?), bar(None, "rows"));
     let mut in_flight: Option<AbortOnDropHandle<Result<(), Error>>> = None;
     loop {
-        if checksum.rows == present.rows && checksum != *present {
+        if checksum.rows == present.rows && !checksum.has_rows_of(present) {
             return Ok(None);
         }
         let (row, is_new) = (
             rows.try_next().await.map_err(ImportError::from)?,
             checksum.rows >= present.rows,
         );
+        if is_new && row.is_some() && record.has_rows() {
+            return Ok(None);
+        }
         for (at, column) in table.columns.iter().enumerate() {
             let Some(row) = &row else { break };
             let value = scalar_of(row.try_get(at).map_err(ImportError::from)?, column)?;
             checksum.add(at, column.transfer, value);
-            if is_new {
+            if is_new && column.generation.is_none() {
                 batch.push(at, value);
             }
         }
@@ -104,9 +127,14 @@ async fn finish(task: Option<AbortOnDropHandle<Result<(), Error>>>) -> Result<()
 
 /// Reads all rows that KalamDB has, a page at a time.
 async fn read_checksum(client: &Client, table: &Table) -> Result<Checksum, Error> {
-    let list = table.select_list(|transfer| transfer.is_text().then_some("TEXT"));
-    let (mut checksum, mut last_seq, mut limit) =
-        (Checksum::new(table.columns.len()), 0, FIRST_PAGE_ROWS);
+    let list =
+        table.select_list(
+            |column| match (column.transfer, quote::identifier(&column.name)) {
+                (Transfer::Text | Transfer::Decimals, name) => format!("CAST({name} AS TEXT)"),
+                (_, name) => name,
+            },
+        );
+    let (mut checksum, mut last_seq, mut limit) = (Checksum::new(table), 0, FIRST_PAGE_ROWS);
     let progress = bar(None, "rows");
     loop {
         let sql = format!(

@@ -1,8 +1,26 @@
--- The start of both catalog queries. $1 has the schemas, $2 the excluded tables, and $3 the role of the application's users.
+-- The start of every catalog query. $1 has the schemas, $2 the excluded tables, $3 the role of the application's users, and $4 the
+-- schemas that they can address. $5 says whether the source is Supabase.
 WITH schemas AS (
   SELECT oid, nspname FROM pg_namespace WHERE nspname = ANY($1::text[])
 ), app_role AS (
   SELECT oid, rolsuper OR rolbypassrls AS bypasses FROM pg_roles WHERE rolname = $3::text
+), members AS (
+  SELECT r.oid FROM pg_roles r, app_role a WHERE r.oid <> a.oid AND NOT (rolsuper OR rolbypassrls) AND pg_has_role(r.oid, a.oid, 'USAGE')
+), reachable_schemas AS (
+  SELECT s.oid FROM schemas s, app_role a WHERE nspname = ANY($4::text[]) AND has_schema_privilege(a.oid, s.oid, 'USAGE')
+), settings AS (
+  -- PostgREST connects as `authenticator`.
+  SELECT lower(split_part(setting, '=', 1)) AS name, substring(setting FROM '=(.*)') AS value, setrole,
+    CASE WHEN setrole = 0 THEN 1 WHEN setrole IN (TABLE members) THEN -2 ELSE 3 END + (setdatabase <> 0)::int AS precedence
+  FROM pg_db_role_setting, unnest(setconfig) setting
+  WHERE setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+    AND (setrole = 0 OR setrole IN (TABLE members UNION SELECT oid FROM pg_roles WHERE rolname IN ($3, 'authenticator')))
+UNION ALL
+  SELECT lower(name), reset_val, 0, 0 FROM pg_settings WHERE name IN ('search_path', 'TimeZone')
+), other_time_zones AS (
+  SELECT value FROM settings WHERE name = 'timezone' AND value !~* '^(Etc/)?(UTC|GMT)$'
+), built_in_extensions AS (
+  SELECT oid FROM pg_extension WHERE extname IN ('vector', 'citext', 'unaccent', 'pgcrypto', 'uuid-ossp')
 ), extension_members AS (
   SELECT classid, objid FROM pg_depend WHERE deptype = 'e'
 ), relations AS (
@@ -12,6 +30,24 @@ WITH schemas AS (
     AND nspname || '.' || relname <> ALL($2::text[])
 ), tables AS (
   SELECT * FROM relations WHERE relkind IN ('r', 'p')
+), access AS (
+  SELECT t.*, a.oid AS role, relnamespace IN (TABLE reachable_schemas) AS has_schema,
+    relrowsecurity AND NOT bypasses AND (relforcerowsecurity OR NOT pg_has_role(a.oid, relowner, 'USAGE')) AS has_policies
+  FROM tables t, app_role a
+), policies AS (
+  SELECT p.*, t.name AS table_name, format('policy %I on %s', polname, t.name) AS object, has_policies,
+    has_policies AND EXISTS (SELECT FROM unnest(polroles) r WHERE CASE r WHEN 0 THEN true ELSE pg_has_role(role, r, 'USAGE') END) AS applies
+  FROM pg_policy p JOIN tables t ON t.oid = polrelid LEFT JOIN access a ON a.oid = polrelid
+), triggers AS (
+  -- The bits 1 and 4 of `tgtype` are FOR EACH ROW and INSERT.
+  SELECT g.*, format('trigger %I on %s', tgname, tgrelid::regclass) AS object, t.name AS table_name, is_sign_up,
+    CASE WHEN is_sign_up THEN 'kalam_auth.on_sign_in()' ELSE t.name END AS subject
+  FROM pg_trigger g LEFT JOIN tables t ON t.oid = tgrelid, LATERAL (SELECT $5::bool AND t.oid IS NULL AND tgtype & 5 = 5 AS is_sign_up) kind
+  WHERE NOT tgisinternal AND tgenabled IN ('O', 'A') AND (t.name IS NOT NULL OR tgrelid = to_regclass('auth.users'))
+), own_routines AS (
+  SELECT p.*, nspname::text, format('%I.%I', nspname, proname) AS name, CASE prokind WHEN 'p' THEN 'PROCEDURE' ELSE 'FUNCTION' END AS kind,
+    EXISTS (SELECT FROM unnest(proconfig) setting WHERE setting ^@ 'search_path=') AS has_path
+  FROM pg_proc p JOIN schemas s ON s.oid = pronamespace WHERE ('pg_proc'::regclass::oid, p.oid) NOT IN (TABLE extension_members)
 ), base_columns AS (
   SELECT a.*, r.name AS table_name, format('column %s.%I', r.name, attname) AS object, t.typtype = 'd' AS has_domain,
     information_schema._pg_truetypid(a, t) AS base, information_schema._pg_truetypmod(a, t) AS modifier,
@@ -34,9 +70,11 @@ WITH schemas AS (
         SELECT FROM pg_constraint WHERE conrelid = attrelid AND attnum = ANY(conkey) AND contype IN ('p', 'f')
           OR confrelid = attrelid AND attnum = ANY(confkey)) THEN b.typname::text
       WHEN b.typname = 'vector' THEN 'vector' || CASE WHEN modifier > 0 THEN format('(%s)', modifier) ELSE '' END
+      WHEN e.oid = 'time'::regtype THEN format_type(base, NULL)
+      WHEN e.oid = 'bpchar'::regtype AND modifier < 0 THEN NULL
       WHEN e.typnamespace = 'pg_catalog'::regnamespace AND e.typname IN (
         'bool', 'int2', 'int4', 'int8', 'float4', 'float8', 'numeric', 'text', 'varchar', 'bpchar', 'uuid', 'json', 'jsonb',
-        'bytea', 'date', 'time', 'timestamp', 'timestamptz') THEN format_type(base, modifier)
+        'bytea', 'date', 'timestamp', 'timestamptz') THEN format_type(base, modifier)
     END AS supported_type
-  FROM base_columns c JOIN pg_type b ON b.oid = base JOIN pg_type e ON e.oid = CASE WHEN b.typcategory = 'A' THEN b.typelem ELSE b.oid END
+  FROM base_columns c JOIN pg_type b ON b.oid = base JOIN pg_type e ON e.oid = CASE WHEN b.typinput = 'array_in'::regproc THEN b.typelem ELSE b.oid END
 )

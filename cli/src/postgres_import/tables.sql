@@ -1,18 +1,4 @@
 -- Returns each table as the JSON form of `Table`.
-, policy_functions AS (
-  SELECT objid AS policy, prosrc FROM pg_depend JOIN pg_proc p ON p.oid = refobjid
-  WHERE classid = 'pg_policy'::regclass AND refclassid = 'pg_proc'::regclass AND NOT prosecdef
-    AND pronamespace IN (SELECT oid FROM schemas)
-), policies AS (
-  SELECT oid, polrelid, oid IN (SELECT policy FROM policy_functions) AS calls_invoker,
-    concat_ws(' ', pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid),
-      (SELECT string_agg(prosrc, ' ') FROM policy_functions WHERE policy = p.oid)) AS sql
-  FROM pg_policy p
-), policy_reads AS (
-  SELECT polrelid, t.name, calls_invoker OR sql ~* '\mnot\M(?! null)|\m(all|false)\M' AS may_negate FROM policies p, tables t
-  WHERE t.oid <> polrelid AND (calls_invoker AND sql ~* '\mfrom\M' OR EXISTS (
-    SELECT FROM pg_depend WHERE classid = 'pg_policy'::regclass AND objid = p.oid AND refclassid = 'pg_class'::regclass AND refobjid = t.oid))
-)
 SELECT json_build_object(
   'namespace', nspname,
   'table', relname,
@@ -31,19 +17,26 @@ SELECT json_build_object(
           CASE attidentity WHEN 'a' THEN 'ALWAYS' ELSE 'BY DEFAULT' END, counter::regclass, (SELECT seqstart FROM pg_sequence WHERE seqrelid = counter))
         WHEN attnotnull THEN ' NOT NULL' ELSE '' END,
       'generation', CASE WHEN attgenerated <> '' THEN format(' GENERATED ALWAYS AS (%s) STORED', default_sql) END,
+      'value', format(CASE
+        WHEN element = 'numeric' AND NOT is_array THEN 'trim_scale(%I)'
+        WHEN element = 'numeric' THEN $$regexp_replace(%I::text, '(?:(\.\d*[1-9])|\.)0*\M', '\1', 'g')$$
+        WHEN element = 'bpchar' AND is_array THEN '%I::text[]'
+        ELSE '%I' END, attname),
       'transfer', CASE
         WHEN supported_type IS NULL THEN 'text'
-        WHEN element = 'numeric' THEN 'decimals'
+        WHEN element = 'numeric' OR element = 'time' AND is_array THEN 'decimals'
         WHEN is_array THEN 'text'
         WHEN element IN ('int2', 'int4', 'int8') THEN 'integer'
         WHEN element IN ('float4', 'float8') THEN 'float'
         WHEN element IN ('timestamp', 'timestamptz') THEN 'timestamp'
         WHEN element IN ('bool', 'bytea', 'date', 'time', 'vector') THEN element::text
         ELSE 'text' END) ORDER BY attnum), '[]')
-    FROM columns WHERE attrelid = t.oid),
-  'is_readable', coalesce((
-    SELECT has_schema_privilege(oid, relnamespace, 'USAGE') AND has_table_privilege(oid, t.oid, 'SELECT') FROM app_role), false),
-  'reads', ARRAY(SELECT DISTINCT name FROM policy_reads WHERE polrelid = t.oid),
-  'negates', ARRAY(SELECT DISTINCT name FROM policy_reads WHERE polrelid = t.oid AND may_negate)
+    FROM columns WHERE attrelid = t.oid)
 )::text
-FROM tables t ORDER BY name
+FROM (SELECT * FROM tables ORDER BY name) t
+UNION ALL
+-- The triggers on auth.users move to this table, to which an account's first sign-in adds a row. They have fired for the imported ids.
+SELECT json_build_object('namespace', 'kalam_auth', 'table', 'users', 'name', 'kalam_auth.users', 'source', 'ONLY auth.users', 'key', 'PRIMARY KEY (id)',
+  'columns', json_agg(json_build_object('name', attname, 'clauses', '', 'transfer', 'text', 'value', CASE attname WHEN 'id' THEN 'id' ELSE 'NULL' END,
+    'type', format_type(atttypid, atttypmod)) ORDER BY attnum))::text
+FROM pg_attribute WHERE attrelid IN (SELECT tgrelid FROM triggers WHERE is_sign_up) AND attnum > 0 AND NOT attisdropped HAVING count(*) > 0

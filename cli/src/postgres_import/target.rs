@@ -5,7 +5,7 @@ use std::time::Duration;
 use kalam_link::{Client, Diagnostics, ErrorCode, SqlRequest, SqlResponse, Transport};
 
 use super::plan::Table;
-use super::plan::{Plan, Stage, Step};
+use super::plan::{Plan, Stage};
 use super::report::Report;
 use crate::error::Error;
 use crate::import_export::target_table::generated_columns;
@@ -22,13 +22,13 @@ pub(super) struct Target<'a> {
 }
 
 impl Target<'_> {
-    /// Runs the steps of a stage, and returns those whose statement has failed or is missing.
-    pub async fn run_stage<'p>(
+    /// Runs the steps of a stage, and records a doubt about the subjects of those whose statement has failed or is missing.
+    pub async fn run_stage(
         &self,
-        plan: &'p Plan,
+        plan: &Plan,
         stage: Stage,
         report: &mut Report,
-    ) -> Result<Vec<&'p Step>, Error> {
+    ) -> Result<(), Error> {
         let steps = || plan.steps.iter().filter(|step| step.stage == stage);
         let mut pending = Vec::from_iter(
             steps()
@@ -81,10 +81,15 @@ impl Target<'_> {
                 missing.extend(step.sql.is_none().then_some(step));
             }
         }
-        Ok(missing)
+        for step in missing {
+            for subject in &step.subjects {
+                report.doubt(subject, format!("the {} is not imported", step.object));
+            }
+        }
+        Ok(())
     }
 
-    /// Creates a table, and returns it with the columns whose values are copied. If KalamDB rejects the expression of a generated column,
+    /// Creates a table, and returns it with its generated columns last. If KalamDB rejects the expression of a generated column,
     /// the table gets ordinary columns instead.
     pub async fn create_table(&self, table: &Table, report: &mut Report) -> Result<Table, Error> {
         let (mut copied, created) = (table.clone(), self.create(&table.definition()).await);
@@ -104,15 +109,17 @@ impl Target<'_> {
         }
         let generated =
             generated_columns(self.client, (table.namespace.clone(), table.table.clone())).await?;
-        copied
-            .columns
-            .retain(|column| !generated.contains(&column.name));
         if generated.is_empty() {
             let reason = created
                 .err()
                 .map(|error| format!(" ({error})"))
                 .unwrap_or_default();
-            report.lose(&format!("generated columns of {}", table.name), format!("they keep their values, but are no longer generated{reason}; compute them in a BEFORE trigger"));
+            report.lose_generated(&table.name, format!("they keep their values, but are no longer generated{reason}; compute them in a BEFORE trigger"));
+        } else {
+            copied.columns.clone_from(&table.columns);
+            copied
+                .columns
+                .sort_by_key(|column| column.generation.is_some());
         }
         Ok(copied)
     }

@@ -1,108 +1,67 @@
-//! Implements libpq's `sslmode` and `sslrootcert`. The driver only knows whether to encrypt.
+//! Implements libpq's `sslmode`, `sslrootcert`, `sslcert` and `sslkey`. The driver only knows whether to encrypt.
 
+mod any_certificate;
 mod connector;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use percent_encoding::percent_decode_str;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::pki_types::pem::{self, PemObject};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, RootCertStore};
 use rustls_platform_verifier::BuilderVerifierExt;
 
-use self::connector::Connector;
+use self::any_certificate::AnyCertificate;
+pub(super) use self::connector::Connector;
 use super::ImportError;
+use super::libpq::{Parameters, take_file};
 
-/// Returns the URL without the parameters that the driver rejects, and the connector for them. `verify-ca` also checks the name.
-pub(super) fn split_url(url: &str) -> Result<(String, Connector), ImportError> {
-    let (start, query) = url.split_once('?').unwrap_or((url, ""));
-    let (mut kept, mut verifies, mut roots) = (Vec::new(), false, None);
-    for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
-        match parameter.split_once('=') {
-            Some(("sslmode", "verify-ca" | "verify-full") | ("sslrootcert", "system")) => {
-                verifies = true
-            }
-            Some(("sslrootcert", path)) => {
-                roots = Some(PathBuf::from(
-                    &*percent_decode_str(path).decode_utf8_lossy(),
-                ))
-            }
-            _ => kept.push(parameter),
-        }
-    }
-    kept.extend((verifies || roots.is_some()).then_some("sslmode=require"));
+/// Removes the parameters that the driver rejects, and returns the connector for them. `verify-ca` also checks the name.
+pub(super) fn connector(parameters: &mut Parameters) -> Result<Connector, ImportError> {
+    let stated = parameters.remove("sslmode");
+    let (mode, verifies) = match stated.as_deref().unwrap_or("prefer") {
+        "verify-ca" | "verify-full" => ("require", true),
+        "allow" | "prefer" if parameters.contains_key("sslrootcert") => ("require", true),
+        "allow" => ("prefer", false),
+        other => (other, false),
+    };
+    parameters.insert("sslmode".to_owned(), mode.to_owned());
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let unverified = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
-    let builder =
-        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    let builder = match roots {
-        Some(path) => builder.with_root_certificates(read_roots(path)?),
-        None if verifies => builder.with_platform_verifier()?,
-        None => builder
+    let builder = ClientConfig::builder_with_provider(provider.clone())
+        .with_safe_default_protocol_versions()?;
+    let roots = take_file(parameters, "sslrootcert", ".postgresql/root.crt");
+    let builder = match roots.filter(|_| mode == "require") {
+        Some(path) if path != Path::new("system") => {
+            let mut roots = RootCertStore::empty();
+            roots.add_parsable_certificates(read_pem(path)?);
+            builder.with_root_certificates(roots)
+        }
+        None if !verifies => builder
             .dangerous()
             .with_custom_certificate_verifier(unverified),
+        _ => builder.with_platform_verifier()?,
     };
-    Ok((
-        format!("{start}?{}", kept.join("&")),
-        Connector::new(builder.with_no_client_auth()),
+    let key = take_file(parameters, "sslkey", ".postgresql/postgresql.key");
+    let certificate = take_file(parameters, "sslcert", ".postgresql/postgresql.crt");
+    let Some(certificate) = certificate.filter(|_| mode != "disable") else {
+        return Ok(Connector::new(builder.with_no_client_auth()));
+    };
+    let key = read_pem(key.unwrap_or_else(|| certificate.clone()))?.remove(0);
+    let key = provider.key_provider.load_private_key(key)?;
+    // Unlike `with_client_auth_cert`, this accepts a version 1 certificate.
+    let identity = SingleCertAndKey::from(CertifiedKey::new(read_pem(certificate)?, key));
+    Ok(Connector::new(
+        builder.with_client_cert_resolver(Arc::new(identity)),
     ))
 }
 
-fn read_roots(path: PathBuf) -> Result<RootCertStore, ImportError> {
-    let mut roots = RootCertStore::empty();
-    let certificates =
-        CertificateDer::pem_file_iter(&path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    match certificates.map(|all| roots.add_parsable_certificates(all).0) {
-        Ok(1..) => Ok(roots),
-        Ok(0) => Err(ImportError::Certificates {
-            path,
-            problem: "it has no certificate in PEM format".to_owned(),
-        }),
-        Err(error) => Err(ImportError::Certificates {
-            path,
-            problem: error.to_string(),
-        }),
-    }
-}
-
-/// The verifier of `sslmode=prefer` and `require`, which encrypt without authenticating the server.
-#[derive(Debug)]
-struct AnyCertificate(WebPkiSupportedAlgorithms);
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.0)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.0)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
-    }
+/// Returns at least one certificate or key.
+fn read_pem<T: PemObject>(path: PathBuf) -> Result<Vec<T>, ImportError> {
+    let source = match T::pem_file_iter(&path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
+        Ok(items) if !items.is_empty() => return Ok(items),
+        Ok(_) => pem::Error::NoItemsFound,
+        Err(error) => error,
+    };
+    Err(ImportError::Pem { path, source })
 }

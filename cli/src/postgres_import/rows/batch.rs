@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BinaryBuilder, Int64Builder, RecordBatch};
+use arrow::array::{
+    Array, ArrayRef, AsArray, BinaryArray, BinaryBuilder, Int64Builder, RecordBatch,
+};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType, Float64Type, Int64Type, TimeUnit};
 use arrow::error::ArrowError;
 use arrow::ipc::writer::StreamWriter;
+use arrow::util::display::{ArrayFormatter, FormatOptions};
 
 use crate::postgres_import::ImportError;
 use crate::postgres_import::checksum::Scalar;
@@ -121,6 +124,11 @@ pub(super) fn comparable(array: &ArrayRef, transfer: Transfer) -> Result<ArrayRe
                     .as_primitive::<Float64Type>()
                     .unary::<_, Int64Type>(|number| number.to_bits().cast_signed()),
             ))
+        }
+        Transfer::Vector => {
+            let texts = ArrayFormatter::try_new(array, &FormatOptions::default())?;
+            let text = |row| array.is_valid(row).then(|| texts.value(row).to_string());
+            Ok(Arc::new(BinaryArray::from_iter((0..array.len()).map(text))))
         }
         _ if has_bytes(transfer) => cast(array, &DataType::Binary),
         _ => cast(array, &DataType::Int64),

@@ -1,5 +1,11 @@
 //! `kalam import` from a running PostgreSQL server.
 
+mod access;
+mod accounts;
+mod connection;
+mod rows;
+
+use std::path::PathBuf;
 use std::process::Stdio;
 
 use kalam_testkit::by_form;
@@ -12,6 +18,12 @@ use crate::harness::postgres_server::{PostgresServer, ROOT};
 use crate::harness::{TestNode, assert_no_violations, eventually};
 use crate::text_generator::SeededRng;
 use crate::ws::test_client;
+
+const SUPABASE: &str = include_str!("import/supabase.sql");
+const TEAMS: &str = concat!(
+    include_str!("import/supabase.sql"),
+    include_str!("import/teams.sql")
+);
 
 /// `{team}`, `{task}`, `{user}`, `{email}` and `{flag}` stand for random values.
 const STATEMENTS: [&str; 34] = [
@@ -64,25 +76,36 @@ impl Source {
         Self { server, client }
     }
 
+    async fn run(&self, sql: &str) {
+        self.client.batch_execute(sql).await.unwrap();
+    }
+
+    /// Returns the directory of the socket, which is also the home and working directory of an import.
+    fn directory(&self) -> PathBuf {
+        self.server.socket_path().parent().unwrap().to_owned()
+    }
+
     async fn command(&self, node: &TestNode, options: &[&str]) -> Command {
-        let directory = self.server.socket_path().parent().unwrap().to_owned();
-        let url = format!("postgres://{ROOT}@/postgres?host={}", directory.display());
-        let mut command = self.command_for(&url);
-        command
-            .args(["--url", &node.url(), "--token", &node.token(ROOT).await])
-            .args(options);
+        let url = format!(
+            "postgres://{ROOT}@/postgres?host={}",
+            self.directory().display()
+        );
+        let mut command = self.command_for(node, &url).await;
+        command.args(options);
         command
     }
 
-    fn command_for(&self, url: &str) -> Command {
+    async fn command_for(&self, node: &TestNode, url: &str) -> Command {
         let binary =
             std::path::Path::new(env!("CARGO_BIN_EXE_kalamdb-server")).with_file_name("kalam");
         let mut command = Command::new(binary);
         command
             .env_clear()
-            .env("HOME", self.server.socket_path().parent().unwrap())
+            .env("HOME", self.directory())
+            .current_dir(self.directory())
             .kill_on_drop(true);
         command.args(["import", url]);
+        command.args(["--url", &node.url(), "--token", &node.token(ROOT).await]);
         command
     }
 
@@ -92,6 +115,13 @@ impl Source {
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert_eq!(output.status.code(), Some(code), "{text}");
         text
+    }
+}
+
+#[track_caller]
+fn assert_reports<'a>(output: &str, parts: impl IntoIterator<Item = &'a str>) {
+    for part in parts {
+        assert!(output.contains(part), "{part}\n{output}");
     }
 }
 
@@ -126,7 +156,7 @@ pub(super) async fn outcome(client: &Client, sql: &str) -> Result<Vec<String>, S
 }
 
 async fn compare_users(nodes: &[TestNode], seed: u64) {
-    let source = Source::start(include_str!("import/teams.sql")).await;
+    let source = Source::start(TEAMS).await;
     let output = source.import(&nodes[0], &[], 0).await;
     assert!(
         output.contains("imported 7 tables, 25 rows with equal checksums, and 6 accounts"),
@@ -198,10 +228,7 @@ async fn users_of_supabase_get_the_same_rows_and_errors_in_a_split_cluster() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn imported_accounts_have_live_queries_and_can_be_purged() {
-    let (source, node) = (
-        Source::start(include_str!("import/teams.sql")).await,
-        TestNode::start().await,
-    );
+    let (source, node) = (Source::start(TEAMS).await, TestNode::start().await);
     source.import(&node, &[], 0).await;
     node.sql_ok(ROOT, "STORAGE FLUSH ALL IN default").await;
     let token = crate::harness::login(node.client(), &node.url(), &user(5), "old5").await;
@@ -292,14 +319,15 @@ async fn a_table_with_missing_rules_stays_closed_and_check_says_so() {
         "not imported: relation public.totals: materialized views",
         "not imported: SELECT privilege on public.secrets: ",
         "not imported: access to public.guarded: the table is closed to users, because the trigger guard",
-        "not imported: access to public.posts: the table is closed to users, because a policy may allow more",
-        "imported 8 tables, 12 rows with equal checksums",
+        "not imported: access to public.posts: the table is closed to users, because it depends on public.bans, and the policy active",
+        "imported 9 tables, 13 rows with equal checksums",
     ] {
         assert!(output.contains(line), "{line}\n{output}");
     }
     node.create_user("alice", "user").await;
     for (table, rows) in [
-        ("plain", 1),
+        ("ordinary", 1),
+        ("plain", 0),
         ("guarded", 0),
         ("bans", 0),
         ("posts", 0),
@@ -312,6 +340,10 @@ async fn a_table_with_missing_rules_stays_closed_and_check_says_so() {
             .await;
         assert_eq!(response["results"][0]["row_count"], rows, "{table}");
     }
+    let script = std::fs::read_to_string(source.directory().join("kalam-import-review.sql"));
+    node.sql_ok(ROOT, &script.unwrap()).await;
+    let opened = node.sql_ok("alice", "SELECT * FROM plain").await;
+    assert_eq!(opened["results"][0]["row_count"], 1);
     let target = super::connect(&node, ROOT).await;
     for sql in [
         r#"SELECT "Id", flag, small, big, single, exact, words, raw, day, clock, stamp, id, doc, feeling, numbers, feelings, span, twice FROM "Every Type" ORDER BY 1"#,
@@ -407,7 +439,7 @@ async fn the_source_can_require_tls_and_a_password() {
     let client = server.connect(ROOT).await;
     let setup = "ALTER ROLE root PASSWORD 'p@ss word'; CREATE TABLE t AS SELECT generate_series(1, 3) AS id";
     client.batch_execute(setup).await.unwrap();
-    let source = Source { server, client };
+    let (source, node) = (Source { server, client }, TestNode::start().await);
     for (parameters, password, expected) in [
         ("", "p@ss word", "1 table, 3 rows"),
         (
@@ -420,9 +452,12 @@ async fn the_source_can_require_tls_and_a_password() {
         ("sslmode=disable", "p@ss word", "no encryption"),
         ("", "wrong", "password authentication failed"),
     ] {
-        let mut command = source.command_for(&format!(
-            "postgres://{ROOT}@{address}/postgres?{parameters}"
-        ));
+        let mut command = source
+            .command_for(
+                &node,
+                &format!("postgres://{ROOT}@{address}/postgres?{parameters}"),
+            )
+            .await;
         let output = command
             .arg("--check")
             .env("PGPASSWORD", password)

@@ -1,4 +1,4 @@
--- Values of every type, and objects that an import must report. Only `plain` can be opened to users.
+-- Values of every type, and objects that an import must report. Only `ordinary` can be opened to users.
 CREATE ROLE app;
 CREATE TYPE mood AS ENUM ('sad', 'it''s fine');
 CREATE DOMAIN code AS varchar(5);
@@ -37,7 +37,8 @@ CREATE TABLE internal AS SELECT 1 AS id;
 ALTER TABLE internal ENABLE ROW LEVEL SECURITY;
 CREATE POLICY everyone ON internal USING (true);
 CREATE POLICY except_app ON internal AS RESTRICTIVE USING (current_user::text <> ALL (ARRAY['app']));
-GRANT ALL ON plain, guarded, bans, posts, internal TO app;
+CREATE TABLE ordinary AS SELECT 1 AS id;
+GRANT ALL ON ordinary, plain, guarded, bans, posts, internal TO app;
 GRANT SELECT (id) ON secrets TO app;
 INSERT INTO plain VALUES (1);
 INSERT INTO guarded VALUES (1);

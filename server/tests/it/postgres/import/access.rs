@@ -1,0 +1,177 @@
+//! After an import, no user can read or write more than on PostgreSQL, and ordinary schemas open without a review.
+
+use kalam_testkit::by_form;
+
+use super::{SUPABASE, Source, assert_reports, outcome, sign_in, user};
+use crate::harness::TestNode;
+use crate::harness::postgres_server::ROOT;
+use crate::postgres::connect;
+use crate::text_generator::SeededRng;
+
+/// Returns the common schema and the cases.
+fn guards() -> (&'static str, Vec<&'static str>) {
+    let (base, cases) = include_str!("guards.sql").split_once("\n\n").unwrap();
+    (base, cases.split("\n\n").collect())
+}
+
+/// Imports all cases, each in its own schemas, and compares what a banned user and another user can do.
+async fn check(cases: &[impl AsRef<str>]) {
+    let names = regex::Regex::new(r"\b(app|hidden)(\b|_)").unwrap();
+    let cases = Vec::from_iter(cases.iter().enumerate().map(|(at, case)| {
+        let sql = format!("{}\n{}\n", guards().0, case.as_ref());
+        names
+            .replace_all(&sql, format!("${{1}}{at}$2"))
+            .into_owned()
+    }));
+    let source = Source::start(&[SUPABASE, &cases.concat()].concat()).await;
+    let node = TestNode::start().await;
+    let exposed = Vec::from_iter((0..cases.len()).map(|at| format!("app{at}"))).join(",");
+    let is_open = |case: &String| !case.contains("\n-- closed") && !case.contains("\n-- random");
+    let code = i32::from(!cases.iter().all(is_open));
+    let output = source
+        .import(&node, &["--exposed-schemas", &exposed], code)
+        .await;
+    for number in 1..=2 {
+        let client = sign_in(&node, &user(number), &format!("old{number}"))
+            .await
+            .unwrap();
+        source.run(&format!("SET ROLE '{}'", user(number))).await;
+        for case in &cases {
+            for sql in case
+                .lines()
+                .filter_map(|line| line.strip_prefix("-- try: "))
+            {
+                let sql = sql
+                    .replace("{n}", &number.to_string())
+                    .replace("{user}", &format!("'{}'", user(number)));
+                let found = outcome(&client, &sql).await;
+                let has_effect = found.as_ref().is_ok_and(|lines| *lines != ["0"]);
+                if sql.contains("hidden") {
+                    assert!(!has_effect, "{sql}\n{case}");
+                } else if has_effect || is_open(case) {
+                    assert_eq!(found, outcome(&source.client, &sql).await, "{sql}\n{case}");
+                }
+            }
+        }
+    }
+    for case in cases.iter().filter(|case| !case.contains("\n-- random")) {
+        assert_reports(
+            &output,
+            case.lines()
+                .filter_map(|line| line.strip_prefix("-- closed: ")),
+        );
+    }
+    if code == 1 {
+        let script = std::fs::read_to_string(source.directory().join("kalam-import-review.sql"));
+        connect(&node, ROOT)
+            .await
+            .batch_execute(&script.unwrap())
+            .await
+            .unwrap();
+    }
+}
+
+/// Returns a ban that is checked through a random chain of views and functions.
+fn random_guard(rng: &mut SeededRng) -> String {
+    let mut sql = rng.pick(&[
+        "",
+        "ALTER TABLE app.bans ENABLE ROW LEVEL SECURITY;",
+        "ALTER TABLE app.bans ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON app.bans USING (who = auth.uid());",
+        "REVOKE ALL ON app.bans FROM authenticated;",
+    ]).to_owned();
+    let (schemas, securities) = (["app", "app", "hidden"], ["INVOKER", "DEFINER"]);
+    let mut list = "app.bans".to_owned();
+    for level in 0..rng.pick(&[0, 0, 1, 2]) {
+        let (name, is_invoker) = (format!("{}.v{level}", rng.pick(&schemas)), rng.one_in(2));
+        sql += &format!(
+            "\nCREATE VIEW {name} WITH (security_invoker = {is_invoker}) AS TABLE {list};\n-- try: SELECT * FROM {name}\n"
+        );
+        match rng.below(8) {
+            0 => sql += &format!("REVOKE ALL ON {name} FROM authenticated;"),
+            1 => sql += &format!("ALTER VIEW {name} OWNER TO anon;"),
+            _ => {}
+        }
+        list = name;
+    }
+    let mut test = format!("EXISTS (SELECT 1 FROM {list} WHERE who = auth.uid())");
+    for level in 0..rng.below(3) {
+        let (name, security) = (
+            format!("{}.f{level}()", rng.pick(&schemas)),
+            rng.pick(&securities),
+        );
+        let body = match rng.below(3) {
+            0 => format!("RETURN {test}"),
+            1 => format!("LANGUAGE plpgsql AS 'BEGIN RETURN {test}; END'"),
+            _ => format!(
+                "LANGUAGE sql SET search_path = hidden, app AS 'SELECT {}'",
+                test.replace("app.", "")
+            ),
+        };
+        sql += &format!(
+            "\nCREATE FUNCTION {name} RETURNS boolean SECURITY {security} {body};\n-- try: SELECT {name}\n"
+        );
+        match rng.below(8) {
+            0 => sql += &format!("REVOKE ALL ON FUNCTION {name} FROM PUBLIC;"),
+            1 => sql += &format!("ALTER FUNCTION {name} OWNER TO authenticated;"),
+            _ => {}
+        }
+        test = name;
+    }
+    let (security, table) = (rng.pick(&securities), rng.pick(&["posts", "posts", "part"]));
+    let guard = match rng.below(4) {
+        0 => format!("CREATE POLICY guard ON app.posts AS RESTRICTIVE USING (NOT {test});"),
+        1 => format!("CREATE VIEW app.guard AS SELECT id FROM app.rooms WHERE NOT {test};\n-- try: SELECT * FROM app.guard ORDER BY id"),
+        2 => format!(
+            "CREATE FUNCTION app.guard(n int) RETURNS int LANGUAGE plpgsql SECURITY {security} AS $$ BEGIN
+               IF {test} THEN RAISE 'no'; END IF; INSERT INTO app.posts VALUES (n, 2, auth.uid(), 'spam'); RETURN n;
+             END $$;\n-- try: SELECT app.guard(2{{n}})"
+        ),
+        _ => format!(
+            "CREATE FUNCTION app.guard() RETURNS trigger LANGUAGE plpgsql SECURITY {security} AS $$ BEGIN
+               IF {test} THEN RAISE 'no'; END IF; IF TG_OP = 'DELETE' THEN RETURN OLD; END IF; RETURN NEW;
+             END $$;
+             CREATE TRIGGER guard BEFORE INSERT OR UPDATE OR DELETE ON app.{table} FOR EACH ROW EXECUTE FUNCTION app.guard();
+             ALTER TABLE app.posts ADD FOREIGN KEY (room) REFERENCES app.rooms ON DELETE CASCADE;"
+        ),
+    };
+    format!("-- random\n{sql}\n{guard}\n")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ordinary_policies_open_without_a_review() {
+    let mut cases = guards().1;
+    cases.retain(|case| case.starts_with("-- open"));
+    check(&[cases.join("\n")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn each_guard_works_or_closes_what_depends_on_it() {
+    check(&guards().1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn random_guards_never_allow_more_than_in_postgres() {
+    for seed in 0..by_form(1, 8, 500) {
+        let mut rng = SeededRng::seeded(seed);
+        let cases = (0..25).map(|_| {
+            let others = guards().1.into_iter().filter(|_| rng.one_in(20));
+            Vec::from_iter(others).join("\n") + "\n" + &random_guard(&mut rng)
+        });
+        check(&Vec::from_iter(cases)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn an_unknown_setting_or_kind_of_object_closes_everything() {
+    for case in [
+        "-- closed: access to app.rooms: the table is closed to users, because the setting pgrst.db_pre_request
+         CREATE ROLE authenticator; ALTER ROLE authenticator SET pgrst.db_pre_request = 'check_request';",
+        "-- closed: access to app.rooms: the table is closed to users, because the operator
+         CREATE OPERATOR app.= (FUNCTION = textne, LEFTARG = text, RIGHTARG = text);",
+    ] {
+        check(&[case]).await;
+    }
+}
