@@ -80,11 +80,11 @@ impl Args {
     }
 }
 
+/// Returns whether the argument is a PostgreSQL URL. Its scheme can name a driver, as in SQLAlchemy's `postgresql+psycopg://`.
 #[must_use]
 pub fn is_url(argument: &OsStr) -> bool {
-    argument
-        .to_str()
-        .is_some_and(|text| text.starts_with("postgres://") || text.starts_with("postgresql://"))
+    let scheme = || argument.to_str()?.split_once("://")?.0.split('+').next();
+    matches!(scheme(), Some("postgres" | "postgresql"))
 }
 
 pub async fn run(args: &Args, connection: &ConnectionArgs) -> Result<ExitCode, Error> {

@@ -32,6 +32,14 @@ const VARIABLES: [(&str, &str); 17] = [
     ("require_auth", "PGREQUIREAUTH"),
     ("service", "PGSERVICE"),
 ];
+/// Parameters that Prisma and Supabase add to a URL, and that do not concern one connection.
+const IGNORED: [&str; 5] = [
+    "schema",
+    "pgbouncer",
+    "connection_limit",
+    "pool_timeout",
+    "supa",
+];
 
 pub(super) type Parameters = BTreeMap<String, String>;
 
@@ -82,9 +90,14 @@ pub(super) fn address(config: &Config) -> (&str, u16) {
 
 /// Returns only the parameters that the URL states. The driver's parser would add the default port.
 fn parse(url: &str) -> Parameters {
-    let (start, query) = split(split(url, "://").1, "?");
-    let (credentials, location) = start.split_once('@').unwrap_or(("", start));
-    let ((user, password), (addresses, database)) = (split(credentials, ":"), split(location, "/"));
+    let rest = split(url, "://").1;
+    // A password can contain an unescaped `/`, `?` or `@`. An `@` after both `/` and `?` belongs to a parameter.
+    let is_in_query = |at: &usize| rest[..*at].contains('/') && rest[..*at].contains('?');
+    let at = rest.find('@').filter(|at| !is_in_query(at)).unwrap_or(0);
+    let length = rest[at..].find(['/', '?']);
+    let (authority, rest) = rest.split_at(length.map_or(rest.len(), |length| at + length));
+    let (credentials, addresses) = authority.rsplit_once('@').unwrap_or(("", authority));
+    let ((user, password), (path, query)) = (split(credentials, ":"), split(rest, "?"));
     let (hosts, ports): (Vec<_>, Vec<_>) = (addresses.split(','))
         .map(|address| {
             let parts = address.rsplit_once(':').filter(|_| !address.ends_with(']'));
@@ -95,9 +108,9 @@ fn parse(url: &str) -> Parameters {
     let (hosts, ports) = (hosts.join(","), ports.join(","));
     let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     (["user", "password", "host", "port", "dbname"].into_iter())
-        .zip([user, password, &hosts, &ports, database])
+        .zip([user, password, &hosts, &ports, split(path, "/").1])
         .chain(query.split('&').map(|pair| split(pair, "=")))
-        .filter(|(_, value)| !value.is_empty())
+        .filter(|(name, value)| !value.is_empty() && !IGNORED.contains(name))
         .map(|(name, value)| (decode(name), decode(value)))
         .collect()
 }

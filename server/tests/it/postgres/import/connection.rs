@@ -1,4 +1,4 @@
-//! The environment variables and files that libpq reads.
+//! The URLs, environment variables and files that libpq reads.
 
 use std::fs::{self, Permissions};
 use std::net::SocketAddr;
@@ -9,9 +9,8 @@ use super::{Source, assert_reports};
 use crate::harness::postgres_server::{PostgresServer, ROOT};
 use crate::harness::{TestNode, eventually};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
-async fn variables_password_files_and_client_certificates_work_as_in_psql() {
+/// Returns a source with TLS and the role `reader`, its address, and the directory of its certificate.
+async fn start_source() -> (Source, SocketAddr, tempfile::TempDir) {
     let address: SocketAddr = kalam_testkit::unused_address().parse().unwrap();
     // This creates a version 1 certificate, which is that of the server, the client and their authority.
     let script = "openssl req -new -newkey rsa:2048 -nodes -keyout key -subj /CN=root -out csr
@@ -24,8 +23,16 @@ async fn variables_password_files_and_client_certificates_work_as_in_psql() {
         .unwrap();
     let mut server = PostgresServer::spawn_with_tls(address, str::from_utf8(&pem.stdout).unwrap());
     let client = server.connect(ROOT).await;
-    let (source, node) = (Source { server, client }, TestNode::start().await);
+    let source = Source { server, client };
     source.run("CREATE ROLE reader LOGIN PASSWORD 'a:b'").await;
+    (source, address, dir)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn variables_password_files_and_client_certificates_work_as_in_psql() {
+    let (source, address, dir) = start_source().await;
+    let node = TestNode::start().await;
     let passwords = format!("other:*:*:*:wrong\n{address}:*:reader:a\\:b\n");
     for (name, mode) in [("passwords", 0o600), ("public", 0o644)] {
         fs::write(dir.path().join(name), &passwords).unwrap();
@@ -89,4 +96,24 @@ async fn variables_password_files_and_client_certificates_work_as_in_psql() {
         str::from_utf8(&output.stderr).unwrap(),
         ["server does not support TLS"],
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_url_can_have_an_unescaped_password_and_the_additions_of_an_orm() {
+    let ((source, address, _), node) = (start_source().await, TestNode::start().await);
+    for (password, url) in [
+        ("a?b=c#", "postgres://reader:a?b=c#@HOST/postgres"),
+        ("a/b@c", "postgresql://reader:a/b@c@HOST?dbname=postgres"),
+        ("a@b", "postgres://HOST/postgres?user=reader&password=a@b"),
+        ("/?", "postgresql+psycopg://reader:%2F%3F@HOST/postgres"),
+        ("a", "postgres://reader:a@HOST/postgres?schema=public"),
+    ] {
+        let change = format!("ALTER ROLE reader PASSWORD '{password}'");
+        source.run(&change).await;
+        let url = url.replace("HOST", &address.to_string());
+        let mut command = source.command_for(&node, &url).await;
+        let output = command.output().await.unwrap();
+        assert!(output.status.success(), "{url}: {output:?}");
+    }
 }
