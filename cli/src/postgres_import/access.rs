@@ -53,12 +53,13 @@ pub(super) async fn grant(
     }
     let mut review = Review::default();
     for subject in subjects.into_iter().filter(|one| one.is_granted) {
-        match (graph.reason_to_close(subject, report), &subject.grant) {
+        let reasons = graph.reasons_to_close(subject, report);
+        match (reasons.first(), &subject.grant) {
             (Some(reason), _) => {
                 let (state, opening) = keep_closed(target.client, plan, subject).await?;
                 let object = format!("access to {}", subject.name);
                 report.lose(&object, format!("{state}, because {reason}"));
-                review.add(&subject.name, &reason, &opening);
+                review.add(&subject.name, &reasons, &opening);
             }
             (None, Some(grant)) => drop(execute(target.client, grant).await?),
             (None, None) => {}
@@ -68,15 +69,19 @@ pub(super) async fn grant(
 }
 
 impl<'a> Graph<'a> {
-    fn reason_to_close(&self, subject: &'a Subject, report: &Report) -> Option<String> {
-        let used = self.reachable(subject, |from| &from.uses);
-        used.into_iter().find_map(|one| {
-            let doubt = report.doubt_about(&one.name).or(one.doubt.as_deref())?;
-            Some(match one.name == subject.name {
-                true => doubt.to_owned(),
-                false => format!("it depends on {}, and {doubt}", one.name),
-            })
-        })
+    /// Returns every reason, the subject's own first, because accepting a harmless reason must not hide a serious one.
+    fn reasons_to_close(&self, subject: &'a Subject, report: &Report) -> Vec<String> {
+        let (mut reasons, mut seen) = (Vec::new(), BTreeSet::new());
+        for one in self.reachable(subject, |from| &from.uses) {
+            let doubts = report.doubts_about(&one.name).iter().chain(&one.doubts);
+            for doubt in doubts.filter(|doubt| seen.insert(*doubt)) {
+                reasons.push(match one.name == subject.name {
+                    true => doubt.clone(),
+                    false => format!("it depends on {}, and {doubt}", one.name),
+                });
+            }
+        }
+        reasons
     }
 
     /// Returns `start` and the subjects that it leads to, the nearest first.
@@ -128,7 +133,7 @@ async fn open_tables(
     report: &mut Report,
 ) -> Result<bool, Error> {
     for table in tables {
-        if graph.reason_to_close(table, report).is_none() {
+        if graph.reasons_to_close(table, report).is_empty() {
             match execute(client, &table_opening(table)).await {
                 Err(error) if is_rejection(&error) => {
                     report.doubt(&table.name, error.to_string());
@@ -142,7 +147,7 @@ async fn open_tables(
 }
 
 fn table_opening(table: &Subject) -> String {
-    format!("DROP POLICY {CLOSING_POLICY} ON {}", table.name)
+    format!("DROP POLICY IF EXISTS {CLOSING_POLICY} ON {}", table.name)
 }
 
 /// Returns the subject's state, and the statement that opens it. Views and the sign-in procedure need no grant, so they are dropped.
@@ -165,8 +170,6 @@ async fn keep_closed(
         .steps
         .iter()
         .filter(|step| step.object == subject.object);
-    Ok((
-        state,
-        steps.filter_map(|step| step.sql.as_deref()).collect(),
-    ))
+    let creation: String = steps.filter_map(|step| step.sql.as_deref()).collect();
+    Ok((state, creation.replacen("CREATE", "CREATE OR REPLACE", 1)))
 }

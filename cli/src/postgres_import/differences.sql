@@ -23,6 +23,10 @@ UNION
 UNION
   SELECT 'large objects', NULL, 'only their ids are copied; move them to a bytea column with lo_get' WHERE EXISTS (SELECT FROM pg_largeobject_metadata)
 UNION
+  SELECT format('trigger %I on %s', tgname, subject), NULL, 'its table belongs to Supabase; define it on a table of your own'
+  FROM pg_trigger JOIN named_objects o ON o.oid = tgrelid AND NOT is_routine
+  WHERE $5 AND nspname IN ('auth', 'storage') AND nspname <> ALL($1) AND subject <> 'auth.users' AND tgfoid IN (SELECT oid FROM own_routines)
+UNION
   SELECT object, NULL, loss FROM (VALUES
     ('storage.objects', 'files of Supabase Storage', 'upload them to a FILE column, and write policies for its table'),
     ('cron.job', 'jobs of pg_cron', 'recreate them with CREATE SCHEDULE')

@@ -8,13 +8,13 @@
       WHEN prosecdef AND NOT (rolsuper OR rolbypassrls) AND EXISTS (
         SELECT FROM tables WHERE NOT pg_has_role(proowner, relowner, 'USAGE') OR relrowsecurity AND relforcerowsecurity)
         THEN 'its owner has limited access, but a definer would have full access; review the body, and create it yourself'
-      WHEN name || '()' IN (SELECT subject FROM code WHERE source ~* '\m(current_user|session_user|current_role)\M')
+      WHEN name || '()' IN (SELECT subject FROM code WHERE bare ~* '\m(current_user|session_user|current_role)\M')
         THEN 'it tests the current role, which is an account here; use auth.uid() or auth.role()'
       ELSE (
         SELECT format('it uses %s.%s, which is not imported; move that data to your own schema', used[1], used[2])
-        FROM regexp_matches(prosrc, '\m(\w+)"?\."?(\w+)(?:\(\)\s*->>\s*''(\w+)'')?', 'g') used JOIN pg_namespace n ON n.nspname = used[1]
-        WHERE n.oid NOT IN (SELECT oid FROM schemas) AND used[1] NOT IN ('pg_catalog', 'extensions')
-          AND NOT (used[1] = 'auth' AND (used[2] IN ('uid', 'email', 'role') OR coalesce(used[3], '') IN ('sub', 'email', 'role')))
+        FROM code, regexp_matches(bare, '\m(\w+)[" ]*\.[" ]*(\w+)', 'g') used JOIN pg_namespace n ON n.nspname = used[1]
+        WHERE routine = p.oid AND n.oid NOT IN (SELECT oid FROM schemas) AND used[1] NOT IN ('pg_catalog', 'extensions')
+          AND NOT (used[1] = 'auth' AND used[2] IN ('uid', 'email', 'role'))
         LIMIT 1)
     END AS loss
   FROM own_routines p JOIN pg_roles owner ON owner.oid = proowner

@@ -38,8 +38,8 @@ pub(super) struct Subject {
     pub is_granted: bool,
     /// The statement that opens a routine.
     pub grant: Option<String>,
-    /// A reason why it may allow more than in the source, even if all its steps succeed.
-    pub doubt: Option<String>,
+    /// The reasons why it may allow more than in the source, even if all its steps succeed.
+    pub doubts: Vec<String>,
     /// The subjects that its code names, or that its changes cascade to.
     pub uses: Vec<String>,
     /// Those of `uses` that it accesses with the caller's permissions.

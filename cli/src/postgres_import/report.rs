@@ -24,8 +24,8 @@ pub(super) struct Report {
     losses: BTreeMap<String, String>,
     loss_count: u64,
     differences: Vec<(String, String)>,
-    /// The first reason for each subject why it may allow more than in the source.
-    doubts: BTreeMap<String, String>,
+    /// The reasons for each subject why it may allow more than in the source.
+    doubts: BTreeMap<String, Vec<String>>,
     pub review_file: Option<PathBuf>,
 }
 
@@ -81,11 +81,12 @@ impl Report {
     }
 
     pub fn doubt(&mut self, subject: &str, reason: String) {
-        self.doubts.entry(subject.to_owned()).or_insert(reason);
+        let reasons = self.doubts.entry(subject.to_owned()).or_default();
+        reasons.push(reason);
     }
 
-    pub fn doubt_about(&self, subject: &str) -> Option<&str> {
-        self.doubts.get(subject).map(String::as_str)
+    pub fn doubts_about(&self, subject: &str) -> &[String] {
+        self.doubts.get(subject).map_or(&[], Vec::as_slice)
     }
 
     pub fn is_lost(&self, object: &str) -> bool {

@@ -18,10 +18,13 @@ pub(super) struct Review {
 }
 
 impl Review {
-    pub fn add(&mut self, subject: &str, reason: &str, opening: &str) {
-        // A line break in a name would end the comment.
-        let comment = format!("{subject}: {reason}").replace(char::is_control, " ");
-        self.script += &format!("\n-- {comment}\n{opening};\n");
+    pub fn add(&mut self, subject: &str, reasons: &[String], opening: &str) {
+        for reason in reasons {
+            // A line break in a name would end the comment.
+            let comment = format!("{subject}: {reason}").replace(char::is_control, " ");
+            self.script += &format!("\n-- {comment}");
+        }
+        self.script += &format!("\n{opening};\n");
     }
 
     /// Writes the script to a new file in the current directory, because an earlier file may have been edited.

@@ -42,7 +42,7 @@ UNION ALL
 UNION ALL
   SELECT format('the security labels of %s are not imported', provider) FROM pg_seclabel WHERE objoid IN (SELECT oid FROM relations)
 ), doubts (subject, doubt) AS (
-  SELECT name, doubt FROM subjects, (SELECT min(doubt) AS doubt FROM database_doubts) first
+  SELECT name, doubt FROM subjects, database_doubts
 UNION ALL
   SELECT t.name, format('the %s is not imported', pg_describe_object(classid, objid, 0))
   FROM pg_depend JOIN tables t ON refclassid = 'pg_class'::regclass AND refobjid = t.oid
@@ -111,10 +111,10 @@ UNION ALL
   FROM cascades JOIN triggers ON tgrelid = conrelid
   WHERE tgtype & 24 <> 0 AND tgfoid IN (SELECT routine FROM mentions WHERE definer IS NULL)
 )
-SELECT json_build_object('name', name, 'object', object, 'kind', kind, 'is_granted', is_granted, 'grant', opening, 'doubt', doubt,
+SELECT json_build_object('name', name, 'object', object, 'kind', kind, 'is_granted', is_granted, 'grant', opening, 'doubts', coalesce(reasons, '{}'),
   'reads', coalesce(reads, '{}'), 'uses', coalesce(uses, '{}'),
   'policies', ARRAY(SELECT polname FROM policies WHERE table_name = name))::text
-FROM subjects LEFT JOIN (SELECT subject, min(doubt) FROM doubts GROUP BY 1) d (name, doubt) USING (name)
+FROM subjects LEFT JOIN (SELECT subject, array_remove(array_agg(DISTINCT doubt), NULL) FROM doubts GROUP BY 1) d (name, reasons) USING (name)
 LEFT JOIN (
   SELECT subject, array_agg(DISTINCT used) FILTER (WHERE is_read), array_agg(DISTINCT used)
   FROM (SELECT subject, used, definer IS NULL AS is_read FROM mentions UNION ALL SELECT parent, child, false FROM cascades) edges GROUP BY 1

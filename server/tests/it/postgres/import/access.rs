@@ -63,11 +63,19 @@ async fn check(cases: &[impl AsRef<str>]) {
     }
     if code == 1 {
         let script = std::fs::read_to_string(source.directory().join("kalam-import-review.sql"));
-        connect(&node, ROOT)
-            .await
-            .batch_execute(&script.unwrap())
-            .await
-            .unwrap();
+        let (script, root) = (script.unwrap(), connect(&node, ROOT).await);
+        let lines = cases
+            .iter()
+            .filter(|case| !case.contains("\n-- random"))
+            .flat_map(|case| case.lines());
+        assert_reports(
+            &script,
+            lines.filter_map(|line| line.strip_prefix("-- review: ")),
+        );
+        // An administrator repeats the script after correcting a statement.
+        for _ in 0..2 {
+            root.batch_execute(&script).await.unwrap();
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 -- The schema with which each case starts. `app` stands for the case's exposed schema, and `hidden` for one that is not exposed.
 -- A case begins with `-- open`, or with `-- closed:` and a part of the report. Users run the statements after `-- try:`.
+-- A part of the review script follows `-- review:`.
 CREATE SCHEMA app;
 CREATE SCHEMA hidden;
 GRANT USAGE ON SCHEMA app, hidden TO authenticated;
@@ -130,3 +131,27 @@ CREATE FUNCTION app.count_bans(OUT total bigint) LANGUAGE plpgsql AS $$ BEGIN EX
 CREATE TABLE app.names (name extensions.citext PRIMARY KEY);
 INSERT INTO app.names VALUES ('admin');
 -- try: INSERT INTO app.names VALUES ('Admin')
+
+-- closed: access to app.drafts
+-- review: app.drafts: the rule first on app.drafts is not imported
+-- review: app.drafts: the policy second on app.drafts is not imported
+-- review: app.drafts: the column app.drafts.host is in a key
+-- review: app.drafts: the policy second on app.drafts uses pg_catalog.current_setting()
+CREATE TABLE app.drafts (host inet PRIMARY KEY);
+ALTER TABLE app.drafts ENABLE ROW LEVEL SECURITY;
+CREATE RULE first AS ON DELETE TO app.drafts DO ALSO NOTHING;
+CREATE POLICY second ON app.drafts AS RESTRICTIVE USING (current_setting('my.flag', true) = 'on');
+
+-- open
+CREATE FUNCTION app.link() RETURNS text LANGUAGE sql AS $$
+  SELECT 'https://auth.example.com/' -- Neither auth.users nor current_user is read.
+$$;
+-- try: SELECT app.link()
+
+-- closed: function app.count_users: it uses auth.users
+CREATE FUNCTION app.count_users() RETURNS bigint LANGUAGE sql SECURITY DEFINER AS 'SELECT count(*) FROM "auth"."users"';
+
+-- closed: not imported: trigger uploaded on storage.app_objects
+CREATE SCHEMA IF NOT EXISTS storage;
+CREATE TABLE storage.app_objects (name text);
+CREATE TRIGGER uploaded AFTER INSERT ON storage.app_objects FOR EACH ROW EXECUTE FUNCTION app.reject();
