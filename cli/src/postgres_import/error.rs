@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use tokio_postgres::error::SqlState;
+
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     #[error("PostgreSQL: {}", describe(.0))]
@@ -42,6 +44,9 @@ pub enum ImportError {
 impl ImportError {
     pub fn hint(&self) -> Option<String> {
         let hint = match self {
+            Self::Source(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
+                "connect as a role that can read all tables and has BYPASSRLS"
+            }
             Self::TableExists { .. } => "drop it, or skip it with --exclude",
             Self::OtherImport { .. } => {
                 "repeat that command, or give it up with DROP NAMESPACE kalam_import CASCADE"

@@ -67,6 +67,7 @@ UNION ALL
       WHEN relkind = 'm' THEN 'materialized views are not supported; use a view, or a table that a schedule fills'
       WHEN relkind = 'f' THEN 'foreign tables are not supported; copy its rows to an ordinary table first'
       WHEN relkind = 'S' AND oid NOT IN (SELECT counter FROM columns WHERE counter IS NOT NULL)
+        AND oid NOT IN (SELECT objid FROM pg_depend WHERE classid = 'pg_class'::regclass AND refobjsubid > 0 AND refobjid NOT IN (SELECT oid FROM tables))
         THEN 'a sequence must be the counter of one column; use a serial column'
     END
   FROM relations

@@ -135,3 +135,15 @@ async fn the_report_lists_what_differs_or_stays_behind() {
         ["table public.t already exists"],
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn an_unreadable_table_has_a_hint_and_can_be_excluded_with_its_sequence() {
+    let schema = "CREATE TABLE t (id serial); CREATE ROLE reader";
+    let (source, node) = (Source::start(schema).await, TestNode::start().await);
+    let mut command = source.command(&node, &[]).await;
+    let output = command.env("PGOPTIONS", "-c role=reader").output().await;
+    let errors = String::from_utf8(output.unwrap().stderr).unwrap();
+    assert_reports(&errors, ["hint: connect as a role that can read all"]);
+    source.import(&node, &["--exclude", "public.t"], 0).await;
+}
