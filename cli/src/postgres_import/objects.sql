@@ -115,7 +115,7 @@ UNION ALL
     CASE WHEN loss IS NULL THEN regexp_replace(regexp_replace(pg_get_functiondef(oid), '^CREATE OR REPLACE', 'CREATE'),
       '\n(?: SET search_path TO [^\n]*\n)?(AS \$|RETURN )', concat(E'\n', ' SET search_path TO ' || quote_literal(home) || E'\n', '\1')) END,
     CASE WHEN loss IS NULL AND prosrc ~* '\mfloat\M' THEN 'FLOAT has 32 bits in its body; write DOUBLE PRECISION' END, loss
-  FROM routines LEFT JOIN homes ON routine = oid
+  FROM routines LEFT JOIN homes ON routine = oid AND (has_path OR home <> nspname)
 UNION ALL
   SELECT 'code', 1, 'view ' || name, ARRAY[name], format('CREATE VIEW %s AS %s', name, rtrim(pg_get_viewdef(oid), ';')), NULL, NULL
   FROM relations WHERE relkind = 'v'

@@ -98,7 +98,8 @@ impl Source {
             .unwrap();
         assert!(
             output.status.success(),
-            "{script}\n{}",
+            "{script}\n{}{}",
+            String::from_utf8_lossy(&output.stdout),
             String::from_utf8_lossy(&output.stderr)
         );
         String::from_utf8(output.stdout).unwrap()

@@ -5,7 +5,7 @@ CREATE ROLE "bbbbbbbb-0000-4000-8000-000000000002" IN ROLE authenticated;
 CREATE SCHEMA auth;
 CREATE SCHEMA extensions;
 CREATE FUNCTION auth.uid() RETURNS uuid LANGUAGE sql AS 'SELECT current_user::text::uuid';
-CREATE FUNCTION extensions.uuid_generate_v4() RETURNS uuid LANGUAGE sql AS 'SELECT gen_random_uuid()';
+CREATE EXTENSION "uuid-ossp" SCHEMA extensions;
 CREATE TABLE auth.users (id uuid PRIMARY KEY, email text);
 
 CREATE TABLE profiles (id uuid PRIMARY KEY REFERENCES auth.users ON DELETE CASCADE, name text);
