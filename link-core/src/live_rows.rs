@@ -237,6 +237,10 @@ impl LiveRows {
         self.log.since(version)
     }
 
+    pub(crate) fn discard_changes(&mut self) {
+        self.log.clear();
+    }
+
     /// Returns the time at which the next row expires. Call [`expire`](Self::expire) then, unless a session owns these
     /// rows and does so itself.
     #[must_use]

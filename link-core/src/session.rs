@@ -247,6 +247,13 @@ impl Session {
         self.subscriptions.get(id)?.rows()
     }
 
+    /// Frees the old row versions that [`LiveRows::changes_since`] returns. Call it when all readers are up to date.
+    pub fn discard_changes(&mut self, id: &SubscriptionId) {
+        if let Some(subscription) = self.subscriptions.get_mut(id) {
+            subscription.discard_changes();
+        }
+    }
+
     /// Returns the sequence number from which a new subscription to the same query can resume.
     ///
     /// Everything up to this point has been received, which is not always true of the highest sequence number seen.

@@ -127,6 +127,12 @@ impl Subscription {
         self.rows.as_ref().map(|kept| &kept.rows)
     }
 
+    pub(crate) fn discard_changes(&mut self) {
+        if let Some(kept) = &mut self.rows {
+            kept.rows.discard_changes();
+        }
+    }
+
     /// Returns the sequence number up to which everything was received, or `None` if the subscription cannot be
     /// resumed.
     pub(crate) fn resume_point(&self) -> Option<SeqId> {

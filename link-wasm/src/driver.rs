@@ -403,6 +403,7 @@ impl Link {
         if let (Some(rows), Some((_, positions))) = (self.session.rows(id), positions) {
             self.host.event(&events::of_rows(id, rows, positions));
         }
+        self.session.discard_changes(id);
     }
 }
 

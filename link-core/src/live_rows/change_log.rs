@@ -66,6 +66,10 @@ impl ChangeLog {
     /// Invalidates all earlier versions, which forces readers to read all rows again.
     pub(super) fn reset(&mut self) {
         self.version += 1;
+        self.clear();
+    }
+
+    pub(super) fn clear(&mut self) {
         self.changes.clear();
         self.replaced_bytes = 0;
     }

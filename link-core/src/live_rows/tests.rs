@@ -198,6 +198,22 @@ fn a_new_layout_makes_readers_reload() {
 }
 
 #[test]
+fn discarding_changes_frees_old_versions_and_keeps_a_current_reader() {
+    let mut table = Table::new(&json!({}));
+    table.load(&[]);
+    table.put(&row(1, "a", 1));
+    let old = Arc::downgrade(table.rows.rows().next().unwrap().1);
+    table.put(&row(1, "ab", 2));
+    let version = table.rows.version();
+    assert!(old.upgrade().is_some());
+    table.rows.discard_changes();
+    assert!(old.upgrade().is_none());
+    assert!(table.rows.changes_since(version - 1).is_none());
+    table.put(&row(1, "abc", 3));
+    assert_eq!(table.rows.changes_since(version).unwrap().count(), 1);
+}
+
+#[test]
 fn a_reader_that_is_too_far_behind_reloads() {
     let mut table = Table::new(&json!({}));
     table.load(&[]);

@@ -172,7 +172,7 @@ impl Link {
         match offline.poll(&mut self.session, now) {
             Some(OfflineOutput::Rows(id)) => {
                 self.host
-                    .event(&encode_rows(offline, &self.session, &id, maps))
+                    .event(&encode_rows(offline, &mut self.session, &id, maps))
             }
             Some(output) => self.host.event(&encode(&output)),
             None if self.session.has_outputs() => {}
@@ -209,10 +209,11 @@ fn now(host: &Host) -> Now {
 
 fn encode_rows(
     offline: &mut Offline,
-    session: &Session,
+    session: &mut Session,
     id: &SubscriptionId,
     maps: &OfflineHost,
 ) -> String {
+    session.discard_changes(id);
     let mut columns = String::new();
     let mut map = |row: &str| {
         if columns.is_empty() {
