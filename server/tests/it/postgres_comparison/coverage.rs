@@ -32,7 +32,7 @@ async fn every_function_and_operator_is_generated_or_listed() {
         .find_iter(&templates)
         .map(|call| call.as_str().trim_end_matches('(').to_owned());
     let called: BTreeSet<String> = calls.collect();
-    let exposed = kalam_dialect::function_names();
+    let exposed = kalam_planner_rules::function_names();
     let absent = words(&listed.functions_absent_from_postgres);
     let skipped = &absent | &words(&listed.functions_of_newer_postgres);
     let functions = column(&mut postgres, "SELECT proname FROM pg_proc").await;

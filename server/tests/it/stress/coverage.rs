@@ -43,7 +43,7 @@ pub fn kinds_of(sql: &str) -> Vec<String> {
 }
 
 pub fn check(executed: &BTreeSet<String>) {
-    let source = include_str!("../../../crates/sql/src/statement.rs");
+    let source = include_str!("../../../crates/sql/sql/src/statement.rs");
     let lines = source
         .lines()
         .skip_while(|line| *line != "pub enum Statement {");

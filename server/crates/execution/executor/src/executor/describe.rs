@@ -1,0 +1,171 @@
+//! Answers the questions that a PostgreSQL connection asks about statements, roles and the schema.
+
+use std::sync::Arc;
+
+use kalam_engine::Table;
+use kalam_engine::cluster::BoxFuture;
+use kalam_link_core::http::SqlRequest;
+use kalam_model::{Caller, DataType, Field, Namespace, NamespaceDef, ViewDef};
+use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
+use kalam_query_runtime::Error;
+use kalam_query_runtime::names::visibility;
+use kalam_sql::ParameterType;
+use kalam_sql::statement::ResultColumns;
+use serde_json::Value as Json;
+
+use super::{Executor, dispatch};
+use crate::statements::ddl::namespaces;
+use crate::statements::describe::{self, ParameterTypes};
+use crate::statements::users;
+
+/// The objects that a caller may see. They depend only on the caller's role.
+pub struct VisibleSchema {
+    pub namespaces: Vec<NamespaceDef>,
+    pub tables: Vec<Arc<Table>>,
+    pub views: Vec<(Arc<ViewDef>, Vec<Field>)>,
+}
+
+impl Executor {
+    /// Checks the syntax of one query or write, and infers the types of its `count` parameters.
+    pub fn parameter_types<'a>(
+        &'a self,
+        caller: &'a Caller,
+        mut request: SqlRequest,
+        count: usize,
+    ) -> BoxFuture<'a, Result<Vec<Option<ParameterType>>, Error>> {
+        // Each parameter of `= ANY($n)` is then expanded to an additional parameter with the type of its elements.
+        request.params = Some(vec![Json::from([Json::Null]); count]);
+        Box::pin(async move {
+            let memory = self.admit(caller, &request).await?;
+            let meta = RequestMeta {
+                memory: memory.as_ref(),
+                ..RequestMeta::default()
+            };
+            let (request, expanded) = self.normalize(&request)?;
+            let (script, env) = self.open(caller, &request, meta)?;
+            let mut types = ParameterTypes(vec![None; env.params.len()]);
+            if let Some(prepared) = script.statements.first().filter(|_| count > 0) {
+                let described = describe::parameters(&env, &prepared.parsed.statement, &mut types);
+                described.await.inspect_err(|error| {
+                    self.log_failure(
+                        (caller, None),
+                        (&request, &script.statements),
+                        &error.to_server_error(),
+                    );
+                })?;
+            }
+            if let Some(expanded) = expanded {
+                for (number, element) in (count + 1..).zip(types.0.split_off(count)) {
+                    let element = match element {
+                        Some(ParameterType::Scalar(element)) => element,
+                        Some(ParameterType::Jsonb) => DataType::Json,
+                        _ => DataType::Text,
+                    };
+                    types.0[expanded.original_number(number) - 1] =
+                        Some(ParameterType::Array(element));
+                }
+            }
+            Ok(types.0)
+        })
+    }
+
+    /// Returns the result columns of one statement, which has no effect.
+    pub fn result_columns<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: &'a SqlRequest,
+    ) -> BoxFuture<'a, Result<Vec<Field>, Error>> {
+        Box::pin(async move {
+            let memory = self.admit(caller, request).await?;
+            let meta = RequestMeta {
+                memory: memory.as_ref(),
+                ..RequestMeta::default()
+            };
+            let (request, _) = self.normalize(request)?;
+            let (script, env) = self.open(caller, &request, meta)?;
+            let prepared = script.statements.first().ok_or(kalam_sql::Error::Empty)?;
+            let statement = prepared.parsed.statement.without_execute_as();
+            if statement.properties().columns == ResultColumns::Listing {
+                return Ok(dispatch::run_utility_boxed(&env, statement)
+                    .await?
+                    .schema
+                    .to_vec());
+            }
+            describe::columns(&env, statement)
+                .await
+                .inspect_err(|error| {
+                    self.log_failure(
+                        (caller, None),
+                        (&request, &script.statements),
+                        &error.to_server_error(),
+                    );
+                })
+        })
+    }
+
+    /// Checks that the caller may impersonate `user`. A denial is audited, and so is the access to `tables`, if any.
+    pub fn impersonate<'a>(
+        &'a self,
+        caller: &'a Caller,
+        user: &'a str,
+        tables: &'a [String],
+        meta: RequestMeta<'a>,
+    ) -> BoxFuture<'a, Result<Caller, Error>> {
+        Box::pin(async move {
+            let env = StatementEnv::new(&self.state, caller, Namespace::default_namespace(), meta);
+            let (impersonated, audit) = users::impersonate_for_tables(&env, user, tables).await?;
+            if !tables.is_empty() {
+                audit.write(&self.state).await?;
+            }
+            Ok(impersonated)
+        })
+    }
+
+    /// Returns the namespace that USE would select.
+    pub fn find_namespace(&self, caller: &Caller, name: &str) -> Result<Namespace, Error> {
+        let catalog = self.state.engine.catalog();
+        namespaces::visible(&catalog, caller, catalog.public_schema().resolve(name))
+    }
+
+    pub fn visible_schema<'a>(
+        &'a self,
+        caller: &'a Caller,
+    ) -> BoxFuture<'a, Result<VisibleSchema, Error>> {
+        Box::pin(async move {
+            let context = StatementEnv::new(
+                &self.state,
+                caller,
+                Namespace::default_namespace(),
+                RequestMeta::default(),
+            )
+            .context();
+            let catalog = &context.read_view.catalog;
+            let mut views = Vec::from_iter(
+                catalog
+                    .views()
+                    .filter(|view| visibility::sees_view(catalog, caller, view))
+                    .map(|view| (Arc::clone(view), Vec::new())),
+            );
+            for (view, fields) in &mut views {
+                *fields = self
+                    .state
+                    .runner
+                    .view_fields(caller, Arc::clone(view), &context)
+                    .await?;
+            }
+            Ok(VisibleSchema {
+                namespaces: catalog
+                    .namespaces()
+                    .filter(|def| namespaces::visible(catalog, caller, def.name.as_str()).is_ok())
+                    .map(|def| NamespaceDef::clone(def))
+                    .collect(),
+                tables: catalog
+                    .tables()
+                    .filter(|table| caller.can_see(&table.def))
+                    .cloned()
+                    .collect(),
+                views,
+            })
+        })
+    }
+}

@@ -1,0 +1,211 @@
+//! A transaction that spans requests: it journals its statements, so that it can be replayed after a conflict.
+
+use std::collections::BTreeMap;
+
+use kalam_engine::DrawnIds;
+use kalam_link_core::{ErrorCode, Role, UserId};
+use kalam_query::prepared::statement_cache::{Prepared, StatementCache};
+use kalam_query::request::journal::{Journal, StatementOutcome};
+use kalam_query::request::row_locks::{LockWait, RowLocks};
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query_runtime::Error;
+use kalam_query_runtime::error::transaction::TransactionError;
+use kalam_query_runtime::output::result::StatementResult;
+use kalam_sql::parse::transaction::{TransactionControl, TransactionModes};
+use kalam_sql::statement::Statement;
+
+use super::open_transactions::Registration;
+use crate::statements::commit::{self, CommitUnit};
+use crate::statements::dml::Step;
+use crate::statements::transaction::{Transaction, check_kind, replay, schema_changes};
+use crate::statements::{read_barrier, users};
+
+/// The number of times that a statement runs again after taking locks. Each run can find other keys.
+const RERUNS_MAX: usize = 32;
+
+/// The snapshot, writes and journal of a session's transaction. Dropping it is the rollback.
+pub(super) struct InteractiveTransaction {
+    transaction: Transaction,
+    journal: Journal,
+    /// The users that statements have impersonated, each with the role that the account had first.
+    impersonated: BTreeMap<UserId, Role>,
+    registration: Registration,
+    locks: Option<RowLocks>,
+    /// The number of locks at each savepoint.
+    savepoint_locks: Vec<usize>,
+}
+
+impl InteractiveTransaction {
+    pub fn new(modes: TransactionModes, registration: Registration) -> Self {
+        Self {
+            transaction: Transaction::interactive(modes),
+            journal: Journal::new(modes),
+            impersonated: BTreeMap::new(),
+            registration,
+            locks: None,
+            savepoint_locks: Vec::new(),
+        }
+    }
+
+    pub fn has_savepoints(&self) -> bool {
+        self.transaction.has_savepoints()
+    }
+
+    /// Counts the transaction's current size towards the memory limits.
+    pub fn reserve_memory(&mut self) -> Result<(), TransactionError> {
+        let bytes = self.transaction.memory_bytes() + self.journal.memory_bytes();
+        let locks = self.locks.as_ref().map_or(0, RowLocks::memory_bytes);
+        self.registration.resize(bytes + locks)
+    }
+
+    /// Runs a statement other than COMMIT and ROLLBACK, and journals it.
+    pub async fn run(
+        &mut self,
+        env: &StatementEnv<'_>,
+        prepared: &Prepared,
+        cache: &StatementCache,
+    ) -> Result<StatementResult, Error> {
+        let statement = &prepared.parsed.statement;
+        check_kind(statement)?;
+        let is_control = matches!(statement, Statement::TransactionControl(_));
+        let impersonated = match statement {
+            Statement::ExecuteAs { .. } => {
+                Box::pin(users::unwrap_execute_as(env, statement)).await?.0
+            }
+            _ => None,
+        };
+        if let Some(caller) = &impersonated {
+            let user = caller.user.clone();
+            self.impersonated.entry(user).or_insert(caller.role);
+        }
+        let ids = env.state.ids.recording(DrawnIds::default());
+        let env = StatementEnv {
+            caller: impersonated.as_ref().unwrap_or(env.caller),
+            ids: &ids,
+            ..env.clone()
+        };
+        if !is_control {
+            self.refresh_view(&env, cache).await?;
+        }
+        let step = Step::new(env.clone(), prepared);
+        // A query plan contains timings, and nothing depends on it.
+        let is_explain = matches!(step.statement, Statement::Explain { .. });
+        let result = self.run_with_locks(&env, step, cache).await;
+        if let (Statement::TransactionControl(control), Ok(_)) = (statement, &result) {
+            self.follow_savepoints(control);
+        }
+        let is_journaled = if is_control {
+            result.is_ok()
+        } else {
+            self.transaction.kept_catalog().is_some() && !is_explain
+        };
+        if is_journaled && let Some(outcome) = StatementOutcome::of(&result) {
+            let parameters = prepared.parsed.parameters;
+            self.journal.record(&env, parameters, outcome);
+        }
+        result
+    }
+
+    /// Commits the writes. A transaction without writes proposes nothing, and therefore never conflicts.
+    pub async fn commit(
+        mut self,
+        env: &StatementEnv<'_>,
+        cache: &StatementCache,
+    ) -> Result<(), Error> {
+        let mut committed = Ok(());
+        if self.transaction.has_writes() {
+            self.check_accounts(env)?;
+            let first = Box::new(self.transaction.into_attempt(env, Vec::new())?);
+            if let Some(locks) = &mut self.locks {
+                let keys = first.write_set.keys_for_commit(env);
+                locks
+                    .acquire(keys, env.meta.lock_wait, env.deadline)
+                    .await?;
+            }
+            let journal = &self.journal;
+            let unit = CommitUnit::Session { journal, cache };
+            committed = commit::run(env, unit, None, Some(first)).await.map(drop);
+        }
+        env.state.transactions.count_commit(committed)
+    }
+
+    /// Runs a statement, and then locks the keys that it has found. If their previous owner may have committed after the
+    /// snapshot, READ COMMITTED moves to a new snapshot through a replay, and runs the statement again.
+    #[inline]
+    async fn run_with_locks<'a>(
+        &mut self,
+        env: &StatementEnv<'a>,
+        mut step: Step<'a>,
+        cache: &StatementCache,
+    ) -> Result<StatementResult, Error> {
+        let (prepared, wait, mut reruns) = (step.prepared, env.meta.lock_wait, 0);
+        loop {
+            self.transaction.lock_keys = (wait != LockWait::Never).then(Vec::new);
+            let result = replay::run_interactive(&mut self.transaction, step).await?;
+            let Some(keys) = self.transaction.lock_keys.take() else {
+                return Ok(result);
+            };
+            let new_locks = || RowLocks::new(&env.state.row_locks);
+            let locks = self.locks.get_or_insert_with(new_locks);
+            let released_at = locks.acquire(keys, wait, env.deadline).await?;
+            let is_stale = released_at.is_some_and(|time| self.transaction.may_miss_commit(time));
+            if !is_stale || reruns == RERUNS_MAX {
+                return Ok(result);
+            }
+            Box::pin(read_barrier::after_wait(env)).await?;
+            self.transaction = match Box::pin(replay::replay(env, &self.journal, cache)).await {
+                // The client has seen results of the old snapshot, so the transaction keeps it, and COMMIT decides.
+                Err(error) if error.code() == ErrorCode::Conflict => return Ok(result),
+                replayed => replayed?,
+            };
+            env.ids.rewind();
+            (step, reruns) = (Step::new(env.clone(), prepared), reruns + 1);
+        }
+    }
+
+    /// Notes the locks of a new savepoint. ROLLBACK TO releases the later ones.
+    fn follow_savepoints(&mut self, control: &TransactionControl) {
+        let Some(locks) = &mut self.locks else { return };
+        let counts = &mut self.savepoint_locks;
+        counts.resize(self.transaction.savepoint_count(), locks.count());
+        if let (TransactionControl::RollbackTo(_), Some(count)) = (control, counts.last()) {
+            locks.truncate(*count);
+        }
+    }
+
+    /// Makes sure that the next statement reads a view that it may use. A new snapshot must include every acknowledged
+    /// write (I19). A kept snapshot is replaced, through a replay, if DDL has changed a table of the statement.
+    async fn refresh_view(
+        &mut self,
+        env: &StatementEnv<'_>,
+        cache: &StatementCache,
+    ) -> Result<(), Error> {
+        let Some(kept) = self.transaction.kept_catalog() else {
+            return read_barrier::before_snapshot(env).await;
+        };
+        if schema_changes::affect(kept, &env.state.engine.catalog(), env) {
+            env.state.transactions.count_replay();
+            self.transaction = Box::pin(replay::replay(env, &self.journal, cache)).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails if an account has been dropped or changed since a statement ran as that user. `apply` knows no accounts,
+    /// so a late commit could otherwise store rows for a user whose data has been erased.
+    fn check_accounts(&self, env: &StatementEnv<'_>) -> Result<(), Error> {
+        let (users, caller) = (env.state.engine.users(), env.caller);
+        let changed = |user: &UserId| TransactionError::AccountChanged {
+            user: user.to_string(),
+        };
+        if users.active(&caller.user)?.is_none() && users.get(&caller.user)?.is_some() {
+            return Err(changed(&caller.user).into());
+        }
+        for (user, role) in &self.impersonated {
+            let account = users.active(user)?;
+            if !account.is_some_and(|one| one.role == *role && caller.may_impersonate(&one)) {
+                return Err(changed(user).into());
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,293 @@
+//! Runs the jobs of EXECUTE FOR ALL USERS on a single node or a cluster's leader, one job at a time and oldest first.
+//!
+//! The runner keeps no state of its own, so it can be stopped at any moment. `apply` ignores a write for a user that the
+//! job has already changed, so a page of accounts can be repeated after any error, even while a former leader still runs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use kalam_engine::cluster::UserRows;
+use kalam_engine::{ReadView, Table};
+use kalam_model::{
+    AllUsersCommand, AllUsersJob, Caller, ErrorCode, JobError, Timestamp, UserId, UserRecord,
+};
+use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::request::long_polls;
+use kalam_query::request::statement_env::{ExecutorState, RequestMeta, StatementEnv};
+use kalam_query_runtime::Error;
+use kalam_sql::statement::Statement;
+use kalam_store::all_users_jobs::{self, JOBS, STATEMENTS};
+
+use super::propose;
+use super::stored_statement::StoredStatement;
+use crate::statements::commit::{self, CommitUnit};
+use crate::statements::dml::Step;
+
+/// The number of accounts between two updates of a job's position.
+const PAGE_ACCOUNTS: usize = 256;
+
+/// The number of users whose statements run concurrently, so that they share fsyncs.
+const CONCURRENT_USERS: usize = 32;
+
+/// The pause after an error that concerns the whole server.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Runs jobs until the future is dropped. It uses no CPU while there are none.
+pub(crate) async fn run(state: Arc<ExecutorState>) {
+    let mut changes = state.engine.watch_all_users_jobs();
+    loop {
+        changes.mark_unchanged();
+        match Box::pin(run_queued(&state)).await {
+            Ok(()) => changes
+                .changed()
+                .await
+                .expect("the engine has the sender, and `state` has the engine"),
+            Err(error) => {
+                let code = error.code();
+                tracing::warn!(%code, "EXECUTE FOR ALL USERS was interrupted and will continue");
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+}
+
+/// Runs the unfinished jobs for as long as this node is the one that runs jobs.
+async fn run_queued(state: &ExecutorState) -> Result<(), Error> {
+    let engine = &state.engine;
+    let jobs = all_users_jobs::all(&engine.snapshot())?;
+    for queued in jobs {
+        if queued.progress.finished_at.is_some() {
+            continue;
+        }
+        let Some(bytes) = STATEMENTS.get(&engine.snapshot(), &queued.id)? else {
+            continue;
+        };
+        let stored = StoredStatement::decode(&bytes)?;
+        let prepared = Prepared::of(&stored.sql);
+        loop {
+            if !engine.runs_jobs() {
+                return Ok(());
+            }
+            engine.catch_up_with(UserRows::All, Duration::ZERO).await?;
+            let job = JOBS.get(&engine.snapshot(), &queued.id)?;
+            let Some(job) = job.filter(|job| job.progress.finished_at.is_none()) else {
+                break;
+            };
+            let page = Box::pin(run_page(state, &job, &stored, &prepared));
+            let command = long_polls::write(stored.sql.len(), page).await?;
+            // If the command is stale, the next round reads the newer state.
+            propose(engine, &job.id, command).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs the job's statement for the next page of accounts, and returns the command that records the outcome.
+async fn run_page(
+    state: &ExecutorState,
+    job: &AllUsersJob,
+    stored: &StoredStatement,
+    prepared: &Result<Prepared, Error>,
+) -> Result<AllUsersCommand, Error> {
+    let (at, progress) = (Timestamp::now(), &job.progress);
+    if progress.started_at.is_none() {
+        return Ok(AllUsersCommand::Run { at, error: None });
+    }
+    let after = progress.last_user.clone();
+    let accounts = state.engine.users().page(after.as_ref(), PAGE_ACCOUNTS)?;
+    let Some(until) = accounts.last().map(|account| account.id.clone()) else {
+        return Ok(AllUsersCommand::Finish { at, error: None });
+    };
+    let admin = state.engine.users().active(&job.started_by)?;
+    let page = match Page::new(state, job, stored, prepared, admin) {
+        Ok(page) => page,
+        Err(error) => {
+            let error = Some(error);
+            return Ok(AllUsersCommand::Finish { at, error });
+        }
+    };
+    match page.run(&accounts).await {
+        Ok(failures) => Ok(AllUsersCommand::Advance {
+            after,
+            until,
+            accounts: accounts.len() as u64,
+            failures,
+        }),
+        // A full disk needs an administrator, so `system.jobs` shows it.
+        Err(error) if error.code() == ErrorCode::DiskFull && progress.error.is_none() => {
+            let error = Some(job_error(&error));
+            Ok(AllUsersCommand::Run { at, error })
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// The inputs for running a job's statement on one page of accounts.
+struct Page<'a> {
+    state: &'a ExecutorState,
+    job: &'a str,
+    stored: &'a StoredStatement,
+    prepared: &'a Prepared,
+    write: &'a Statement,
+    table: Arc<Table>,
+    admin: Caller,
+}
+
+impl<'a> Page<'a> {
+    /// Fails if the job cannot continue. `admin` is the account that started it, unless that has been dropped.
+    fn new(
+        state: &'a ExecutorState,
+        job: &'a AllUsersJob,
+        stored: &'a StoredStatement,
+        prepared: &'a Result<Prepared, Error>,
+        admin: Option<Arc<UserRecord>>,
+    ) -> Result<Self, JobError> {
+        let prepared = prepared.as_ref().map_err(job_error)?;
+        let Statement::ExecuteForAllUsers(write) = &prepared.parsed.statement else {
+            return Err(job_error(&Error::internal("a job has another statement")));
+        };
+        let Some(admin) = admin.filter(|admin| admin.role.is_admin()) else {
+            return Err(JobError {
+                code: ErrorCode::PermissionDenied,
+                message: format!("'{}' is no longer an administrator", job.started_by),
+            });
+        };
+        let table = state.engine.catalog().table(&job.table).cloned();
+        let table =
+            table.filter(|table| table.def.number == stored.table && !table.def.has_one_scope());
+        let Some(table) = table else {
+            return Err(JobError {
+                code: ErrorCode::TableNotFound,
+                message: format!("`{}` was dropped or renamed", job.table),
+            });
+        };
+        Ok(Self {
+            state,
+            job: &job.id,
+            stored,
+            prepared,
+            write,
+            table,
+            admin: Caller::new(admin.id.clone(), admin.role.min(stored.role)),
+        })
+    }
+
+    /// Returns the users for whom the statement has failed. An error concerns the server, and the page must be repeated.
+    async fn run(&self, accounts: &[UserRecord]) -> Result<Vec<(UserId, JobError)>, Error> {
+        let (owners, mut failures) = (self.owners(accounts).await?, Vec::new());
+        for chunk in owners.chunks(CONCURRENT_USERS) {
+            // Build a list, because a chain of closures would prevent the future from being `Send`.
+            let mut writes = Vec::new();
+            for owner in chunk {
+                writes.push(self.write_for(owner));
+            }
+            let outcomes = join_all(writes).await;
+            for (owner, mut outcome) in chunk.iter().zip(outcomes) {
+                if outcome.as_ref().is_err_and(may_succeed_alone) {
+                    outcome = self.write_for(owner).await;
+                }
+                match outcome {
+                    Ok(()) => {}
+                    Err(error) if concerns_server(&error) => return Err(error),
+                    Err(error) => failures.push((owner.user.clone(), user_error(&error))),
+                }
+            }
+        }
+        Ok(failures)
+    }
+
+    /// Returns a caller for each account that the statement may affect. Dropped accounts are included until they are
+    /// purged.
+    async fn owners(&self, accounts: &[UserRecord]) -> Result<Vec<Caller>, Error> {
+        let engine = &self.state.engine;
+        let (view, mut owners) = (ReadView::now(engine), Vec::new());
+        for account in accounts {
+            if account.purged_at.is_some() || !self.admin.may_impersonate(account) {
+                continue;
+            }
+            let owner = self.admin.acting_as(account.id.clone(), account.role);
+            if !matches!(self.write, Statement::Insert(_)) {
+                let permissions = view.permissions(engine.policy_cache(), &owner);
+                let reader = permissions.reader(&self.table, self.stored.now).await?;
+                if reader.count_rows_up_to(0)? == Some(0) {
+                    continue;
+                }
+            }
+            owners.push(owner);
+        }
+        Ok(owners)
+    }
+
+    /// Runs the statement for one user, as EXECUTE AS USER would, unless the job no longer needs that.
+    async fn write_for(&self, owner: &Caller) -> Result<(), Error> {
+        let (state, stored) = (self.state, self.stored);
+        if !all_users_jobs::is_pending(&state.engine.snapshot(), self.job, &owner.user)? {
+            return Ok(());
+        }
+        let meta = RequestMeta {
+            rounded: stored.rounded.as_ref(),
+            ..RequestMeta::default()
+        };
+        let env = StatementEnv {
+            sql: &stored.sql,
+            params: &stored.params,
+            now: stored.now,
+            // A node that loses the leadership leaves the rest to the next leader's runner.
+            is_forwarded: true,
+            ..StatementEnv::new(state, owner, stored.namespace.clone(), meta)
+        };
+        let step = Step {
+            env,
+            prepared: self.prepared,
+            statement: self.write,
+        };
+        let unit = CommitUnit::ForAllUsers {
+            step: &step,
+            job: self.job,
+            table: &self.table.def,
+        };
+        Box::pin(commit::run(&step.env, unit, None, None)).await?;
+        Ok(())
+    }
+}
+
+/// Returns whether the statements of other users may have taken the memory or the time that a statement lacked.
+fn may_succeed_alone(error: &Error) -> bool {
+    matches!(
+        error.code(),
+        ErrorCode::ResultTooLarge | ErrorCode::StatementTimeout
+    )
+}
+
+fn concerns_server(error: &Error) -> bool {
+    matches!(
+        error.code(),
+        ErrorCode::DiskFull
+            | ErrorCode::ShuttingDown
+            | ErrorCode::LeaderNotAvailable
+            | ErrorCode::ClusterUnavailable
+    )
+}
+
+fn job_error(error: &Error) -> JobError {
+    let (code, message) = error.for_job();
+    JobError { code, message }
+}
+
+/// Returns the error to store for a user. The record outlasts the user's erasure, so a message that can quote a value loses
+/// everything from its first to its last quote or digit.
+fn user_error(error: &Error) -> JobError {
+    let mut stored = job_error(error);
+    let is_value = |c: char| matches!(c, '\'' | '"' | '`') || c.is_ascii_digit();
+    let may_quote = matches!(
+        stored.code,
+        ErrorCode::SqlExecutionError | ErrorCode::InvalidSql | ErrorCode::InvalidInput
+    );
+    if may_quote && let Some(start) = stored.message.find(is_value) {
+        let last = stored.message.rfind(is_value).filter(|last| *last > start);
+        let end = last.map_or(stored.message.len(), |last| last + 1);
+        stored.message.replace_range(start..end, "…");
+    }
+    stored
+}

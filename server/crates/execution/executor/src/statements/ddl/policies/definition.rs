@@ -1,0 +1,286 @@
+//! Builds the stored form of a policy from CREATE POLICY or ALTER POLICY, and checks that the policy can be enforced.
+
+use std::ops::ControlFlow;
+
+use kalam_engine::Catalog;
+use kalam_model::TableId;
+use kalam_model::{
+    ColumnId, Condition, MemberLookup, Policy, PolicyCommand, PolicyExpansion, TableDef,
+};
+use kalam_policy::{ConditionContext, ConditionUse, Scans, compile_condition, compile_expanded};
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query_runtime::Error;
+use kalam_routines::policy_expansion::{Expander, with_qualified_tables};
+use kalam_sql::ast::{self, Ident, ObjectNamePart};
+use kalam_sql::parse::policy::{AlterPolicy, CreatePolicy, SubqueryMode, check_clauses};
+use kalam_sql::walk;
+
+use super::negated_subqueries;
+use crate::statements::ddl::tables;
+use crate::statements::role_comparisons;
+use kalam_routines::sql_text::identifier;
+
+/// The maximum number of policies per table. A row may have to be checked against each of them.
+const POLICIES_MAX: usize = 64;
+
+/// The USING and WITH CHECK clauses of a statement.
+type Clauses<'a> = [Option<&'a ast::Expr>; 2];
+
+pub(super) fn created(
+    env: &StatementEnv<'_>,
+    table: &TableDef,
+    statement: &CreatePolicy,
+) -> Result<Policy, Error> {
+    let invalid = |reason: String| Error::definition(&statement.name, reason);
+    if !table.has_one_scope() {
+        return Err(invalid(format!(
+            "`{}` already stores separate rows for each user: policies only apply to SHARED and PUBLIC STREAM tables",
+            table.id
+        )));
+    }
+    if table.each_policy().count() >= POLICIES_MAX {
+        return Err(invalid(format!(
+            "a table has at most {POLICIES_MAX} policies"
+        )));
+    }
+    let mut policy = Policy {
+        name: statement.name.clone(),
+        command: statement.command,
+        using: None,
+        check: None,
+        created_at: env.now,
+        is_restrictive: statement.is_restrictive,
+        expansion: PolicyExpansion::default(),
+    };
+    set_mode(&mut policy, statement.security_invoker);
+    with_conditions(
+        env,
+        table,
+        policy,
+        [statement.using.as_ref(), statement.check.as_ref()],
+    )
+}
+
+pub(super) fn altered(
+    env: &StatementEnv<'_>,
+    table: &TableDef,
+    old: &Policy,
+    statement: &AlterPolicy,
+) -> Result<Policy, Error> {
+    let mut policy = old.clone();
+    if let Some(name) = &statement.new_name {
+        policy.name.clone_from(name);
+    }
+    set_mode(&mut policy, statement.security_invoker);
+    with_conditions(
+        env,
+        table,
+        policy,
+        [statement.using.as_ref(), statement.check.as_ref()],
+    )
+}
+
+/// Compiles a policy again, with the functions and the other policies in `catalog`.
+pub(crate) fn recompiled(
+    env: &StatementEnv<'_>,
+    catalog: &Catalog,
+    table: &TableDef,
+    policy: &Policy,
+) -> Result<Policy, Error> {
+    checked(
+        env,
+        table,
+        expanded(env, catalog, table, policy.clone(), [None, None])?,
+    )
+}
+
+/// Fails if CREATE POLICY would reject a stored policy. `--recover` can lose its tables, indexes and functions.
+pub(crate) fn check_stored(
+    env: &StatementEnv<'_>,
+    catalog: &Catalog,
+    table: &TableDef,
+    policy: &Policy,
+) -> Result<(), Error> {
+    for condition in policy.conditions() {
+        role_comparisons::check(&condition.sql)?;
+    }
+    for query in policy.member_queries() {
+        if !(catalog.table_by_number(query.table)).is_some_and(|read| query.reads(&read.def)) {
+            return Err(kalam_engine::Error::TableNotFound(query.table_id.clone()).into());
+        }
+    }
+    match policy.expansion.is_empty() {
+        true => checked(env, table, policy.clone()).map(drop),
+        false => recompiled(env, catalog, table, policy).map(drop),
+    }
+}
+
+fn set_mode(policy: &mut Policy, mode: Option<SubqueryMode>) {
+    if let Some(mode) = mode {
+        policy.expansion.security_invoker = Some(mode != SubqueryMode::Bypass);
+        policy.expansion.is_auto = mode == SubqueryMode::Auto;
+    }
+}
+
+/// Replaces the conditions for which a clause is given.
+fn with_conditions(
+    env: &StatementEnv<'_>,
+    table: &TableDef,
+    mut policy: Policy,
+    clauses: Clauses<'_>,
+) -> Result<Policy, Error> {
+    for clause in clauses.into_iter().flatten() {
+        role_comparisons::check(&kalam_sql::canonical(clause))?;
+    }
+    let has_default_mode = policy.expansion.is_empty();
+    if has_default_mode {
+        let has_subquery = |policy: &Policy| policy.member_queries().next().is_some();
+        let follows_postgres = env.meta.is_postgres_listener && !has_subquery(&policy);
+        // The forms that older releases accept keep their meaning, except on the listener. The expansion reports the errors
+        // of all other forms.
+        let mode = match unexpanded(env, table, policy.clone(), clauses) {
+            Ok(basic) if follows_postgres && has_subquery(&basic) => {
+                checked(env, table, basic)?;
+                SubqueryMode::Auto
+            }
+            Ok(basic) => return checked(env, table, basic),
+            Err(_) if follows_postgres || policy.conditions().next().is_none() => {
+                SubqueryMode::Invoker
+            }
+            Err(_) => SubqueryMode::Bypass,
+        };
+        set_mode(&mut policy, Some(mode));
+    }
+    let policy = expanded(env, &env.catalog(), table, policy, clauses)?;
+    if has_default_mode {
+        negated_subqueries::check_new(&env.catalog(), &policy)?;
+    }
+    checked(env, table, policy)
+}
+
+/// Returns the USING and the WITH CHECK condition, each with the operations that it applies to.
+const fn conditions_of(policy: &mut Policy) -> [(&mut Option<Condition>, ConditionUse); 2] {
+    let usage = match policy.command {
+        PolicyCommand::All | PolicyCommand::Select => ConditionUse::Reads,
+        _ => ConditionUse::WritesOnly,
+    };
+    [
+        (&mut policy.using, usage),
+        (&mut policy.check, ConditionUse::WritesOnly),
+    ]
+}
+
+fn unexpanded(
+    env: &StatementEnv<'_>,
+    table: &TableDef,
+    mut policy: Policy,
+    clauses: Clauses<'_>,
+) -> Result<Policy, Error> {
+    for ((stored, usage), clause) in conditions_of(&mut policy).into_iter().zip(clauses) {
+        let Some(written) = clause else { continue };
+        let mut condition = in_context(env, table, |context| {
+            compile_condition(written, usage, context)
+        })?;
+        if condition.needs_format_9 {
+            condition.sql = with_namespace(&condition.sql, env.namespace.as_str())?;
+        }
+        *stored = Some(condition);
+    }
+    Ok(policy)
+}
+
+/// Compiles the clauses and the policy's remaining conditions, with the functions and policies that they use.
+fn expanded(
+    env: &StatementEnv<'_>,
+    catalog: &Catalog,
+    table: &TableDef,
+    mut policy: Policy,
+    clauses: Clauses<'_>,
+) -> Result<Policy, Error> {
+    let mut expander = Expander::new(env.caller, &env.namespace, catalog, &policy.expansion);
+    let scans = if policy.expansion.is_invoker() {
+        Scans::Allowed
+    } else {
+        Scans::Rejected
+    };
+    for ((stored, usage), clause) in conditions_of(&mut policy).into_iter().zip(clauses) {
+        let written = match (clause, &stored) {
+            (Some(clause), _) => expander.qualified(table, clause.clone())?,
+            (None, Some(stored)) => kalam_sql::parse_expr(&with_qualified_tables(stored)?)?,
+            (None, None) => continue,
+        };
+        let full = expander.expanded(table, written.clone(), usage)?;
+        *stored = Some(in_context(env, table, |context| {
+            compile_expanded(&written, &full, usage, scans, context)
+        })?);
+    }
+    policy.expansion = expander.used;
+    Ok(policy)
+}
+
+fn checked(env: &StatementEnv<'_>, table: &TableDef, policy: Policy) -> Result<Policy, Error> {
+    let (using, check) = (policy.using.as_ref(), policy.check.as_ref());
+    check_clauses(policy.command, policy.is_restrictive, using, check)?;
+    // The caller creates a missing index before it stores the policy.
+    env.state
+        .engine
+        .require_all(kalam_sql::policy_features(&policy, table))?;
+    match missing_index(&env.catalog(), &policy, MemberLookup::CurrentUser) {
+        Some((table, column)) => Err(Error::PolicyIndex {
+            policy: policy.name,
+            table,
+            column,
+        }),
+        None => Ok(policy),
+    }
+}
+
+fn in_context(
+    env: &StatementEnv<'_>,
+    table: &TableDef,
+    compile: impl FnOnce(&ConditionContext<'_, Error>) -> Result<Condition, Error>,
+) -> Result<Condition, Error> {
+    let catalog = env.catalog();
+    let is_indexed = |table: &TableDef, column: ColumnId| {
+        let table = catalog.table_by_number(table.number);
+        table.is_some_and(|table| table.is_indexed_by(column))
+    };
+    let context: ConditionContext<'_, Error> = ConditionContext {
+        table,
+        user: &env.caller.user,
+        now: env.now,
+        find_table: &|reference| Ok(TableDef::clone(&tables::target_table(env, reference)?.def)),
+        is_indexed: &is_indexed,
+    };
+    compile(&context)
+}
+
+/// Returns the text of a condition with `namespace` before each unqualified table name.
+fn with_namespace(condition: &str, namespace: &str) -> Result<String, Error> {
+    let mut expr = kalam_sql::parse_expr(condition)?;
+    let _: ControlFlow<()> = walk::relations_mut(&mut expr, |relation| {
+        if relation.0.len() == 1 {
+            // An unquoted `Ident` is printed as it is, so it can hold a name that is already quoted.
+            let namespace = Ident::new(identifier(namespace));
+            relation.0.insert(0, ObjectNamePart::Identifier(namespace));
+        }
+        ControlFlow::Continue(())
+    });
+    Ok(kalam_sql::canonical(&expr))
+}
+
+/// Returns the table and the column, if a subquery with this kind of lookup cannot find its rows through a key or an index.
+pub(super) fn missing_index(
+    catalog: &Catalog,
+    policy: &Policy,
+    lookup: MemberLookup,
+) -> Option<(TableId, String)> {
+    let mut queries = policy
+        .member_queries()
+        .filter(|query| query.lookup == lookup);
+    queries.find_map(|query| {
+        let table = catalog.table_by_number(query.table)?;
+        let column = &table.def.column(query.lookup_column)?.name;
+        (!table.is_indexed_by(query.lookup_column)).then(|| (table.def.id.clone(), column.clone()))
+    })
+}

@@ -1,0 +1,395 @@
+//! SHOW CREATE TABLE, VIEW, FUNCTION and NAMESPACE: the statements that recreate objects, in an order in which they can run.
+//!
+//! The text depends only on the current definitions, and not on their history, so equal schemas produce equal text.
+
+mod connector;
+mod routine;
+mod table;
+mod view;
+
+use std::collections::BTreeSet;
+
+use kalam_engine::{Catalog, Table};
+use kalam_link_core::diagnostics::{Notice, Severity};
+use kalam_link_core::quote::literal;
+use kalam_link_core::{DataType, ErrorCode, Value};
+use kalam_model::connector::{ConnectorDef, ConnectorState};
+use kalam_model::topic::{Payload, TopicDef, TopicSource};
+use kalam_model::{
+    AccessLevel, Action, EnumType, Namespace, NamespaceDef, TableDef, TableId, TableOptions,
+    ViewDef,
+};
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query_runtime::Error;
+use kalam_query_runtime::names::{table_lookup, visibility};
+use kalam_query_runtime::output::result::StatementResult;
+use kalam_sql::statement::{ShowCreate, TableRef};
+
+use super::policies::definition::check_stored;
+use super::views::dependents;
+use super::{enum_types, namespaces, require_permission, routines};
+use crate::statements::routines::{check_definition, check_trigger};
+use crate::statements::schedules;
+use kalam_routines::sql_text::{commented_out, escape_strings, identifier, qualified};
+
+/// The rows of the result, and the notes for its message.
+#[derive(Default)]
+struct Script {
+    statements: Vec<String>,
+    notes: Vec<String>,
+    warnings: Vec<Notice>,
+}
+
+pub(crate) async fn run(
+    env: &StatementEnv<'_>,
+    statement: &ShowCreate,
+) -> Result<StatementResult, Error> {
+    let catalog = env.state.engine.catalog();
+    let mut script = Script::default();
+    match statement {
+        ShowCreate::Relation(reference) => script.add_relation(env, &catalog, reference).await?,
+        ShowCreate::Routine(_) if !env.caller.may(Action::ChangeTable) => {
+            return Err(Error::permission_denied("show the body of a routine"));
+        }
+        ShowCreate::Routine(name) => {
+            script.add(routine::statements(routines::find(env, &catalog, name)?))
+        }
+        ShowCreate::Type(name) => script.add(vec![type_statement(&*enum_types::find(
+            env, &catalog, name,
+        )?)]),
+        ShowCreate::Schedule(name) => {
+            require_permission(env, Action::Administer)?;
+            let id = table_lookup::table_id(&env.namespace, name);
+            let all = env.state.engine.connectors()?;
+            let def = all
+                .iter()
+                .find(|def| Some(&def.id) == id.as_ref() && def.schedule().is_some())
+                .ok_or_else(|| Error::not_found("schedule", &name.name))?;
+            script.add_connector(env, &catalog, def).await?;
+        }
+        ShowCreate::Namespaces(names) => script.add_namespaces(env, &catalog, names).await?,
+    }
+    let row = |statement: String| vec![Value::Text(statement)];
+    let rows = Vec::from_iter(script.statements.into_iter().map(row));
+    let mut result = env.rows(&[("create_statement", DataType::Text)], &rows);
+    result.message = (!script.notes.is_empty()).then(|| script.notes.join(". "));
+    result.notices = script.warnings;
+    Ok(result)
+}
+
+impl Script {
+    async fn add_relation(
+        &mut self,
+        env: &StatementEnv<'_>,
+        catalog: &Catalog,
+        reference: &TableRef,
+    ) -> Result<(), Error> {
+        let view = table_lookup::table_id(&env.namespace, reference)
+            .and_then(|id| catalog.view(&id))
+            .filter(|view| visibility::sees_view(catalog, env.caller, view));
+        if let Some(view) = view {
+            return self.add_view(env, catalog, view).await;
+        }
+        let table = table_lookup::visible_table(catalog, env.caller, &env.namespace, reference)?;
+        self.add_tables(env, catalog, &[table.as_ref()]);
+        self.add_policies_and_triggers(env, catalog, &[table.as_ref()])
+    }
+
+    async fn add_namespaces(
+        &mut self,
+        env: &StatementEnv<'_>,
+        catalog: &Catalog,
+        names: &[String],
+    ) -> Result<(), Error> {
+        require_permission(env, Action::Administer)?;
+        let mut chosen = BTreeSet::new();
+        for name in names {
+            chosen.insert(namespaces::existing(catalog, name)?);
+        }
+        let is_chosen = |id: &TableId| chosen.contains(&id.namespace);
+        for namespace in chosen.iter().filter_map(|name| catalog.namespace(name)) {
+            self.add(namespace_statements(namespace));
+        }
+        let mut tables: Vec<&Table> = catalog.tables().map(|table| &**table).collect();
+        tables.retain(|table| is_chosen(&table.def.id));
+        tables.sort_by(|a, b| a.def.id.cmp(&b.def.id));
+        self.add_tables(env, catalog, &tables);
+        for def in catalog.routines().filter(|def| is_chosen(&def.id)) {
+            let subject = format!("routine `{}`", def.id);
+            self.add_checked(
+                &subject,
+                routine::statements(def),
+                check_definition(env, def).map(drop),
+            );
+        }
+        self.add_policies_and_triggers(env, catalog, &tables)?;
+        let mut views: Vec<&ViewDef> = catalog.views().map(|view| &**view).collect();
+        views.retain(|view| is_chosen(&view.id));
+        views.sort_by_cached_key(|view| (view::views_below(catalog, view), view.id.clone()));
+        for view in views {
+            self.add_view(env, catalog, view).await?;
+        }
+        let mut topics = Vec::from_iter(catalog.topics().all().filter(|def| is_chosen(&def.id)));
+        topics.sort_by(|a, b| a.id.cmp(&b.id));
+        for topic in topics {
+            self.add(topic_statements(catalog, topic));
+        }
+        for def in env.state.engine.connectors()? {
+            if is_chosen(&def.id) {
+                self.add_connector(env, catalog, &def).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a connector. Like a broken view, a broken schedule becomes a comment and a warning.
+    async fn add_connector(
+        &mut self,
+        env: &StatementEnv<'_>,
+        catalog: &Catalog,
+        def: &ConnectorDef,
+    ) -> Result<(), Error> {
+        let Some(sql) = connector::statement(catalog, def).map(|sql| escape_strings(&sql)) else {
+            return Ok(());
+        };
+        let Some(schedule) = def.schedule() else {
+            // A copy of the schema must not send to the original's endpoints, and it lacks their secrets.
+            self.statements.push(commented_out(&sql));
+            return Ok(());
+        };
+        match Box::pin(schedules::validate(env, &def.id, schedule)).await {
+            Ok(()) => {
+                self.statements.push(sql);
+                if def.state == ConnectorState::Paused {
+                    self.add(vec![format!("ALTER SCHEDULE {} PAUSE", qualified(&def.id))]);
+                }
+            }
+            Err(error) if is_broken(&error) => {
+                self.add_broken(format!("schedule `{}` is broken: {error}", def.id), &sql)
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Adds foreign keys after all tables, because they may form cycles.
+    fn add_tables(&mut self, env: &StatementEnv<'_>, catalog: &Catalog, tables: &[&Table]) {
+        let storages = tables.iter().map(|table| &table.def.options.storage_id);
+        for storage in BTreeSet::from_iter(storages) {
+            if storage != TableOptions::LOCAL_STORAGE {
+                let note = format!("The storage {} must exist", literal(storage));
+                self.statements.push(commented_out(&note));
+            }
+        }
+        let mut foreign_keys = Vec::new();
+        for table in tables {
+            let statements = table::statements(catalog, env.caller, table);
+            self.add(statements.definition);
+            foreign_keys.extend(statements.foreign_keys);
+        }
+        self.add(foreign_keys);
+    }
+
+    /// Adds the statements that need all tables, indexes and functions to exist.
+    fn add_policies_and_triggers(
+        &mut self,
+        env: &StatementEnv<'_>,
+        catalog: &Catalog,
+        tables: &[&Table],
+    ) -> Result<(), Error> {
+        self.add(
+            tables
+                .iter()
+                .flat_map(|table| table::routine_defaults(table))
+                .collect(),
+        );
+        // A public table cannot become unreadable once a negated subquery reads it.
+        for def in tables.iter().map(|table| &*table.def) {
+            let mut policies = tables.iter().flat_map(|table| table.def.each_policy());
+            if def.options.access_level == AccessLevel::Public
+                && def.policies.is_some()
+                && policies.any(|policy| {
+                    policy.expansion.tables.contains(&def.id)
+                        && policy.member_queries().any(|query| query.is_negated)
+                })
+                && env.caller.may(Action::ChangeTable)
+            {
+                self.add(vec![table::enable_row_security(def)]);
+            }
+        }
+        for table in tables.iter().filter(|table| table.def.policies.is_some()) {
+            if env.caller.may(Action::ChangeTable) {
+                self.add_policies(env, catalog, &table.def)?;
+            } else {
+                let note = "The table's policies are shown only to administrators";
+                self.notes.push(note.to_owned());
+            }
+        }
+        for table in tables.iter().filter(|table| !table.def.triggers.is_empty()) {
+            if env.caller.may(Action::ChangeTable) {
+                self.add_triggers(env, catalog, &table.def);
+            } else {
+                let note = "The table's triggers are shown only to administrators";
+                self.notes.push(note.to_owned());
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the policies of a table with row-level security. A broken one denies access, because omitting it could grant access.
+    fn add_policies(
+        &mut self,
+        env: &StatementEnv<'_>,
+        catalog: &Catalog,
+        def: &TableDef,
+    ) -> Result<(), Error> {
+        let mut policies = Vec::from_iter(def.each_policy());
+        if policies.is_empty() {
+            self.add(vec![table::enable_row_security(def)]);
+        }
+        policies.sort_by(|a, b| a.name.cmp(&b.name));
+        for policy in policies {
+            let check = (policy.expansion.functions.iter())
+                .try_for_each(|id| check_function(env, catalog, id))
+                .and_then(|()| check_stored(env, catalog, def, policy));
+            let replacement = check.is_err().then(|| table::denying_policy(def, policy));
+            let subject = format!("policy '{}' on `{}`", policy.name, def.id);
+            self.add_checked(&subject, vec![table::policy(def, policy)?], check);
+            self.add(Vec::from_iter(replacement));
+        }
+        Ok(())
+    }
+
+    fn add_triggers(&mut self, env: &StatementEnv<'_>, catalog: &Catalog, def: &TableDef) {
+        for trigger in &def.triggers {
+            let check = check_function(env, catalog, &trigger.function)
+                .and_then(|()| check_trigger(env, def, trigger));
+            let subject = format!("trigger '{}' on `{}`", trigger.name, def.id);
+            self.add_checked(&subject, vec![routine::trigger(def, trigger)], check);
+        }
+    }
+
+    /// Adds the statements that create an object, as a comment if they would fail with the error of `check`.
+    fn add_checked(&mut self, subject: &str, statements: Vec<String>, check: Result<(), Error>) {
+        match check {
+            Ok(()) => self.add(statements),
+            Err(error) => self.add_broken(
+                format!("{subject} is broken: {error}"),
+                &(statements.join(";\n") + ";"),
+            ),
+        }
+    }
+
+    /// Adds a view. A broken view cannot be created, so it becomes a comment and a warning.
+    async fn add_view(
+        &mut self,
+        env: &StatementEnv<'_>,
+        catalog: &Catalog,
+        view: &ViewDef,
+    ) -> Result<(), Error> {
+        let statement = view::statement(catalog, view)?;
+        let cause = match dependents::fields(env, &view.id).await {
+            Ok(_) => {
+                self.add(vec![statement]);
+                return Ok(());
+            }
+            Err(Error::BrokenView { cause, .. }) => cause,
+            Err(error) if error.code() == ErrorCode::InvalidSql => error.to_string(),
+            Err(error) => return Err(error),
+        };
+        self.add_broken(
+            format!("view `{}` is broken: {cause}", view.id),
+            &format!("{statement};"),
+        );
+        Ok(())
+    }
+
+    fn add_broken(&mut self, message: String, statement: &str) {
+        let warning = Notice {
+            severity: Severity::Warning,
+            message,
+        };
+        self.statements
+            .push(commented_out(&format!("{warning}\n{statement}")));
+        self.notes.push(warning.to_string());
+        self.warnings.push(warning);
+    }
+
+    fn add(&mut self, statements: Vec<String>) {
+        let finish = |statement: &String| escape_strings(statement) + ";";
+        self.statements.extend(statements.iter().map(finish));
+    }
+}
+
+/// Fails if a dump cannot create a function. `--recover` keeps triggers and policies, but not their functions.
+fn check_function(env: &StatementEnv<'_>, catalog: &Catalog, id: &TableId) -> Result<(), Error> {
+    let def = catalog.routine(id).ok_or_else(|| Error::FunctionNotFound {
+        name: id.to_string(),
+        suggestion: None,
+    })?;
+    check_definition(env, def).map(drop)
+}
+
+/// Returns whether the error is about a definition, and not about the server's state.
+fn is_broken(error: &Error) -> bool {
+    use ErrorCode as C;
+    matches!(
+        error.code(),
+        C::InvalidSql
+            | C::InvalidInput
+            | C::NotFound
+            | C::TableNotFound
+            | C::NamespaceNotFound
+            | C::Unsupported
+            | C::SqlExecutionError
+    )
+}
+
+fn namespace_statements(namespace: &NamespaceDef) -> Vec<String> {
+    let name = identifier(namespace.name.as_str());
+    let mut statements = Vec::new();
+    if namespace.name != Namespace::default_namespace() {
+        statements.push(format!("CREATE NAMESPACE {name}"));
+    }
+    if let Some(description) = &namespace.description {
+        let description = literal(description);
+        statements.push(format!(
+            "ALTER NAMESPACE {name} SET DESCRIPTION {description}"
+        ));
+    }
+    for extension in &namespace.extensions {
+        statements.push(format!(
+            "CREATE EXTENSION IF NOT EXISTS {} WITH SCHEMA {name}",
+            identifier(extension)
+        ));
+    }
+    statements.extend(namespace.enums.iter().map(|def| type_statement(def)));
+    statements
+}
+
+fn type_statement(def: &EnumType) -> String {
+    let labels = Vec::from_iter(def.labels.iter().map(|label| literal(label))).join(", ");
+    format!("CREATE TYPE {} AS ENUM ({labels})", qualified(&def.id))
+}
+
+fn topic_statements(catalog: &Catalog, topic: &TopicDef) -> Vec<String> {
+    let name = qualified(&topic.id);
+    let add_source = |source: &TopicSource| {
+        let table = qualified(&catalog.table_by_number(source.table)?.def.id);
+        let operation = source.operation.as_str().to_ascii_uppercase();
+        let mut sql = format!("ALTER TOPIC {name} ADD SOURCE {table} ON {operation}");
+        if let Some(condition) = &source.condition {
+            sql += &format!(" WHERE {condition}");
+        }
+        if source.payload != Payload::default() {
+            sql += &format!(" WITH (PAYLOAD='{}')", source.payload.as_str());
+        }
+        Some(sql)
+    };
+    let mut statements = Vec::from_iter(topic.sources.iter().filter_map(add_source));
+    statements.sort();
+    let (partitions, hours) = (topic.partitions, topic.retention_hours);
+    let create = format!("CREATE TOPIC {name} PARTITIONS {partitions} RETENTION_HOURS {hours}");
+    statements.insert(0, create);
+    statements
+}

@@ -1,0 +1,125 @@
+//! Finds the parameter types and result columns of a statement without running it, as the PostgreSQL protocol requires.
+
+mod write_probe;
+
+use kalam_model::{DataType, Field};
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query_runtime::Error;
+use kalam_query_runtime::context::statement_context::CteResult;
+use kalam_query_runtime::output::result;
+use kalam_sql::statement::{ImpersonatedUser, ResultColumns, Statement, Write};
+
+use super::{api_keys, backups, cluster, cold_tier, live_queries, routines, topics, user_data};
+pub(crate) use kalam_query::parameter_types::ParameterTypes;
+pub(crate) use write_probe::WriteProbe;
+
+/// Adds the types that a query or write determines for its parameters.
+#[deny(clippy::wildcard_enum_match_arm)]
+pub(crate) async fn parameters(
+    env: &StatementEnv<'_>,
+    statement: &Statement,
+    types: &mut ParameterTypes,
+) -> Result<(), Error> {
+    use kalam_sql::statement::StatementKind as K;
+    if let Statement::ExecuteForAllUsers(write) = statement {
+        return Box::pin(parameters(env, write, types)).await;
+    }
+    if let Some(ImpersonatedUser::Parameter(index)) = statement.properties().execute_as {
+        types.set(*index, DataType::Text);
+    }
+    match statement.kind() {
+        K::Query(query) => types.infer(env, query).await?,
+        K::Write(Write::Ctes(writes)) => {
+            let mut returned = Vec::new();
+            for part in &writes.parts {
+                let env = StatementEnv {
+                    cte_results: &returned,
+                    ..env.clone()
+                };
+                Box::pin(parameters(&env, part, types)).await?;
+                if returned.len() + 1 < writes.parts.len() {
+                    let fields = columns(
+                        &StatementEnv {
+                            params: &types.samples(),
+                            ..env
+                        },
+                        part,
+                    )
+                    .await?;
+                    returned.push(CteResult::new(&fields, Vec::new())?);
+                }
+            }
+        }
+        K::Write(Write::Call(call)) => {
+            Box::pin(routines::describe::parameters(env, call, types)).await?
+        }
+        K::Write(_) => {
+            if let Some(write) = WriteProbe::of(env, statement.without_execute_as())? {
+                write.infer(env, types).await?;
+            }
+        }
+        K::Begin | K::End | K::Control | K::Use | K::Utility => {}
+    }
+    Ok(())
+}
+
+/// Returns the result columns of a statement that is not a [listing](ResultColumns::Listing).
+pub(crate) async fn columns(
+    env: &StatementEnv<'_>,
+    statement: &Statement,
+) -> Result<Vec<Field>, Error> {
+    match statement {
+        Statement::Select(query) => match kalam_query::read::compiled_fields(env, query) {
+            Some(fields) => Ok(fields),
+            None => {
+                env.state
+                    .runner
+                    .logical_fields(env.caller, query, &env.context())
+                    .await
+            }
+        },
+        Statement::CteWrites(writes) => {
+            let (mut returned, mut fields) = (Vec::new(), Vec::new());
+            for part in &writes.parts {
+                fields = Box::pin(columns(
+                    &StatementEnv {
+                        cte_results: &returned,
+                        ..env.clone()
+                    },
+                    part,
+                ))
+                .await?;
+                returned.push(CteResult::new(&fields, Vec::new())?);
+            }
+            Ok(fields)
+        }
+        Statement::Call(call) => Box::pin(routines::describe::columns(env, call)).await,
+        other => match WriteProbe::of(env, other)? {
+            Some(write) => write.columns(env).await,
+            None => Ok(result::fields(fixed_columns(other))),
+        },
+    }
+}
+
+#[deny(clippy::wildcard_enum_match_arm)]
+fn fixed_columns(statement: &Statement) -> &'static [(&'static str, DataType)] {
+    use ResultColumns as C;
+    match statement.properties().columns {
+        C::None | C::Selected | C::Listing => &[],
+        C::Plan => kalam_query::read::explain::COLUMNS,
+        C::Subscription => live_queries::COLUMNS,
+        C::Messages => topics::MESSAGE_COLUMNS,
+        C::NewApiKey => api_keys::CREATED,
+        C::BackupJob => &backups::JOB_COLUMNS,
+        C::RestoreJob => &backups::JOB_COLUMNS[..backups::RESTORE_COLUMNS],
+        C::Backups => &backups::SHOW_COLUMNS,
+        C::Exports => user_data::EXPORT_COLUMNS,
+        C::UserRestore => user_data::RESTORE_COLUMNS,
+        C::StorageCheck => cold_tier::storage_check::COLUMNS,
+        C::StorageJobs => cold_tier::JOB_COLUMNS,
+        C::Membership => cluster::membership::COLUMNS,
+        C::ClusterCheck => cluster::check::COLUMNS,
+        C::Violations => super::check_database::COLUMNS,
+        C::GroupActions => cluster::group_actions::COLUMNS,
+    }
+}

@@ -1,0 +1,213 @@
+//! Describes an INSERT, UPDATE or DELETE through a SELECT that has the same tables and expressions.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use kalam_engine::Table;
+use kalam_link_core::quote;
+use kalam_model::{DataType, Field};
+use kalam_query::prepared::dml_plan;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query_runtime::Error;
+use kalam_query_runtime::names::table_lookup;
+use kalam_sql::ast::{self, Expr, SelectItem};
+use kalam_sql::statement::{Assignment, Cell, ConflictAction, InsertSource, Statement, Write};
+use kalam_sql::{Limit, ParameterType, fold, highest_parameter, walk};
+
+use super::ParameterTypes;
+use kalam_routines::generated_query::{numbered, quoted, select_of};
+
+/// A write with its table, and the clauses that all writes have.
+pub(crate) struct WriteProbe<'a> {
+    statement: &'a Statement,
+    table: Arc<Table>,
+    alias: Option<&'a str>,
+    with: Option<&'a ast::With>,
+    joined: &'a [ast::TableWithJoins],
+    returning: &'a [SelectItem],
+}
+
+impl<'a> WriteProbe<'a> {
+    /// Returns `None` for any other statement.
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub fn of(env: &StatementEnv<'_>, statement: &'a Statement) -> Result<Option<Self>, Error> {
+        let (name, alias, with, joined): (_, _, _, &[_]) = match statement.as_write() {
+            Some(Write::Insert(write)) => (&write.table, &write.alias, &write.with, &[]),
+            Some(Write::Update(write)) => (
+                &write.table,
+                &write.alias,
+                &write.sources.with,
+                &write.sources.from,
+            ),
+            Some(Write::Delete(write)) => (
+                &write.table,
+                &write.alias,
+                &write.sources.with,
+                &write.sources.from,
+            ),
+            Some(Write::Truncate(_) | Write::Ctes(_) | Write::Call(_)) | None => return Ok(None),
+        };
+        let catalog = env.catalog();
+        let table = table_lookup::visible_table(&catalog, env.caller, &env.namespace, name)
+            .map_err(|_| {
+                table_lookup::no_table_to_write(&catalog, env.caller, &env.namespace, name)
+            })?;
+        Ok(Some(Self {
+            statement,
+            table,
+            alias: alias.as_deref(),
+            with: with.as_ref(),
+            joined,
+            returning: statement.returning(),
+        }))
+    }
+
+    /// Checks the names in the query that supplies or selects the rows.
+    pub async fn check_query(&self, env: &StatementEnv<'_>) -> Result<(), Error> {
+        let null = || numbered([Expr::value(ast::Value::Null)].into_iter()).collect();
+        let query = match self.statement {
+            Statement::Insert(insert) => match &insert.source {
+                InsertSource::Query(query) => ast::Query::clone(query),
+                InsertSource::Values(_) => return Ok(()),
+            },
+            Statement::Update(update) => self.select(null(), update.filter.as_ref())?,
+            Statement::Delete(delete) => self.select(null(), delete.filter.as_ref())?,
+            _ => return Ok(()),
+        };
+        env.state
+            .runner
+            .logical_fields(env.caller, &query, &env.context())
+            .await
+            .map(drop)
+    }
+
+    /// Returns the columns of RETURNING.
+    pub async fn columns(&self, env: &StatementEnv<'_>) -> Result<Vec<Field>, Error> {
+        let has_parameters = self
+            .returning
+            .iter()
+            .any(|item| highest_parameter(item) > 0);
+        if self.returning.is_empty() || (self.joined.is_empty() && !has_parameters) {
+            return Ok(dml_plan::returning(self.returning, &self.table.def, self.alias)?.fields);
+        }
+        let query = self.select(self.returning.to_vec(), None)?;
+        env.state
+            .runner
+            .logical_fields(env.caller, &query, &env.context())
+            .await
+    }
+
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub async fn infer(
+        &self,
+        env: &StatementEnv<'_>,
+        types: &mut ParameterTypes,
+    ) -> Result<(), Error> {
+        let (assignments, filter): (&[Assignment], _) = match self.statement.as_write() {
+            Some(Write::Insert(insert)) => {
+                match insert.conflict.as_ref().map(|conflict| &conflict.action) {
+                    Some(ConflictAction::Update {
+                        assignments,
+                        filter,
+                    }) => (assignments, filter.as_ref()),
+                    Some(ConflictAction::Nothing) | None => (&[], None),
+                }
+            }
+            Some(Write::Update(update)) => (&update.assignments, update.filter.as_ref()),
+            Some(Write::Delete(delete)) => (&[], delete.filter.as_ref()),
+            Some(Write::Truncate(_) | Write::Ctes(_) | Write::Call(_)) | None => (&[], None),
+        };
+        let mut cells = self.inserted_cells(env, types).await?;
+        for assignment in assignments {
+            cells.push((
+                &assignment.value,
+                dml_plan::column(&assignment.column, &self.table)?,
+            ));
+        }
+        if let Some(Limit::Parameter(index)) = self.statement.write_limit().map(|limit| limit.rows)
+        {
+            types.set(index, DataType::BigInt);
+        }
+        let mut unresolved = vec![Expr::value(ast::Value::Null)];
+        for (cell, column) in cells {
+            if let Cell::Expr(expr) = cell {
+                types.expect(expr, self.parameter_type(column));
+                unresolved.extend((!types.read_syntax(expr)).then(|| expr.clone()));
+            }
+        }
+        let items = numbered(unresolved.into_iter()).chain(self.returning.iter().cloned());
+        types
+            .infer(env, &self.select(items.collect(), filter)?)
+            .await
+    }
+
+    /// Returns the values of INSERT … VALUES, each with its column. Handles INSERT … SELECT itself.
+    async fn inserted_cells(
+        &self,
+        env: &StatementEnv<'_>,
+        types: &mut ParameterTypes,
+    ) -> Result<Vec<(&'a Cell, usize)>, Error> {
+        let Statement::Insert(insert) = self.statement else {
+            return Ok(Vec::new());
+        };
+        let targets = dml_plan::targets(&insert.columns, &self.table)?;
+        let query = match &insert.source {
+            InsertSource::Values(rows) => {
+                return Ok(rows
+                    .iter()
+                    .flat_map(|row| row.iter().zip(targets.iter().copied()))
+                    .collect());
+            }
+            InsertSource::Query(query) => query,
+        };
+        let items = query
+            .body
+            .as_select()
+            .map_or(&[][..], |select| &select.projection);
+        for (item, column) in items.iter().zip(targets) {
+            let (SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }) = item
+            else {
+                break;
+            };
+            types.expect(expr, self.parameter_type(column));
+        }
+        types.infer(env, query).await?;
+        Ok(Vec::new())
+    }
+
+    fn parameter_type(&self, column: usize) -> ParameterType {
+        let column = &self.table.def.columns[column];
+        ParameterType::of(column.data_type, column.declared.as_ref())
+    }
+
+    fn select(
+        &self,
+        projection: Vec<SelectItem>,
+        filter: Option<&Expr>,
+    ) -> Result<ast::Query, Error> {
+        let id = &self.table.def.id;
+        let alias = self.alias.map_or_else(String::new, |alias| {
+            format!(" AS {}", quote::identifier(alias))
+        });
+        let mut query = *kalam_sql::parse_query(&format!(
+            "SELECT 1 FROM {}{alias}",
+            quote::qualified(id.namespace.as_str(), &id.name)
+        ))?;
+        query.with = self.with.cloned();
+        let select = select_of(&mut query)?;
+        select.projection = projection;
+        select.from.extend_from_slice(self.joined);
+        select.selection = filter.cloned();
+        // The proposed row of ON CONFLICT has the types of the table's row.
+        let _ = walk::expressions_mut(&mut query, |expr| {
+            if let (Statement::Insert(_), Expr::CompoundIdentifier(parts)) = (self.statement, expr)
+                && let [table, _] = &mut parts[..]
+                && fold(table) == "excluded"
+            {
+                *table = quoted(self.alias.unwrap_or(&id.name));
+            }
+            ControlFlow::<()>::Continue(())
+        });
+        Ok(query)
+    }
+}

@@ -1,0 +1,151 @@
+//! Evaluates an INSERT, UPDATE, DELETE or TRUNCATE into a [`WriteSet`]. The module `commit` proposes the write set.
+
+mod assignments;
+mod cascade;
+mod column_reads;
+mod cte_writes;
+mod file_values;
+mod insert;
+mod joined_returning;
+mod late_defaults;
+mod owner_column;
+mod target_query;
+mod truncate;
+mod update_delete;
+
+use std::sync::Arc;
+
+use kalam_engine::Table;
+use kalam_model::Scope;
+use kalam_query::prepared::dml_plan::{self, PlanKind, TablePlan};
+use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::request::idempotency::RequestKey;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::WriteSet;
+use kalam_query_runtime::Error;
+use kalam_query_runtime::names::table_lookup;
+use kalam_query_runtime::output::result::StatementResult;
+use kalam_sql::statement::{Statement, TableRef, Write};
+
+use super::commit::{self, CommitUnit};
+pub(crate) use kalam_query::pending_result::PendingResult;
+
+/// One statement of an atomic write, with its environment.
+pub(crate) struct Step<'a> {
+    pub env: StatementEnv<'a>,
+    pub prepared: &'a Prepared,
+    pub statement: &'a Statement,
+}
+
+impl<'a> Step<'a> {
+    /// Creates a step whose EXECUTE AS USER, if it has one, was already checked and applied to the caller of `env`.
+    pub fn new(env: StatementEnv<'a>, prepared: &'a Prepared) -> Self {
+        Self {
+            env,
+            prepared,
+            statement: prepared.parsed.statement.without_execute_as(),
+        }
+    }
+}
+
+/// Runs a single write statement.
+#[inline]
+pub(crate) async fn run_one(
+    env: &StatementEnv<'_>,
+    prepared: &Prepared,
+    statement: &Statement,
+    key: Option<&RequestKey>,
+) -> Result<StatementResult, Error> {
+    let step = Step {
+        env: env.clone(),
+        prepared,
+        statement,
+    };
+    let mut results = commit::run(env, CommitUnit::Statement(&step), key, None).await?;
+    results
+        .pop()
+        .ok_or_else(|| Error::internal("a write returned no result"))
+}
+
+/// Evaluates a write statement into the write set. The step and the write set must have the same read view.
+#[inline]
+pub(crate) async fn evaluate_step(
+    step: &Step<'_>,
+    write_set: &mut WriteSet,
+) -> Result<PendingResult, Error> {
+    if let Statement::CteWrites(_) = step.statement {
+        return Box::pin(cte_writes::evaluate(step, write_set)).await;
+    }
+    let result = evaluate_write(step, write_set).await?;
+    if let Some(reference) = step.statement.written_table()
+        && (matches!(step.statement, Statement::Delete(_)) || write_set.has_unique_references())
+    {
+        let (env, (table, scope)) = (&step.env, target(step, reference)?);
+        if env.routines.deletes_purged_children
+            || env.catalog().foreign_keys().has_cascades(table.def.number)
+        {
+            Box::pin(cascade::expand(env, &table, &scope, write_set)).await?;
+        }
+    }
+    Ok(result)
+}
+
+/// Evaluates a write of one table, without its cascades.
+#[inline]
+async fn evaluate_write(step: &Step<'_>, write_set: &mut WriteSet) -> Result<PendingResult, Error> {
+    let env = &step.env;
+    env.result_budget.check(0, 0)?;
+    let Some(reference) = step.statement.written_table() else {
+        return Err(Error::internal("expected a write statement"));
+    };
+    let (table, scope) = target(step, reference)?;
+    let id = write_set.slice(&table, &scope);
+    write_set.authors(id).begin(env, &table);
+    if let Statement::Truncate { .. } = step.statement {
+        return truncate::evaluate(env, &table, write_set, id);
+    }
+    let plan = step
+        .prepared
+        .plan(&table, || compile(step.statement, &table))?;
+    match (&plan.kind, step.statement) {
+        (PlanKind::Insert(plan), Statement::Insert(statement)) => {
+            insert::evaluate(env, statement, &table, plan, write_set, id).await
+        }
+        (PlanKind::Update(plan), Statement::Update(statement)) => {
+            update_delete::update(env, statement, &table, plan, write_set, id).await
+        }
+        (PlanKind::Delete(plan), Statement::Delete(statement)) => {
+            update_delete::delete(env, statement, &table, plan, write_set, id).await
+        }
+        _ => Err(Error::internal("the plan does not match its statement")),
+    }
+}
+
+#[deny(clippy::wildcard_enum_match_arm)]
+pub(crate) fn compile(statement: &Statement, table: &Arc<Table>) -> Result<TablePlan, Error> {
+    match statement.as_write() {
+        Some(Write::Insert(insert)) => dml_plan::insert(insert, table),
+        Some(Write::Update(update)) => dml_plan::update(update, table),
+        Some(Write::Delete(delete)) => dml_plan::delete(delete, table),
+        Some(Write::Truncate(_) | Write::Ctes(_) | Write::Call(_)) | None => {
+            Err(Error::internal("the statement has no plan"))
+        }
+    }
+}
+
+/// Returns the table that a step writes, and the caller's scope in it.
+pub(crate) fn target(step: &Step<'_>, reference: &TableRef) -> Result<(Arc<Table>, Scope), Error> {
+    let env = &step.env;
+    let catalog = env.catalog();
+    let id = step.prepared.table_id(&env.namespace, reference);
+    let Some(table) = id.and_then(|id| catalog.table(id)) else {
+        return Err(table_lookup::no_table_to_write(
+            &catalog,
+            env.caller,
+            &env.namespace,
+            reference,
+        ));
+    };
+    let scope = table_lookup::write_scope(&catalog, env.caller, table)?;
+    Ok((Arc::clone(table), scope))
+}

@@ -1,0 +1,83 @@
+//! Checks the values that a statement writes to an owner column, as the table's OWNER_CHECK demands.
+
+use kalam_model::{OwnerCheck, Role, Row, TableDef, TableOptions, Value, user_column};
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query_runtime::Error;
+use kalam_query_runtime::error::constraint::ConstraintError;
+
+/// The owner column of a table, for a caller who may not choose its value freely.
+#[derive(Clone, Copy)]
+pub(super) struct OwnerColumn<'a> {
+    table: &'a TableDef,
+    position: usize,
+}
+
+impl<'a> OwnerColumn<'a> {
+    pub fn of(env: &StatementEnv<'_>, table: &'a TableDef) -> Option<Self> {
+        let position = table.owner_position()?;
+        let is_checked = table.options.owner_check == OwnerCheck::Account
+            || env.caller.role == Role::User && !env.caller.is_definer();
+        is_checked.then_some(Self { table, position })
+    }
+
+    pub fn value(self, row: &Row) -> &Value {
+        &row.0[self.position]
+    }
+
+    pub fn check_inserted(self, env: &StatementEnv<'_>, rows: &[Row]) -> Result<(), Error> {
+        if self.table.options.owner_check == OwnerCheck::Account {
+            return rows
+                .iter()
+                .zip(1..)
+                .try_for_each(|(row, number)| self.require_account(env, row, number));
+        }
+        let own = user_column::value_of(
+            &env.caller.user,
+            self.table.columns[self.position].data_type,
+        );
+        self.require(
+            rows.iter().all(|row| Some(self.value(row)) == own.as_ref()),
+            "insert only their own name into",
+        )
+    }
+
+    pub fn check_updated(
+        self,
+        env: &StatementEnv<'_>,
+        old: &Value,
+        new: &Row,
+    ) -> Result<(), Error> {
+        match self.table.options.owner_check {
+            OwnerCheck::Account if self.value(new) != old => self.require_account(env, new, 1),
+            _ => self.require(self.value(new) == old, "not change"),
+        }
+    }
+
+    fn require_account(self, env: &StatementEnv<'_>, row: &Row, number: u64) -> Result<(), Error> {
+        let account =
+            user_column::user_of(self.value(row)).map(|user| env.state.engine.users().get(&user));
+        if self.value(row).is_null() || account.transpose()?.flatten().is_some() {
+            return Ok(());
+        }
+        let (table, name) = (
+            self.table.id.clone(),
+            TableOptions::OWNER_CONSTRAINT.to_owned(),
+        );
+        Err(ConstraintError::MissingParent {
+            table,
+            name,
+            row: number,
+        }
+        .into())
+    }
+
+    fn require(self, is_allowed: bool, rule: &str) -> Result<(), Error> {
+        if is_allowed {
+            return Ok(());
+        }
+        let (table, column) = (&self.table.id, &self.table.columns[self.position].name);
+        Err(Error::permission_denied(format!(
+            "users may {rule} the owner column '{column}' of `{table}`"
+        )))
+    }
+}

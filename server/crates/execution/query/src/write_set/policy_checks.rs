@@ -1,0 +1,161 @@
+//! Checks the rows that a write statement reads and writes against the table's policies (I16), and the columns that it
+//! sets against the caller's privileges.
+
+use std::sync::Arc;
+
+use kalam_engine::Table;
+use kalam_model::{PolicyFilter, PolicyPurpose, Row, TableDef};
+use kalam_query_runtime::Error;
+
+use crate::request::statement_env::StatementEnv;
+
+const INSERTED_ROW_HINT: &str =
+    "RETURNING and ON CONFLICT read the row, so the user must be allowed to see it";
+const UPDATED_ROW_HINT: &str = "an updated row must stay visible to the user: for a soft delete, let the SELECT \
+    policy show users their own deleted rows, and exclude those rows in queries";
+
+/// The policy filters that a row must satisfy. The list is empty if no policies apply to the caller.
+#[derive(Default)]
+pub struct RequiredPolicies(Vec<(PolicyPurpose, Arc<PolicyFilter>)>);
+
+/// The write that produces a new row.
+#[derive(Clone, Copy)]
+pub enum NewRow {
+    Inserted,
+    Updated,
+}
+
+impl RequiredPolicies {
+    /// Builds the filters for `purposes`.
+    pub async fn of(
+        env: &StatementEnv<'_>,
+        table: &TableDef,
+        purposes: &[PolicyPurpose],
+    ) -> Result<Self, Error> {
+        if !env.caller.is_subject_to_policies(table) {
+            return Ok(Self::default());
+        }
+        let read_view = env.read_view();
+        let (permissions, mut filters) = (env.permissions(&read_view), Vec::new());
+        for &purpose in purposes {
+            let filter = permissions.policy_filter_at(table, purpose, Some(env.now));
+            if let Some(filter) = env.read_with_deadline(Box::pin(filter)).await? {
+                filters.push((purpose, filter));
+            }
+        }
+        Ok(Self(filters))
+    }
+
+    pub fn allows(&self, row: &Row) -> Result<bool, Error> {
+        Ok(self.first_rejecting(row)?.is_none())
+    }
+
+    /// Fails if the policies reject a row that the statement writes.
+    pub fn check_new(&self, table: &Table, row: &Row, kind: NewRow) -> Result<(), Error> {
+        let Some((purpose, filter)) = self.first_rejecting(row)? else {
+            return Ok(());
+        };
+        let (row_name, hint) = match (purpose, kind) {
+            (PolicyPurpose::Read, NewRow::Inserted) => {
+                ("new row of this INSERT", Some(INSERTED_ROW_HINT))
+            }
+            (PolicyPurpose::Read, NewRow::Updated) => {
+                ("new row of this UPDATE", Some(UPDATED_ROW_HINT))
+            }
+            _ => ("new row", None),
+        };
+        let (command, table) = (purpose.command(), &table.def.id);
+        let policy = filter.rejecting_policy(&row.0);
+        let reason = match policy.map_err(kalam_store::Error::from)? {
+            Some(name) => format!(
+                "the restrictive {command} policy '{name}' of `{table}` rejects the {row_name}"
+            ),
+            None => format!("no {command} policy of `{table}` allows the {row_name}"),
+        };
+        Err(Error::PolicyViolation { reason, hint })
+    }
+
+    /// Fails if the policies for `purpose` reject the existing row of ON CONFLICT DO UPDATE. The error names no policy,
+    /// because that would reveal something about a hidden row.
+    pub fn check_conflicting(
+        &self,
+        table: &Table,
+        row: &Row,
+        purpose: PolicyPurpose,
+    ) -> Result<(), Error> {
+        let Some((_, filter)) = self.0.iter().find(|(known, _)| *known == purpose) else {
+            return Ok(());
+        };
+        if filter.allows(&row.0).map_err(kalam_store::Error::from)? {
+            return Ok(());
+        }
+        let (command, table) = (purpose.command(), &table.def.id);
+        Err(Error::PolicyViolation {
+            reason: format!("the {command} policies of `{table}` do not allow the conflicting row"),
+            hint: None,
+        })
+    }
+
+    pub fn reads_column(&self, column: usize) -> bool {
+        self.0
+            .iter()
+            .any(|(_, filter)| filter.columns().contains(&column))
+    }
+
+    fn first_rejecting(&self, row: &Row) -> Result<Option<(PolicyPurpose, &PolicyFilter)>, Error> {
+        for (purpose, filter) in &self.0 {
+            if !filter.allows(&row.0).map_err(kalam_store::Error::from)? {
+                return Ok(Some((*purpose, &**filter)));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// The policies for the old and the new row of UPDATE and ON CONFLICT DO UPDATE.
+#[derive(Default)]
+pub struct UpdatePolicies {
+    pub before: RequiredPolicies,
+    pub after: RequiredPolicies,
+}
+
+impl UpdatePolicies {
+    pub async fn of(env: &StatementEnv<'_>, table: &TableDef) -> Result<Self, Error> {
+        Ok(Self {
+            before: RequiredPolicies::of(env, table, &[PolicyPurpose::Read, PolicyPurpose::Update])
+                .await?,
+            after: RequiredPolicies::of(env, table, &[PolicyPurpose::UpdateResult]).await?,
+        })
+    }
+
+    /// Also requires that the caller may read the new row, as PostgreSQL does if a statement reads a column. A key
+    /// cannot change, so a filter that reads only the key needs no second check.
+    pub fn keep_rows_visible(&mut self, table: &TableDef, reads_columns: impl FnOnce() -> bool) {
+        let mut filters = self.before.0.iter();
+        if let Some(read) = filters.find(|(purpose, _)| *purpose == PolicyPurpose::Read)
+            && !table.has_key_only_policies()
+            && reads_columns()
+        {
+            self.after.0.push(read.clone());
+        }
+    }
+}
+
+/// Fails if SET names a column that the caller may not update, even if no row would change. `assignments` has the
+/// position of each column.
+pub fn check_updatable<T>(
+    env: &StatementEnv<'_>,
+    table: &TableDef,
+    assignments: &[(usize, T)],
+) -> Result<(), Error> {
+    let mut columns = assignments
+        .iter()
+        .map(|(position, _)| &table.columns[*position]);
+    match columns.find(|column| !env.caller.may_update(table, column.id)) {
+        None => Ok(()),
+        Some(column) => Err(Error::permission_denied(format!(
+            "users may not update column '{}' of `{}`",
+            column.name, table.id
+        ))),
+    }
+}

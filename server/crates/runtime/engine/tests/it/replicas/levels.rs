@@ -1,0 +1,139 @@
+//! Pins what `apply` does at each cluster level. During a rolling upgrade two releases apply the same log, so they must
+//! produce the same bytes. If a test here fails for a released level, make the change depend on a new level.
+//!
+//! Setting `KALAMDB_RECORD_LEVEL` to the newest level records that level's log and checksums.
+
+use std::fs;
+use std::path::PathBuf;
+
+use kalam_model::connector::ConnectorDef;
+use kalam_model::member::CLUSTER_LEVEL;
+use kalam_model::topic::TopicDef;
+use kalam_model::{AllUsersJob, ApiKey, Command, Feature, QueryList};
+use kalam_store::{hot_tier, index, key_encoding};
+use sha2::{Digest as _, Sha256};
+
+use super::split::Node;
+use crate::log_generator::LogGenerator;
+use crate::support::Fixture;
+
+const COMMANDS: usize = 600;
+
+/// The number of commands between two checksums. Later commands delete much of what earlier ones wrote.
+const COMMANDS_PER_CHECKSUM: usize = 25;
+
+fn path(level: u32, name: &str) -> PathBuf {
+    let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap());
+    package.join(format!("tests/fixtures/level_{level}/{name}"))
+}
+
+/// Applies a log in which each encoded command follows its length. Returns one line per checksum. From level 7 on, the
+/// cluster is split halfway.
+fn checksums(level: u32, mut log: &[u8]) -> String {
+    let (mut node, mut lines, mut count) =
+        (Node::on(Fixture::at_level(level).store), String::new(), 0);
+    while let Some((length, rest)) = log.split_first_chunk::<4>() {
+        let encoded;
+        (encoded, log) = rest.split_at(u32::from_be_bytes(*length) as usize);
+        let command = Command::decode(encoded).unwrap();
+        assert!(
+            command.encode() == encoded,
+            "the encoding has changed: {command:?}"
+        );
+        if level >= Feature::Split.level() && count == COMMANDS / 2 {
+            node.split();
+        }
+        node.route(command);
+        node.relay();
+        count += 1;
+        if count % COMMANDS_PER_CHECKSUM == 0 {
+            let digest = Sha256::digest(node.bytes_by_group().concat());
+            let checksum = u64::from_be_bytes(digest[..8].try_into().unwrap());
+            lines += &format!("{count} {checksum:016x}\n");
+        }
+    }
+    assert_eq!(count, COMMANDS);
+    lines
+}
+
+fn record(level: u32) {
+    let mut log = Vec::new();
+    let mut generator = LogGenerator::new(level.into(), Fixture::at_level(level));
+    generator.add_primary_key();
+    crate::appends::stream_answer(&mut generator, 60);
+    for command in generator.generate(COMMANDS) {
+        let encoded = command.encode();
+        log.extend((encoded.len() as u32).to_be_bytes());
+        log.extend(encoded);
+    }
+    fs::create_dir_all(path(level, "")).unwrap();
+    fs::write(path(level, "checksums.txt"), checksums(level, &log)).unwrap();
+    fs::write(path(level, "commands.bin"), log).unwrap();
+}
+
+#[test]
+#[ignore = "slow"]
+fn i11_each_recorded_log_produces_its_recorded_state() {
+    if std::env::var("KALAMDB_RECORD_LEVEL") == Ok(CLUSTER_LEVEL.to_string()) {
+        record(CLUSTER_LEVEL);
+    }
+    for level in 1..=CLUSTER_LEVEL {
+        let log = fs::read(path(level, "commands.bin")).unwrap();
+        let expected = fs::read_to_string(path(level, "checksums.txt")).unwrap();
+        assert_eq!(checksums(level, &log), expected, "level {level}");
+    }
+}
+
+/// The recorded logs are too small to reach these limits.
+#[test]
+fn i11_the_limits_of_apply_are_unchanged() {
+    let limits = [
+        (hot_tier::PURGE_KEYS_MAX, 10_000),
+        (hot_tier::BASE_BYTES_MIN, 2 << 10),
+        (key_encoding::KEY_BYTES_MAX, 4 << 10),
+        (index::VALUES_BYTES_MAX, 4 << 10),
+        (index::COVERED_ROW_BYTES_MAX, 1 << 10),
+        (index::TEXT_BYTES_MAX, 1 << 20),
+        (index::COMMAND_POSTINGS_MAX, 250_000),
+        (index::posting_weight(&[0; 4 << 10]), 65),
+        (index::markers::SLICE_WEIGHT_MAX, 4 << 20),
+        (index::markers::WEIGHT_MIN, 2 << 10),
+        (TopicDef::SOURCES_MAX, 256),
+        (TopicDef::SOURCES_OF_TABLE_MAX, 64),
+        (TopicDef::GROUPS_MAX, 256),
+        (TopicDef::MESSAGE_BYTES_MAX, 16 << 20),
+        (TopicDef::COMMAND_BYTES_MAX, 128 << 20),
+        (ApiKey::COUNT_MAX, 1_000),
+        (ConnectorDef::COUNT_MAX, 64),
+        (kalam_model::connector::Schedule::COUNT_MAX, 2_000),
+        (QueryList::ENTRIES_MAX, 200),
+        (QueryList::BYTES_MAX, 1 << 20),
+        (AllUsersJob::UNFINISHED_MAX, 100),
+        (AllUsersJob::COUNT_MAX, 1_000),
+    ];
+    assert_eq!(
+        limits.map(|(limit, _)| limit),
+        limits.map(|(_, pinned)| pinned)
+    );
+}
+
+#[test]
+fn the_manual_lists_the_features_of_every_level() {
+    let mut table = String::from("| Level | Adds | Highest storage format |\n|---|---|---|\n");
+    for level in 1..=CLUSTER_LEVEL {
+        let added =
+            Feature::up_to_level(level).filter(|own| own.level() == level && own.is_documented());
+        let added = Vec::from_iter(added.map(|own| own.to_string())).join("; ");
+        let format = Feature::up_to_level(level)
+            .map(Feature::format)
+            .max()
+            .unwrap();
+        table += &format!("| {level} | {added} | {format} |\n");
+    }
+    let manual = include_str!("../../../../../../../docs/operations/upgrades.md");
+    assert!(
+        manual.contains(&table),
+        "upgrades.md must contain:\n{table}"
+    );
+    assert!(Feature::up_to_level(u32::MAX).eq(Feature::up_to_level(CLUSTER_LEVEL)));
+}
