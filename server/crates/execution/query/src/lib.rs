@@ -8,9 +8,7 @@
 //! | Module | Purpose |
 //! |---|---|
 //! | `derived` | Executes the live queries that are re-executed after a change, such as joins and aggregates. |
-//! | `parameter_types` | Infers the types of a statement's parameters. |
 //! | `read` | Executes SELECT and EXPLAIN: by primary key, directly, or through the planner. |
-//! | `pending_result` | Holds the result of a write until the commit has assigned sequence numbers. |
 //! | `prepared` | Caches parsed statements and the forms compiled from them. |
 //! | `write_set` | Collects the pending writes of a statement or transaction. |
 //! | `request` | Holds the environment of a statement, the idempotency key and the audit record. |
@@ -19,8 +17,6 @@
 #![recursion_limit = "256"]
 
 pub mod derived;
-pub mod parameter_types;
-pub mod pending_result;
 pub mod prepared;
 pub mod read;
 pub mod request;

@@ -14,8 +14,6 @@
 //! | `fragment` | Binds one expression or statement to the values of its variables. |
 //! | `values` | Converts values and records. |
 //! | `conditions` | Names, catches and redacts errors. |
-//! | `generated_query` | Builds the syntax trees of queries. |
-//! | `sql_text` | Writes names and strings as SQL. |
 
 pub mod access;
 pub mod cache;
@@ -23,8 +21,6 @@ pub mod compile;
 pub mod conditions;
 pub mod fragment;
 pub mod frame;
-pub mod generated_query;
 pub mod policy_expansion;
 pub mod program;
-pub mod sql_text;
 pub mod values;

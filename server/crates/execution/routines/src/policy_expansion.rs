@@ -28,7 +28,7 @@ use kalam_sql::query_shape::QueryShape;
 use kalam_sql::statement::TableRef;
 use kalam_sql::{PublicSchema, balanced, fold, walk};
 
-use crate::sql_text::{identifier, qualified};
+use kalam_sql::sql_text::{identifier, qualified};
 
 /// The maximum nesting of functions and of other tables' policies.
 const DEPTH_MAX: usize = 16;

@@ -14,9 +14,9 @@ mod eval;
 mod expr;
 pub mod expr_tree;
 mod expression_rules;
-
 pub mod from_items;
 pub mod functions;
+pub mod generated_query;
 mod index_mapping;
 mod limit_clause;
 mod namespace_alias;
@@ -32,6 +32,7 @@ mod rounded_params;
 pub mod row_comparison;
 mod scalar_functions;
 pub mod set_function;
+pub mod sql_text;
 pub mod statement;
 mod stored_features;
 mod subscribe;

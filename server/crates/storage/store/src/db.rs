@@ -17,8 +17,6 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use futures::channel::oneshot;
 use kalam_model::SeqId;
 use kalam_segment::{FileOptions, StorageRegistry};
-use kalam_wal::inspect::{self as inspect_wal, LogCorruption};
-use kalam_wal::sync_marker::SyncMarker;
 use rocksdb::{
     Cache, ColumnFamily, DBWithThreadMode, Env, FlushOptions, Options, SingleThreaded, properties,
 };
@@ -40,6 +38,8 @@ use crate::record_cache::RecordCache;
 use crate::row_cache::{RowCache, RowCacheStatistics};
 use crate::search_cache::SearchCache;
 use crate::system_records::{self, AtRisk};
+use crate::wal::inspect::{self as inspect_wal, LogCorruption};
+use crate::wal::sync_marker::SyncMarker;
 use crate::worker::Workers;
 use crate::write_batch::{Batch, Sync};
 

@@ -42,6 +42,7 @@ pub mod stream_table;
 pub mod system_records;
 pub mod topic;
 pub mod uploads;
+mod wal;
 pub mod worker;
 mod write_batch;
 
@@ -57,7 +58,6 @@ pub use db::{
 pub use error::Error;
 pub use hot_tier::{Direction, KeyRange, Scan as HotScan, Tombstone};
 pub use kalam_segment::arrow_types;
-pub use kalam_wal::record_checksums;
 pub use key_encoding::Slice;
 pub use outbox::Outbox;
 pub use raft_groups::LastSeqs;
@@ -72,4 +72,5 @@ pub use slice::{
 };
 pub use snapshot::Snapshot;
 pub use stream_table::Scan as StreamScan;
+pub use wal::record_checksums;
 pub use write_batch::{Batch, RawWrite, ReadSet, Sync, WrittenKeys};

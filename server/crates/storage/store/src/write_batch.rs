@@ -581,7 +581,7 @@ impl Reader for Batch {
     }
 }
 
-/// Writes the marker that starts a synced commit, for [`kalam_wal::inspect`].
+/// Writes the marker that starts a synced commit, for [`crate::wal::inspect`].
 pub(crate) fn mark_synced(writes: &mut WriteBatch) {
     writes.put_log_data(b"");
 }

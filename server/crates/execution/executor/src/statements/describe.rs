@@ -1,5 +1,6 @@
 //! Finds the parameter types and result columns of a statement without running it, as the PostgreSQL protocol requires.
 
+mod parameter_types;
 mod write_probe;
 
 use kalam_model::{DataType, Field};
@@ -10,7 +11,7 @@ use kalam_query_runtime::output::result;
 use kalam_sql::statement::{ImpersonatedUser, ResultColumns, Statement, Write};
 
 use super::{api_keys, backups, cluster, cold_tier, live_queries, routines, topics, user_data};
-pub(crate) use kalam_query::parameter_types::ParameterTypes;
+pub(crate) use parameter_types::ParameterTypes;
 pub(crate) use write_probe::WriteProbe;
 
 /// Adds the types that a query or write determines for its parameters.

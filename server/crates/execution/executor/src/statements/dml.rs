@@ -9,6 +9,7 @@ mod insert;
 mod joined_returning;
 mod late_defaults;
 mod owner_column;
+mod pending_result;
 mod target_query;
 mod truncate;
 mod update_delete;
@@ -28,7 +29,7 @@ use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::statement::{Statement, TableRef, Write};
 
 use super::commit::{self, CommitUnit};
-pub(crate) use kalam_query::pending_result::PendingResult;
+pub(crate) use pending_result::PendingResult;
 
 /// One statement of an atomic write, with its environment.
 pub(crate) struct Step<'a> {

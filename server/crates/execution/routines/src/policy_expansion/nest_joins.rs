@@ -16,7 +16,7 @@ use kalam_sql::{balanced, conjuncts, fold, from_items, walk};
 
 use super::inline_function::bare;
 use super::{DEPTH_MAX, Rewriter, VisibleTable, nested};
-use crate::generated_query::{select_from, select_of};
+use kalam_sql::generated_query::{select_from, select_of};
 
 /// The sources of the columns that an expression names.
 #[derive(Default)]

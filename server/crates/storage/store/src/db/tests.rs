@@ -133,7 +133,7 @@ proptest! {
             let length = log.metadata().unwrap().len();
             log.set_len(length * u64::from(cut) / u64::from(u16::MAX)).unwrap();
             // The machine may crash at any point in the log, even before the first fsync was recorded.
-            fs::remove_file(copy.join(kalam_wal::sync_marker::FILE_NAME)).unwrap();
+            fs::remove_file(copy.join(crate::wal::sync_marker::FILE_NAME)).unwrap();
             let survived = contents(&Store::open(&copy, &options).unwrap());
             let number = states.iter().rposition(|state| *state == survived);
             let number = number.expect("the state after some commit");

@@ -6,11 +6,11 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use kalam_wal::record_checksums::{CorruptRecord, find_corrupt, is_log};
 use rocksdb::{AsRawPtr as _, ErrorKind};
 
 use super::{Store, StoreOptions, directory_error};
 use crate::error::Error;
+use crate::wal::record_checksums::{CorruptRecord, find_corrupt, is_log};
 
 /// The limits of the database that is opened for a verification, next to the server's own.
 const CACHE_BYTES: usize = 8 << 20;

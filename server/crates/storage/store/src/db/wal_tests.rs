@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use kalam_wal::inspect::{LogCorruption, inspect};
+use crate::wal::inspect::{LogCorruption, inspect};
 use tempfile::TempDir;
 
 use crate::system_records::{self, AtRisk, EmptyKey};
@@ -23,7 +23,7 @@ fn damage(dir: &Path) -> io::Result<Option<LogCorruption>> {
 
 /// Simulates a crash before the last fsync completed, or before its entry in `SYNCED` reached the disk.
 fn lose_synced_mark(directory: &TempDir) {
-    fs::remove_file(directory.path().join(kalam_wal::sync_marker::FILE_NAME)).unwrap();
+    fs::remove_file(directory.path().join(crate::wal::sync_marker::FILE_NAME)).unwrap();
 }
 
 fn log(directory: &TempDir) -> PathBuf {

@@ -23,8 +23,7 @@ direct-read   | link-core search model functions sql | sqlparser
 policy        | link-core model functions sql | sqlparser
 segment       | link-core model | arrow futures object_store parquet reqwest tokio
 range-cache   | |
-wal           | |
-store         | link-core search model segment range-cache wal | arrow futures rocksdb
+store         | link-core search model segment range-cache | arrow futures rocksdb
 state         | link-core model sql segment store | futures tokio
 live          | link-core model sql segment store state | futures tokio
 jobs          | model segment store state | futures tokio

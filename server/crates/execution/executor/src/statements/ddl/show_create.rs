@@ -30,7 +30,7 @@ use super::views::dependents;
 use super::{enum_types, namespaces, require_permission, routines};
 use crate::statements::routines::{check_definition, check_trigger};
 use crate::statements::schedules;
-use kalam_routines::sql_text::{commented_out, escape_strings, identifier, qualified};
+use kalam_sql::sql_text::{commented_out, escape_strings, identifier, qualified};
 
 /// The rows of the result, and the notes for its message.
 #[derive(Default)]

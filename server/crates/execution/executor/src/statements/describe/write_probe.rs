@@ -15,7 +15,7 @@ use kalam_sql::statement::{Assignment, Cell, ConflictAction, InsertSource, State
 use kalam_sql::{Limit, ParameterType, fold, highest_parameter, walk};
 
 use super::ParameterTypes;
-use kalam_routines::generated_query::{numbered, quoted, select_of};
+use kalam_sql::generated_query::{numbered, quoted, select_of};
 
 /// A write with its table, and the clauses that all writes have.
 pub(crate) struct WriteProbe<'a> {

@@ -19,8 +19,8 @@ use kalam_query_runtime::{Error, OutputMemory};
 use kalam_sql::statement::Statement;
 use serde_json::value::RawValue;
 
+use super::pending_result::decode;
 use super::{PendingResult, Step, cascade, evaluate_write, target};
-use kalam_query::pending_result::decode;
 
 /// The number of returned rows that are converted at a time.
 const BATCH_ROWS: usize = 1_024;

@@ -28,7 +28,7 @@ use super::assignments::{ComputedValues, apply_assignments, fire_update, update_
 use super::owner_column::OwnerColumn;
 use super::{PendingResult, file_values, late_defaults};
 use crate::statements::routines::triggers::RowTriggers;
-use kalam_routines::generated_query::{numbered, select_from};
+use kalam_sql::generated_query::{numbered, select_from};
 
 /// The maximum number of VALUES expressions that one planner query evaluates.
 const PLANNED_VALUES_MAX: usize = 256;

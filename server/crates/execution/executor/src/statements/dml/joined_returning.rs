@@ -16,7 +16,7 @@ use kalam_sql::query_shape::is_plain_wildcard;
 use kalam_sql::statement::WriteSources;
 use kalam_sql::{fold, walk};
 
-use kalam_routines::generated_query::{column, quoted, select_from};
+use kalam_sql::generated_query::{column, quoted, select_from};
 
 /// A RETURNING list whose references to joined tables have been replaced by additional columns.
 pub(super) struct JoinedReturning<'a> {

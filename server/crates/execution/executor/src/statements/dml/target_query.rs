@@ -17,7 +17,7 @@ use kalam_sql::ast;
 use kalam_sql::statement::{WriteLimit, WriteSources};
 
 use super::joined_returning::JoinedReturning;
-use kalam_routines::generated_query::{column, numbered, select_of};
+use kalam_sql::generated_query::{column, numbered, select_of};
 
 /// The factor by which the query's LIMIT grows when too many of its rows were excluded or repeated.
 const LIMIT_GROWTH: u64 = 8;

@@ -18,7 +18,7 @@ use kalam_sql::walk;
 use super::negated_subqueries;
 use crate::statements::ddl::tables;
 use crate::statements::role_comparisons;
-use kalam_routines::sql_text::identifier;
+use kalam_sql::sql_text::identifier;
 
 /// The maximum number of policies per table. A row may have to be checked against each of them.
 const POLICIES_MAX: usize = 64;

@@ -4,7 +4,7 @@ use kalam_engine::Catalog;
 use kalam_link_core::quote::literal;
 use kalam_model::connector::{ConnectorDef, ConnectorKind};
 
-use kalam_routines::sql_text::qualified;
+use kalam_sql::sql_text::qualified;
 
 /// Returns `None` if the catalog lacks the source's table.
 pub(super) fn statement(catalog: &Catalog, def: &ConnectorDef) -> Option<String> {

@@ -3,7 +3,7 @@
 use kalam_model::routine::{ResultRow, ReturnType, RoutineArgument, RoutineKind, Security};
 use kalam_model::{RoutineDef, TableDef, TriggerDef, TriggerEvent};
 
-use kalam_routines::sql_text::{identifier, qualified};
+use kalam_sql::sql_text::{identifier, qualified};
 
 pub(super) fn statements(def: &RoutineDef) -> Vec<String> {
     let name = format!("{} {}", def.kind, qualified(&def.id));

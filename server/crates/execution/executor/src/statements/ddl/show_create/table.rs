@@ -10,7 +10,7 @@ use kalam_query_runtime::Error;
 use kalam_query_runtime::system::constraints;
 
 use kalam_routines::policy_expansion::with_qualified_tables;
-use kalam_routines::sql_text::{identifier, qualified};
+use kalam_sql::sql_text::{identifier, qualified};
 
 /// The statements of one table, without semicolons.
 pub(super) struct TableStatements {

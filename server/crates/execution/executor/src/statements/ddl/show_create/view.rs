@@ -20,7 +20,7 @@ use kalam_sql::from_items::{self, NamedItem};
 use kalam_sql::parse::call::parse_unchecked_query;
 use kalam_sql::{fold, walk};
 
-use kalam_routines::sql_text::{identifier, qualified};
+use kalam_sql::sql_text::{identifier, qualified};
 
 const SEQ: &str = "_seq";
 

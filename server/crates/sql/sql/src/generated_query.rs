@@ -1,7 +1,8 @@
 //! Builds the syntax trees of the queries that the server generates for writes and policies.
 
-use kalam_query_runtime::Error;
-use kalam_sql::ast::{self, Expr, Ident, SelectItem};
+use sqlparser::ast::{self, Expr, Ident, SelectItem};
+
+use crate::Error;
 
 /// Builds `WITH with SELECT projection FROM from`.
 pub fn select_from(
@@ -9,7 +10,7 @@ pub fn select_from(
     projection: Vec<SelectItem>,
     from: Vec<ast::TableWithJoins>,
 ) -> Result<ast::Query, Error> {
-    let mut query = *kalam_sql::parse_query("SELECT 1")?;
+    let mut query = *crate::parse_query("SELECT 1")?;
     query.with = with.cloned();
     let select = select_of(&mut query)?;
     select.projection = projection;
@@ -20,7 +21,7 @@ pub fn select_from(
 pub fn select_of(query: &mut ast::Query) -> Result<&mut ast::Select, Error> {
     match query.body.as_mut() {
         ast::SetExpr::Select(select) => Ok(select),
-        _ => Err(Error::internal("SELECT was parsed as something else")),
+        _ => Err(Error::invalid("SELECT was parsed as something else")),
     }
 }
 

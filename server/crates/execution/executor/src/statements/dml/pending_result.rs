@@ -4,18 +4,17 @@ use kalam_link_core::cell::value_from_cell;
 use kalam_link_core::diagnostics::Notice;
 use kalam_link_core::{SeqId, UserId, Value};
 use kalam_model::{Field, Row, is_provisional};
+use kalam_query::prepared::row_projection::{RowProjection, RowSeq};
+use kalam_query::request::idempotency::WriteResult;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::{FoldedWrites, PendingRowId, SealedWrites};
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_query_runtime::{Error, ResultBudget};
 use kalam_routines::values::{Column, Rows};
 use serde_json::value::RawValue;
 
-use crate::prepared::row_projection::{RowProjection, RowSeq};
-use crate::request::idempotency::WriteResult;
-use crate::request::statement_env::StatementEnv;
-use crate::write_set::{FoldedWrites, PendingRowId, SealedWrites};
-
 /// The result of a step, before its rows have sequence numbers.
-pub struct PendingResult {
+pub(crate) struct PendingResult {
     verb: &'static str,
     schema: Vec<Field>,
     pub row_count: u64,
@@ -37,7 +36,7 @@ enum Placeholder {
 
 /// The number of sequence number placeholders in the most recently appended row.
 #[derive(Clone, Copy)]
-pub struct PlaceholderCount(usize);
+pub(crate) struct PlaceholderCount(usize);
 
 impl PendingResult {
     pub fn new(verb: &'static str, returning: &RowProjection) -> Self {
@@ -190,7 +189,7 @@ impl PendingResult {
     }
 }
 
-pub fn decode(fields: &[Field], row: &RawValue) -> Result<Vec<Value>, Error> {
+pub(crate) fn decode(fields: &[Field], row: &RawValue) -> Result<Vec<Value>, Error> {
     let cells: Vec<serde_json::Value> = serde_json::from_str(row.get()).map_err(Error::library)?;
     let values = cells.iter().zip(fields).map(|(cell, field)| {
         value_from_cell(cell, field.data_type).map_err(|_| Error::Plan {

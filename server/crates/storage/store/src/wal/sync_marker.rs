@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn i11_version_1_is_read_and_a_torn_file_is_ignored() {
-        let fixture = include_bytes!("../../store/fixtures/v1/SYNCED");
+        let fixture = include_bytes!("../../fixtures/v1/SYNCED");
         assert_eq!(decode(fixture), Some(4711));
         assert_eq!(decode(&fixture[..12]), None);
         assert_eq!(decode(&[0; 13]), None);

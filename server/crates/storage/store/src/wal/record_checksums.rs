@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use crate::inspect::{BLOCK_BYTES, HEADER_BYTES, record, unmask};
+use super::inspect::{BLOCK_BYTES, HEADER_BYTES, record, unmask};
 
 /// A record that is neither valid nor the incomplete last write of its file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

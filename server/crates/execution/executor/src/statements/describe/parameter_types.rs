@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 
 use kalam_link_core::statements::parameter_number;
 use kalam_model::{DataType, DeclaredType};
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_sql::ast::{self, BinaryOperator, Expr, UnaryOperator};
 use kalam_sql::from_items::NamedItem;
@@ -13,13 +14,11 @@ use kalam_sql::{
 };
 use serde_json::Value as Json;
 
-use crate::request::statement_env::StatementEnv;
-
 /// The protocol has no dimension for a parameter.
 const ANY_VECTOR: DataType = DataType::Embedding(1);
 
 /// The type of each parameter, as far as it is known. The first type that is found for a parameter stays.
-pub struct ParameterTypes(pub Vec<Option<ParameterType>>);
+pub(crate) struct ParameterTypes(pub Vec<Option<ParameterType>>);
 
 impl ParameterTypes {
     pub fn set(&mut self, index: usize, expected: impl Into<ParameterType>) {
@@ -110,7 +109,7 @@ impl ParameterTypes {
     /// lacks a type. Returns whether it has.
     fn read_compiled(&mut self, env: &StatementEnv<'_>, query: &ast::Query) -> bool {
         let mut types = Self(self.0.clone());
-        for (index, found) in crate::read::compiled_parameters(env, query) {
+        for (index, found) in kalam_query::read::compiled_parameters(env, query) {
             types.set(index, found);
         }
         let is_untyped = |expr: &Expr| {

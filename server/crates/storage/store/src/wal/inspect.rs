@@ -18,7 +18,7 @@ pub(crate) const BLOCK_BYTES: usize = 32 << 10;
 pub(crate) const HEADER_BYTES: usize = 4 + 2 + 1;
 /// The size of a commit header: sequence number, count, and the type of the first operation.
 const COMMIT_HEADER_BYTES: usize = 8 + 4 + 1;
-/// The type of a log-only operation. Only [`mark_synced`] writes one.
+/// The type of a log-only operation. Only `mark_synced` writes one.
 const LOG_DATA: u8 = 3;
 /// The constant with which RocksDB masks checksums, so that checksumming data that contains checksums stays reliable.
 const MASK: u32 = 0xa282_ead8;
