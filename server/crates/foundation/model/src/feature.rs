@@ -85,6 +85,7 @@ features! {
         EmailPolicies 18 21 "`auth.email()` in policies"
         MemberSettings 19 1 "`cluster.zone` and `cluster.replicas`"
         TableRewrites 20 22 "table rewrites"
+        PgcryptoFunctions 20 22 "`digest` and `gen_random_bytes` in stored expressions"
     }
     Internal {
         ColdTier 1 2 "segments and storages"

@@ -8,8 +8,9 @@ use std::sync::LazyLock;
 pub use kalam_functions::library::*;
 
 /// The functions that return a new value for each call.
-pub const VOLATILE_FUNCTIONS: [&str; 9] = [
+pub const VOLATILE_FUNCTIONS: [&str; 10] = [
     "clock_timestamp",
+    "gen_random_bytes",
     "gen_random_uuid",
     "rand",
     "random",

@@ -91,7 +91,7 @@ pub use primary_key_filter::{PointFilter, conjuncts, primary_key_lookup};
 pub use query_allowlist::RELATIONS_MAX;
 pub use redact::redact_literals;
 pub use rounded_params::RoundedParams;
-pub use scalar_functions::upper;
+pub use scalar_functions::{random_bytes, upper};
 pub use sqlparser::ast;
 pub use subscribe::compile::{LiveQuery, OrderTerm, SelectedColumn};
 pub use subscribe::live_select::{LiveSelect, check_deterministic};

@@ -20,7 +20,10 @@ use sqlparser::ast;
 use crate::array_operation::ArrayOperation;
 use crate::error::Error;
 use crate::eval::{Context, text_of};
-use crate::expr::{RowValues, Ty, TypedNode, arrays};
+use crate::expr::{IdSource, RowValues, Ty, TypedNode, arrays};
+
+/// The limit of pgcrypto on the length of `gen_random_bytes`.
+const RANDOM_BYTES_MAX: usize = 1_024;
 
 /// A built-in scalar function, or an operator that is evaluated like one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +36,7 @@ pub enum Function {
     SnowflakeId,
     UuidV7,
     RandomUuid,
+    RandomBytes,
     Ulid,
     Random,
     /// The lookup of a stored function's result.
@@ -142,7 +146,7 @@ impl Function {
             | Self::RandomUuid
             | Self::Ulid
             | Self::Random => count == 0,
-            Self::Lower | Self::Upper | Self::Length | Self::Abs => count == 1,
+            Self::Lower | Self::Upper | Self::Length | Self::Abs | Self::RandomBytes => count == 1,
             Self::NullIf
             | Self::RoutineResult
             | Self::JsonGet
@@ -161,6 +165,7 @@ impl Function {
                 | Self::SnowflakeId
                 | Self::UuidV7
                 | Self::RandomUuid
+                | Self::RandomBytes
                 | Self::Ulid
                 | Self::Random
         )
@@ -187,6 +192,7 @@ impl Function {
             Self::CurrentDate => known(DataType::Date),
             Self::SnowflakeId => known(DataType::BigInt),
             Self::UuidV7 | Self::RandomUuid => known(DataType::Uuid),
+            Self::RandomBytes if all(is_integer) => known(DataType::Bytes),
             Self::CurrentUser | Self::Ulid => known(DataType::Text),
             Self::Lower | Self::Upper | Self::RoutineResult if all(is_text) => {
                 known(DataType::Text)
@@ -226,6 +232,16 @@ impl Function {
                 Value::Uuid(context.ids.uuid_v7(context.now))
             }
             Self::RandomUuid => Value::Uuid(context.statement()?.ids.random_uuid()),
+            Self::RandomBytes => {
+                let count = match &*first()? {
+                    Value::Null => return Ok(Cow::Owned(Value::Null)),
+                    Value::SmallInt(count) => (*count).into(),
+                    Value::Int(count) => (*count).into(),
+                    Value::BigInt(count) => *count,
+                    other => return Err(wrong_type("an integer", other)),
+                };
+                Value::Bytes(random_bytes(context.statement()?.ids, count)?)
+            }
             Self::Ulid => {
                 let context = context.statement()?;
                 Value::Text(context.ids.ulid(context.now))
@@ -268,6 +284,22 @@ pub(crate) fn date_of(now: Timestamp) -> Result<Value, Error> {
     i32::try_from(now.0.div_euclid(DAY_MICROS))
         .map(Value::Date)
         .map_err(|_| Error::out_of_range(DataType::Date))
+}
+
+/// Evaluates `gen_random_bytes`. The bytes come from random UUIDs, so that the replay of a statement repeats them.
+pub fn random_bytes(ids: &dyn IdSource, count: i64) -> Result<Vec<u8>, Error> {
+    let Ok(count @ 1..=RANDOM_BYTES_MAX) = usize::try_from(count) else {
+        return Err(Error::argument(format!(
+            "gen_random_bytes() needs a length from 1 to {RANDOM_BYTES_MAX}"
+        )));
+    };
+    let bytes = std::iter::repeat_with(|| ids.random_uuid()).flat_map(|uuid| {
+        // Bytes 6 and 8 contain the version and the variant.
+        (0..uuid.len())
+            .filter(|at| ![6, 8].contains(at))
+            .map(move |at| uuid[at])
+    });
+    Ok(bytes.take(count).collect())
 }
 
 /// Converts to upper case character by character, as PostgreSQL does. `ß` is unchanged, because its upper-case form is

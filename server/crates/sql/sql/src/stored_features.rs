@@ -2,7 +2,7 @@
 
 use kalam_functions::library::tsearch;
 use kalam_model::topic::{ExpressionRules, TopicSource};
-use kalam_model::{ConstraintRule, Feature, Policy, TableDef};
+use kalam_model::{ColumnDef, ConstraintRule, Feature, Policy, TableDef};
 use sqlparser::ast;
 
 use crate::column_defaults::{compile_default, default_calls};
@@ -26,6 +26,11 @@ pub fn table_features(table: &TableDef) -> Vec<Feature> {
         |name: &str| tsearch::is_function(name) || ["clock_timestamp", "unaccent"].contains(&name);
     let has_postgres_function =
         defaults_and_checks(table).any(|sql| calls(sql, is_postgres_function));
+    let is_pgcrypto_function = |name: &str| ["digest", "gen_random_bytes"].contains(&name);
+    let generated = table.columns.iter().filter_map(ColumnDef::generation);
+    let has_pgcrypto_function = (defaults_and_checks(table).map(String::as_str))
+        .chain(generated)
+        .any(|sql| calls(sql, is_pgcrypto_function));
     let own = Feature::used([
         (
             defaults.iter().any(Expr::is_extended),
@@ -38,6 +43,7 @@ pub fn table_features(table: &TableDef) -> Vec<Feature> {
         (has_query_expression, Feature::QueryExpressions),
         (has_routine_default, Feature::GeneratedColumns),
         (has_postgres_function, Feature::PostgresFunctions),
+        (has_pgcrypto_function, Feature::PgcryptoFunctions),
     ]);
     let policies = table
         .each_policy()

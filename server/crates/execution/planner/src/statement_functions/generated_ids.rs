@@ -1,11 +1,11 @@
-//! `SNOWFLAKE_ID()`, `UUID_V7()`, `GEN_RANDOM_UUID()` and `ULID()`, which return a new value for every row.
+//! `SNOWFLAKE_ID()`, `UUID_V7()`, `GEN_RANDOM_UUID()`, `GEN_RANDOM_BYTES()` and `ULID()`, which return a new value for every row.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, Int64Array, StringArray};
-use arrow::datatypes::{DataType as ArrowType, FieldRef};
-use datafusion::common::Result;
+use arrow::array::{ArrayRef, AsArray as _, BinaryArray, Int64Array, StringArray};
+use arrow::datatypes::{DataType as ArrowType, FieldRef, Int64Type};
+use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     Volatility,
@@ -14,19 +14,22 @@ use kalam_engine::IdGenerator;
 use kalam_link_core::DataType;
 use kalam_link_core::cell::UuidText;
 use kalam_model::Timestamp;
+use kalam_query_runtime::Error;
 use kalam_sql::IdSource as _;
 use kalam_store::arrow_types::{arrow_type, typed_field};
 
-pub(super) fn all(ids: &IdGenerator, now: Timestamp) -> [ScalarUDF; 4] {
+pub(super) fn all(ids: &IdGenerator, now: Timestamp) -> [ScalarUDF; 5] {
     let source = Arc::new(ids.clone());
     [
         IdKind::Snowflake,
         IdKind::UuidV7,
         IdKind::RandomUuid,
+        IdKind::RandomBytes,
         IdKind::Ulid,
     ]
     .map(|kind| {
-        let signature = Signature::exact(Vec::new(), Volatility::Volatile);
+        let length = (kind == IdKind::RandomBytes).then_some(ArrowType::Int64);
+        let signature = Signature::exact(Vec::from_iter(length), Volatility::Volatile);
         ScalarUDF::new_from_impl(NewId {
             kind,
             source: Arc::clone(&source),
@@ -42,6 +45,7 @@ enum IdKind {
     Snowflake,
     UuidV7,
     RandomUuid,
+    RandomBytes,
     Ulid,
 }
 
@@ -50,6 +54,7 @@ impl IdKind {
         match self {
             Self::Snowflake => DataType::BigInt,
             Self::UuidV7 | Self::RandomUuid => DataType::Uuid,
+            Self::RandomBytes => DataType::Bytes,
             Self::Ulid => DataType::Text,
         }
     }
@@ -91,6 +96,7 @@ impl ScalarUDFImpl for NewId {
             IdKind::Snowflake => "snowflake_id",
             IdKind::UuidV7 => "uuid_v7",
             IdKind::RandomUuid => "gen_random_uuid",
+            IdKind::RandomBytes => "gen_random_bytes",
             IdKind::Ulid => "ulid",
         }
     }
@@ -104,7 +110,8 @@ impl ScalarUDFImpl for NewId {
     }
 
     fn return_field_from_args(&self, _: ReturnFieldArgs<'_>) -> Result<FieldRef> {
-        Ok(typed_field(self.name(), self.kind.data_type(), false).into())
+        let is_nullable = self.kind == IdKind::RandomBytes;
+        Ok(typed_field(self.name(), self.kind.data_type(), is_nullable).into())
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
@@ -122,6 +129,15 @@ impl ScalarUDFImpl for NewId {
                 rows.map(|_| Some(UuidText(&self.source.random_uuid()).to_string()))
                     .collect::<StringArray>(),
             ),
+            IdKind::RandomBytes => {
+                let lengths = args.args[0].to_array(args.number_rows)?;
+                let draw = |length| kalam_sql::random_bytes(&*self.source, length);
+                let bytes = (lengths.as_primitive::<Int64Type>().iter())
+                    .map(|length| length.map(draw).transpose())
+                    .collect::<Result<BinaryArray, _>>()
+                    .map_err(|error| DataFusionError::External(Box::new(Error::Sql(error))))?;
+                Arc::new(bytes)
+            }
             IdKind::Ulid => Arc::new(
                 rows.map(|_| Some(self.source.ulid(self.now)))
                     .collect::<StringArray>(),

@@ -17,7 +17,6 @@ pub(super) fn hint(name: &str, suggestion: Option<&str>) -> Option<String> {
         "nextval" | "currval" | "lastval" => {
             "use a SERIAL column, and read its number with INSERT … RETURNING"
         }
-        "digest" => "use md5, sha256 or sha512",
         _ if name.starts_with("jsonb_path_") => {
             "read values with ->, ->>, #> and #>>, and search with @> and ?"
         }

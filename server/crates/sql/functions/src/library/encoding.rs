@@ -25,6 +25,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("sha256", &[Bytes], BYTES, sha::<sha2::Sha256>),
     Function::new("sha384", &[Bytes], BYTES, sha::<sha2::Sha384>),
     Function::new("sha512", &[Bytes], BYTES, sha::<sha2::Sha512>),
+    Function::new("digest", &[Bytes, Text], BYTES, digest).since_level_17(),
     Function::new("encode", &[Bytes, Text], TEXT, encode),
     Function::new("decode", &[Bytes, Text], BYTES, decode),
     Function::new("convert_to", &[Text, Text], BYTES, |call| {
@@ -59,6 +60,21 @@ fn hashed<'a>(call: &Call<'a>) -> Result<&'a [u8], Error> {
 
 fn sha<'a, D: Digest>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     Ok(Datum::Bytes(Cow::Owned(D::digest(hashed(call)?).to_vec())))
+}
+
+/// pgcrypto's hash function, which takes the name of the algorithm.
+fn digest<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
+    match call.text(1)?.to_ascii_lowercase().as_str() {
+        "md5" => sha::<md5::Md5>(call),
+        "sha1" | "sha-1" => sha::<sha1::Sha1>(call),
+        "sha224" | "sha-224" => sha::<sha2::Sha224>(call),
+        "sha256" | "sha-256" => sha::<sha2::Sha256>(call),
+        "sha384" | "sha-384" => sha::<sha2::Sha384>(call),
+        "sha512" | "sha-512" => sha::<sha2::Sha512>(call),
+        other => Err(Error::argument(format!(
+            "unknown hash algorithm '{other:.60}': use 'md5', 'sha1', 'sha224', 'sha256', 'sha384' or 'sha512'"
+        ))),
+    }
 }
 
 fn encode<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {

@@ -94,6 +94,7 @@ impl Compiler<'_> {
                 (self.call(Function::Now, &[], ast)).and_then(|now| cast(now, DataType::Time))
             }
             ("clock_timestamp", []) => self.call(Function::Clock, &[], ast),
+            ("gen_random_bytes", [_]) => self.call(Function::RandomBytes, arguments, ast),
             ("random", []) => self.call(Function::Random, &[], ast),
             (routine_results::LOOKUP, [_, _]) if !self.is_stored() => {
                 self.call(Function::RoutineResult, arguments, ast)

@@ -18,9 +18,20 @@ pub const EXTENSIONS: [(&str, &str, &str); 6] = [
     ),
     ("citext", "1.6", "the type citext"),
     ("unaccent", "1.1", "the function unaccent()"),
-    ("pgcrypto", "1.3", "gen_random_uuid()"),
+    (
+        "pgcrypto",
+        "1.3",
+        "digest(), gen_random_bytes() and gen_random_uuid()",
+    ),
     ("uuid-ossp", "1.1", "uuid_generate_v4() as a default"),
 ];
+
+/// The functions that a call can qualify with any schema, because an extension can be created anywhere.
+pub(crate) const FUNCTIONS: [&str; 4] =
+    ["digest", "gen_random_bytes", "gen_random_uuid", "unaccent"];
+
+/// The schema in which Supabase creates extensions. Its scripts assume that the schema exists.
+pub const SUPABASE_SCHEMA: &str = "extensions";
 
 /// A statement that changes the list of extensions.
 #[derive(Clone, Debug, PartialEq)]

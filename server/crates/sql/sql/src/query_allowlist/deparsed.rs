@@ -1,10 +1,11 @@
 //! Restores the usual form of the SQL that PostgreSQL prints for views, defaults and constraints.
 
 use sqlparser::ast::{
-    BinaryOperator as Operator, DataType, Expr, TableFactor, TableWithJoins, Value,
+    BinaryOperator as Operator, DataType, Expr, Ident, TableFactor, TableWithJoins, Value,
 };
 
 use super::single_part;
+use crate::parse::extension;
 use crate::token_reader::fold;
 
 /// Rewrites `(a JOIN b) JOIN c` to `a JOIN b JOIN c`.
@@ -19,9 +20,18 @@ pub(super) fn flatten_joins(from: &mut TableWithJoins) {
     }
 }
 
-/// Rewrites `~~` to LIKE, and `x::bpchar` and `NULL::varchar(n)` to casts to TEXT.
+/// Rewrites `~~` to LIKE, and `x::bpchar` and `NULL::varchar(n)` to casts to TEXT. Removes the schema from the function of
+/// an extension.
 pub(super) fn restore(expr: &mut Expr) {
     match expr {
+        Expr::Function(call) => {
+            if let [_, name] = &call.name.0[..]
+                && let Some(name) = name.as_ident().map(fold)
+                && extension::FUNCTIONS.contains(&name.as_str())
+            {
+                call.name = Ident::new(name).into();
+            }
+        }
         Expr::BinaryOp {
             left,
             op:

@@ -27,12 +27,6 @@ pub(super) fn is_query_function(name: &str) -> bool {
 /// Rewrites an expression whose operands are already rewritten.
 pub(super) fn rewrite(expr: &mut Expr) {
     let (name, operands) = match expr {
-        // A dump qualifies the function with the schema of its extension.
-        Expr::Function(function)
-            if function.name.0.len() == 2 && function.name.0[1].to_string() == "unaccent" =>
-        {
-            return drop(function.name.0.remove(0));
-        }
         Expr::BinaryOp {
             left,
             op:

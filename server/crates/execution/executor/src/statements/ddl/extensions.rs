@@ -1,11 +1,12 @@
 //! CREATE EXTENSION and DROP EXTENSION. The features are built in, so these statements change only what catalogs show.
 
 use kalam_link_core::diagnostics::Severity;
+use kalam_model::object_name::DEFAULT_NAMESPACE;
 use kalam_model::{Action, DefinitionChange, Feature, Namespace};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::output::result::StatementResult;
-use kalam_sql::parse::extension::{EXTENSIONS, ExtensionStatement, PLPGSQL};
+use kalam_sql::parse::extension::{EXTENSIONS, ExtensionStatement, PLPGSQL, SUPABASE_SCHEMA};
 use kalam_sql::statement::IfExists;
 
 use super::{namespaces, require_permission};
@@ -57,10 +58,12 @@ async fn create(
         )
         .into());
     };
-    let namespace = namespaces::existing(
-        &env.state.engine.catalog(),
-        namespace.unwrap_or(env.namespace.as_str()),
-    )?;
+    let catalog = env.state.engine.catalog();
+    let written = namespace.unwrap_or(env.namespace.as_str());
+    let namespace = match namespaces::existing(&catalog, written) {
+        Err(_) if written == SUPABASE_SCHEMA => namespaces::existing(&catalog, DEFAULT_NAMESPACE)?,
+        found => found?,
+    };
     store(env, "CREATE_EXTENSION", name, Some(namespace)).await?;
     let mut result = env.message(format!("Extension '{name}' created successfully"));
     result.notify(

@@ -110,10 +110,27 @@ async fn i11_calls_for_each_row_and_newer_stored_forms_need_level_17_and_format_
 }
 
 #[tokio::test]
+async fn i11_stored_calls_of_pgcrypto_need_level_20_and_format_22() {
+    for sql in [
+        "ALTER TABLE t ALTER s SET DEFAULT encode(extensions.gen_random_bytes(4), 'hex')",
+        "ALTER TABLE t ADD CHECK (length(digest(s, 'sha1')) = 20)",
+        "CREATE TABLE u (s TEXT PRIMARY KEY, hash BYTEA GENERATED ALWAYS AS (digest(s, 'md5')) STORED)",
+    ] {
+        let db = at_level(19).await;
+        let outcome = outcome_of(&db, &root(), sql).await;
+        assert_eq!(outcome, Err(ErrorCode::Unsupported), "{sql}");
+        db.set_cluster_level(20);
+        db.run(&root(), sql).await;
+        assert_eq!(format_version(&db), 22, "{sql}");
+    }
+}
+
+#[tokio::test]
 async fn i2_policies_and_sources_reject_the_forms_of_level_17() {
     let db = at_level(17).await;
     for condition in [
         "string_to_array(s, ',') @> ARRAY['a']",
+        "length(digest(s, 'sha1')) = id",
         "encode(convert_to(s, 'UTF8'), 'escape') = s",
     ] {
         for sql in [

@@ -15,6 +15,7 @@ use crate::error::Error;
 use crate::is_unsized_vector;
 use crate::parse::canonical;
 use crate::parse::ddl::{COLUMNS_MAX, default, once};
+use crate::parse::extension::SUPABASE_SCHEMA;
 use crate::statement::TableRef;
 use crate::token_reader::TokenReader;
 
@@ -399,7 +400,11 @@ fn search_path(input: &mut TokenReader<'_>) -> Result<Vec<Namespace>, Error> {
             &input.alias.namespace(name, span),
         )?))
     })?;
-    let names = Vec::from_iter(names.into_iter().flatten());
+    let mut names = Vec::from_iter(names.into_iter().flatten());
+    // The functions and types of extensions are found without a search path.
+    if names.len() > 1 {
+        names.retain(|name| name.as_str() != SUPABASE_SCHEMA);
+    }
     if names.len() > 1 {
         return Err(Error::unsupported_with_hint(
             "a search_path with several namespaces",
