@@ -26,6 +26,7 @@ const SUPPORTED: &[&str] = &[
     // Enums.
     "CREATE TYPE _ AS ENUM",
     "ALTER TYPE _ ADD VALUE _ BEFORE _",
+    "ALTER TYPE _ RENAME TO _",
     "DROP TYPE IF EXISTS _",
     // Constraints.
     "CREATE … CHECK (",

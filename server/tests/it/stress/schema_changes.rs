@@ -16,6 +16,7 @@ pub const OPERATIONS: &[Operation] = operations![
     change_constraints,
     change_policies,
     change_triggers,
+    change_enum,
     change_other_objects,
 ];
 
@@ -188,6 +189,13 @@ async fn change_policies(stress: &Stress) -> Checked {
 async fn change_triggers(stress: &Stress) -> Checked {
     let script = "CREATE FUNCTION {n}() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
         CREATE TRIGGER {n} BEFORE INSERT OR UPDATE ON {t} FOR EACH ROW EXECUTE FUNCTION {n}(); DROP TRIGGER {n} ON {t}; DROP FUNCTION {n}";
+    change(stress, &TABLES, script).await
+}
+
+async fn change_enum(stress: &Stress) -> Checked {
+    let script =
+        "CREATE TYPE {n} AS ENUM ('calm'); ALTER TABLE {t} ADD COLUMN {n} {n} DEFAULT 'calm'::{n};
+        ALTER TYPE {n} RENAME TO {n}_old; ALTER TABLE {t} DROP COLUMN {n}; DROP TYPE {n}_old";
     change(stress, &TABLES, script).await
 }
 

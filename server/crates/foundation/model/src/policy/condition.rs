@@ -145,15 +145,15 @@ impl Conjunction {
     /// Returns whether the result depends on the caller's e-mail address.
     #[must_use]
     pub fn uses_email(&self) -> bool {
-        self.any_filter(|filter| filter.uses_email)
+        self.any_filter(&|filter| filter.uses_email)
     }
 
     fn uses_time(&self) -> bool {
-        self.any_filter(|filter| filter.uses_time)
+        self.any_filter(&|filter| filter.uses_time)
     }
 
     /// Tests all row filters, including those of subqueries.
-    fn any_filter(&self, test: fn(&RowFilter) -> bool) -> bool {
+    pub fn any_filter(&self, test: &dyn Fn(&RowFilter) -> bool) -> bool {
         let mut found = false;
         self.visit(&mut |part| {
             found |= part.filter.as_ref().is_some_and(test)

@@ -23,6 +23,10 @@ pub enum TypeStatement {
         place: LabelPlace,
         if_exists: IfExists,
     },
+    Rename {
+        name: TableRef,
+        to: String,
+    },
     Drop {
         names: Vec<TableRef>,
         if_exists: IfExists,
@@ -45,12 +49,7 @@ pub(super) fn create(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
             "use JSON, or several columns",
         ));
     }
-    if matches!(&*name.name.to_ascii_lowercase(), "vector" | "embedding") {
-        return Err(Error::invalid(format!(
-            "`{}` is a built-in type",
-            name.name
-        )));
-    }
+    check_not_built_in(&name.name)?;
     input.expect_token(&Token::LParen)?;
     let labels = match input.token() {
         Token::RParen => Vec::new(),
@@ -64,10 +63,15 @@ pub(super) fn create(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
 
 pub(super) fn alter(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     let name = input.table(NAME)?;
+    if input.eat("RENAME TO") {
+        let to = input.name(NAME)?;
+        check_not_built_in(&to)?;
+        return Ok(Statement::Type(TypeStatement::Rename { name, to }.into()));
+    }
     if !input.eat("ADD VALUE") {
         return Err(Error::unsupported_with_hint(
-            "ALTER TYPE without ADD VALUE",
-            "create a new type, and copy the values to a column of that type",
+            "ALTER TYPE without ADD VALUE or RENAME TO",
+            "create a new type, and convert each column with ALTER COLUMN … TYPE … USING",
         ));
     }
     let (if_exists, new) = (input.if_not_exists(), label(input)?);
@@ -93,6 +97,13 @@ pub(super) fn drop(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     Ok(Statement::Type(
         TypeStatement::Drop { names, if_exists }.into(),
     ))
+}
+
+fn check_not_built_in(name: &str) -> Result<(), Error> {
+    match &*name.to_ascii_lowercase() {
+        "vector" | "embedding" => Err(Error::invalid(format!("`{name}` is a built-in type"))),
+        _ => Ok(()),
+    }
 }
 
 fn label(input: &mut TokenReader<'_>) -> Result<String, Error> {

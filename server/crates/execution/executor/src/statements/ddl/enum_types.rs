@@ -1,11 +1,15 @@
 //! CREATE TYPE, ALTER TYPE and DROP TYPE. A new label reaches the type and all of its columns in one command.
 
+mod rename;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kalam_engine::Catalog;
 use kalam_model::routine::ValueType;
-use kalam_model::{Action, DeclaredType, EnumType, Feature, TableDef, TableId, TableKind, ViewDef};
+use kalam_model::{
+    Action, DeclaredType, EnumType, Feature, Namespace, TableDef, TableId, TableKind, ViewDef,
+};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::names::table_lookup;
@@ -30,7 +34,7 @@ pub(crate) async fn run(
             Action::CreateTable(TableKind::User),
             std::slice::from_ref(name),
         ),
-        TypeStatement::AddValue { name, .. } => (
+        TypeStatement::AddValue { name, .. } | TypeStatement::Rename { name, .. } => (
             "ALTER_TYPE",
             Action::ChangeTable,
             std::slice::from_ref(name),
@@ -55,6 +59,10 @@ pub(crate) async fn run(
                 return Ok("already has the label");
             }
             add_value(builder, EnumType::clone(&old), label, place)
+        }
+        TypeStatement::Rename { name, to } => {
+            let old = find(env, &builder.catalog, name)?;
+            rename::run(builder, &old, to).map(|()| "renamed successfully")
         }
         TypeStatement::Drop { names, if_exists } => {
             let mut outcome = "not found";
@@ -118,25 +126,25 @@ pub(super) fn check_unused(
     let tables = catalog
         .tables()
         .filter(|table| has_column_of(&table.def, id));
-    let mut users = tables
-        .map(|table| &table.def.id)
-        .chain(
-            catalog
-                .routines()
-                .filter(|def| def.uses_enum(id))
-                .map(|def| &def.id),
-        )
-        .chain(
-            catalog
-                .views()
-                .filter(|view| casts_to(view, id))
-                .map(|view| &view.id),
-        );
-    users.find(|user| !is_dropped(user)).map_or(Ok(()), |user| {
-        let message =
-            format!("type `{id}` is used by `{user}`, which must be changed or dropped first");
-        Err(error("dependent_objects_still_exist", message))
-    })
+    let mut users = (tables.map(|table| &table.def.id)).chain(routines_and_views(catalog, id));
+    users
+        .find(|user| !is_dropped(user))
+        .map_or(Ok(()), |user| Err(used_by(id, &format!("`{user}`"))))
+}
+
+/// Returns the routines whose signature has the type, and the views that cast to it.
+fn routines_and_views<'a>(
+    catalog: &'a Catalog,
+    id: &'a TableId,
+) -> impl Iterator<Item = &'a TableId> {
+    let routines = catalog.routines().filter(move |def| def.uses_enum(id));
+    let views = catalog.views().filter(move |view| casts_to(view, id));
+    (routines.map(|def| &def.id)).chain(views.map(|view| &view.id))
+}
+
+fn used_by(id: &TableId, user: &str) -> Error {
+    let message = format!("type `{id}` is used by {user}, which must be changed or dropped first");
+    error("dependent_objects_still_exist", message)
 }
 
 fn create(
@@ -146,12 +154,17 @@ fn create(
     labels: &[String],
 ) -> Result<&'static str, Error> {
     let id = table_lookup::new_table_id(&builder.catalog, &env.namespace, name)?;
+    check_name_is_free(&builder.catalog, &id)?;
+    let labels = labels.to_vec();
+    store(builder, &id.clone(), EnumType { id, labels }).map(|()| "created successfully")
+}
+
+fn check_name_is_free(catalog: &Catalog, id: &TableId) -> Result<(), Error> {
     // The name of a table is also the type of its rows.
-    if builder.catalog.enum_type(&id).is_some() || builder.catalog.table(&id).is_some() {
+    if catalog.enum_type(id).is_some() || catalog.table(id).is_some() {
         return Err(Error::already_exists("type", id));
     }
-    let labels = labels.to_vec();
-    store(builder, EnumType { id, labels }).map(|()| "created successfully")
+    Ok(())
 }
 
 fn add_value(
@@ -166,10 +179,11 @@ fn add_value(
         LabelPlace::Last => def.labels.len(),
     };
     def.labels.insert(position, label.to_owned());
-    store(builder, def).map(|()| "altered successfully")
+    store(builder, &def.id.clone(), def).map(|()| "altered successfully")
 }
 
-fn store(builder: &mut ChangeBuilder<'_>, def: EnumType) -> Result<(), Error> {
+/// Stores a type, and gives it to the columns whose type has been `id`.
+fn store(builder: &mut ChangeBuilder<'_>, id: &TableId, def: EnumType) -> Result<(), Error> {
     kalam_sql::Error::check_count(def.labels.len(), EnumType::LABELS_MAX, "labels in an enum")?;
     let mut seen = BTreeSet::new();
     if let Some(label) = def.labels.iter().find(|label| !seen.insert(*label)) {
@@ -178,12 +192,12 @@ fn store(builder: &mut ChangeBuilder<'_>, def: EnumType) -> Result<(), Error> {
     let (def, catalog) = (Arc::new(def), Arc::clone(&builder.catalog));
     for table in catalog
         .tables()
-        .filter(|table| has_column_of(&table.def, &def.id))
+        .filter(|table| has_column_of(&table.def, id))
     {
         let columns = builder.table(table).columns.iter_mut();
         let copies = columns.filter_map(|column| column.declared.as_mut()?.enum_type_mut());
         copies
-            .filter(|copy| copy.id == def.id)
+            .filter(|copy| copy.id == *id)
             .for_each(|copy| *copy = Arc::clone(&def));
     }
     builder.set_enum(def.id.clone(), Some(def));
@@ -198,12 +212,13 @@ fn has_column_of(table: &TableDef, id: &TableId) -> bool {
 }
 
 fn casts_to(view: &ViewDef, id: &TableId) -> bool {
-    let is_cast = |expr: &ast::Expr| match expr {
-        ast::Expr::Cast { data_type, .. } => {
-            written_name(element_type(data_type).unwrap_or(data_type))
-                .is_some_and(|name| qualify(&name, &view.id.namespace) == *id)
-        }
-        _ => false,
-    };
+    let is_cast = |expr: &ast::Expr| is_cast_to(expr, id, &view.id.namespace);
     kalam_sql::parse_query(&view.query).is_ok_and(|query| walk::any_expression(&*query, is_cast))
+}
+
+/// Returns whether an expression is a cast to the type or to its array. An unqualified name belongs to `namespace`.
+fn is_cast_to(expr: &ast::Expr, id: &TableId, namespace: &Namespace) -> bool {
+    matches!(expr, ast::Expr::Cast { data_type, .. }
+        if written_name(element_type(data_type).unwrap_or(data_type))
+            .is_some_and(|name| qualify(&name, namespace) == *id))
 }

@@ -6,8 +6,9 @@ use kalam_model::{ColumnDef, ColumnType, DataType, DeclaredType, IndexMethod, Ta
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
+use kalam_sql::enum_names::{stored_type, written_name};
 use kalam_sql::statement::Conversion;
-use kalam_sql::{ColumnScope, TYPE_CHANGE_HINT, ast, coerce};
+use kalam_sql::{ColumnScope, TYPE_CHANGE_HINT, ast, coerce, element_type};
 
 use super::{comparisons, follow_column_changes, next_version};
 use crate::statements::ddl::{column_definition, show_tables};
@@ -65,7 +66,7 @@ pub(super) fn convert(
     let (old, mut def) = (&table.def.columns[at], next_version(env, table));
     let narrows_float = (old.data_type, new_type.data_type) == (DataType::Double, DataType::Float);
     let conversion = match using.filter(|using| !(narrows_float && using.is_plain)) {
-        Some(using) => without_final_cast(&using.expr, &new_type).clone(),
+        Some(using) => without_final_cast(&using.expr, &new_type),
         None => implied_conversion(old, &new_type)?,
     };
     let conversion = kalam_sql::compile_conversion(
@@ -175,17 +176,26 @@ fn has_related_elements(column: &ColumnDef, new_type: &ColumnType) -> bool {
     }
 }
 
-/// Removes a cast to the column's new enum or VARCHAR type. The assignment checks the label or the length instead.
-fn without_final_cast<'a>(expr: &'a ast::Expr, new_type: &ColumnType) -> &'a ast::Expr {
+/// Removes a cast to the column's new enum or VARCHAR type. The assignment checks the label or the length instead. A cast to an
+/// array of that enum becomes a cast to `TEXT[]`.
+fn without_final_cast(expr: &ast::Expr, new_type: &ColumnType) -> ast::Expr {
     let is_checked = new_type.data_type == DataType::Text
         && (new_type.max_chars.is_some() || new_type.declared.is_some());
-    match expr {
-        ast::Expr::Nested(inner) => without_final_cast(inner, new_type),
+    let has_enum = (new_type.declared.as_ref()).is_some_and(|own| own.enum_type().is_some());
+    let mut expr = expr.clone();
+    match &mut expr {
+        ast::Expr::Nested(inner) => return without_final_cast(inner, new_type),
         ast::Expr::Cast {
             expr, data_type, ..
-        } if is_checked && is_string_type(data_type) => expr,
-        _ => expr,
+        } if is_checked && is_string_type(data_type) => return ast::Expr::clone(expr),
+        ast::Expr::Cast { data_type, .. }
+            if has_enum && element_type(data_type).and_then(written_name).is_some() =>
+        {
+            *data_type = stored_type(data_type);
+        }
+        _ => {}
     }
+    expr
 }
 
 const fn is_string_type(data_type: &ast::DataType) -> bool {
