@@ -14,6 +14,7 @@ pub const OPERATIONS: &[Operation] = operations![
     change_key,
     change_indexes,
     change_constraints,
+    drop_constrained_column,
     change_policies,
     change_triggers,
     change_enum,
@@ -175,6 +176,12 @@ async fn change_constraints(stress: &Stress) -> Checked {
         ),
     )
     .await
+}
+
+async fn drop_constrained_column(stress: &Stress) -> Checked {
+    let script = "ALTER TABLE {t} ADD COLUMN {n} INT; ALTER TABLE {t} ADD CONSTRAINT {n}_key UNIQUE ({n}, id);
+        ALTER TABLE {t} ADD CONSTRAINT {n}_check CHECK ({n} < price); ALTER TABLE {t} DROP COLUMN {n}";
+    change(stress, &TABLES, script).await
 }
 
 async fn change_policies(stress: &Stress) -> Checked {

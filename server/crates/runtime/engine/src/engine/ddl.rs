@@ -152,6 +152,12 @@ impl Engine {
         checked.map_err(|rejection| unexpected(ApplyResult::Rejected(rejection)))
     }
 
+    /// Fails if another object needs a column that `new` drops or an index on that column, ahead of a statement's first command.
+    pub fn check_dropped_columns(&self, table: &Table, new: &TableDef) -> Result<(), Error> {
+        let checked = self.catalog().check_dropped_columns(table, new);
+        checked.map_err(|rejection| unexpected(ApplyResult::Rejected(rejection)))
+    }
+
     fn check_level_of(&self, table: &TableDef) -> Result<(), Error> {
         if self.catalog().has_uuid_memberships(table) {
             self.require(Feature::UuidUsers)?;

@@ -93,7 +93,7 @@ impl Applier {
     /// Checks that the sources of all topics are valid for a new version of the table.
     pub(super) fn check_topics_fit(&self, table: &TableDef) -> Result<(), ApplyError> {
         let mut topics = self.catalog.topics().of_table(table.number);
-        topics.try_for_each(|def| check_sources_fit(def, table))
+        Ok(topics.try_for_each(|def| check_sources_fit(def, table))?)
     }
 
     /// Removes a dropped table from the sources of all topics. The data group does the same to its copies when it drops
@@ -127,13 +127,13 @@ impl Applier {
     }
 }
 
-fn check_sources_fit(def: &TopicDef, table: &TableDef) -> Result<(), ApplyError> {
+pub(super) fn check_sources_fit(def: &TopicDef, table: &TableDef) -> Result<(), TopicRejection> {
     let sources = def.sources.iter();
     let of_table = sources.filter(|source| source.table == table.number);
     for source in of_table {
         if (source.ordering_column).is_some_and(|id| table.column(id).is_none()) {
             let topic = def.id.to_string();
-            return Err(TopicRejection::OrderingColumnDropped { topic }.into());
+            return Err(TopicRejection::OrderingColumnDropped { topic });
         }
         let Some(condition) = &source.condition else {
             continue;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use kalam_engine::Table;
 use kalam_model::object_name::check_new_identifier;
-use kalam_model::{Action, ColumnDef, ColumnId, SerialCounter, TableDef, TableKind};
+use kalam_model::{Action, ColumnDef, ColumnId, IndexOrigin, SerialCounter, TableDef, TableKind};
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -62,7 +62,7 @@ pub(crate) async fn run(
             _ => alter(env, reference, &table, change).await,
         }
     });
-    let outcome = if may_take_several_commands(change) || rewrites(env, &table, change)? {
+    let outcome = if may_take_several_commands(&table, change) || rewrites(env, &table, change)? {
         let outcome = env.audited_steps("ALTER_TABLE", &target, altering).await?;
         if matches!(outcome, Outcome::Altered(_)) {
             env.audit("ALTER_TABLE", &target, "success").await?;
@@ -94,7 +94,7 @@ pub(crate) async fn run(
 }
 
 /// Returns whether the change may still check or fill rows after its first command, and be undone if that fails.
-fn may_take_several_commands(change: &AlterTable) -> bool {
+fn may_take_several_commands(table: &Table, change: &AlterTable) -> bool {
     match change {
         AlterTable::AddColumn { column, .. } => {
             !column.nullable
@@ -104,7 +104,9 @@ fn may_take_several_commands(change: &AlterTable) -> bool {
         }
         AlterTable::ModifyColumn { nullable, .. } => *nullable == Some(false),
         AlterTable::SetNullable { nullable, .. } => !nullable,
-        AlterTable::DropColumn { cascades, .. } => *cascades,
+        AlterTable::DropColumn { name, cascades, .. } => {
+            *cascades || constraints::is_in_unique_constraint(table, name)
+        }
         AlterTable::Constraint(_) | AlterTable::Several(_) => true,
         AlterTable::SetOptions(options) => options.owner_column.is_some(),
         _ => false,
@@ -161,6 +163,14 @@ async fn alter(
                     &dependent,
                 )
                 .await?;
+            }
+            apply(env, reference, change).await?
+        }
+        AlterTable::DropColumn { name, .. }
+            if constraints::is_in_unique_constraint(table, name) =>
+        {
+            if let PlannedChange::Changed { def, .. } = plan_change(env, table, change)? {
+                Box::pin(constraints::release_unique_constraints(env, table, &def)).await?;
             }
             apply(env, reference, change).await?
         }
@@ -259,8 +269,11 @@ pub(super) fn next_version(env: &StatementEnv<'_>, table: &Table) -> TableDef {
     def
 }
 
-/// Returns a table without the expressions that were compiled for the earlier definition.
-fn redefined(table: Table, def: TableDef) -> Table {
+/// Returns a table without the expressions that were compiled for the earlier definition, and without the UNIQUE constraints of
+/// dropped columns.
+fn redefined(mut table: Table, def: TableDef) -> Table {
+    (table.indexes)
+        .retain(|index| index.origin != IndexOrigin::UniqueConstraint || index.fits(&def));
     let mut new = Table::of(def);
     new.indexes = table.indexes;
     new
@@ -466,11 +479,12 @@ fn drop_column(table: &Table, def: &mut TableDef, name: &str) -> Result<(), Erro
         let reason = "it is the owner column: use SET TBLPROPERTIES (OWNER_COLUMN = NULL) first";
         return Err(Error::definition(name, reason));
     }
-    constraints::check_drop_column(table, def.columns[index].id)?;
+    let id = def.columns[index].id;
+    constraints::drop_checks(table, def, id)?;
     if let Some(dependent) = table
         .indexes
         .iter()
-        .find(|other| other.has_column(def.columns[index].id))
+        .find(|other| other.origin != IndexOrigin::UniqueConstraint && other.has_column(id))
     {
         return Err(Error::IndexedColumn {
             column: name.to_owned(),

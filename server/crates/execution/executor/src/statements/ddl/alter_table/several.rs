@@ -211,6 +211,9 @@ async fn dry_run(
             is_atomic &= column.constraints.is_empty() && !backfill::is_needed(added)?;
             filled.extend(added.default.is_some().then_some(added.id));
         }
+        if let AlterTable::DropColumn { name, .. } = change {
+            is_atomic &= !constraints::is_in_unique_constraint(&copy, name);
+        }
         if let Some(check) = check {
             if !filled.contains(&check.column)
                 && not_null::finds_null(env, &def, check.column).await?

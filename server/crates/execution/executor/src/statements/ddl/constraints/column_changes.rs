@@ -2,21 +2,32 @@
 //! key.
 
 use kalam_engine::Table;
-use kalam_model::{ColumnId, ConstraintRule, DataType, TableDef};
+use kalam_model::{ColumnId, Constraint, ConstraintRule, DataType, TableDef};
 use kalam_query_runtime::Error;
 use kalam_sql::CheckCondition;
 
 use super::unique_constraints;
 
-/// Fails if a constraint uses the column.
-pub(crate) fn check_drop_column(table: &Table, column: ColumnId) -> Result<(), Error> {
-    let rules = table.def.constraints.iter();
-    let rules = rules.filter(|one| one.rule.columns().contains(&column));
-    let unique = unique_constraints(table).filter(|index| index.has_column(column));
-    let mut names = (rules.map(|one| &one.name)).chain(unique.map(|index| &index.name));
-    names
-        .next()
-        .map_or(Ok(()), |name| Err(needed_by(table, name)))
+/// Removes the CHECK constraints that use a column from `new`, the next version of `table`. Fails if a foreign key uses the column.
+pub(crate) fn drop_checks(
+    table: &Table,
+    new: &mut TableDef,
+    column: ColumnId,
+) -> Result<(), Error> {
+    let uses_column = |one: &Constraint| one.rule.columns().contains(&column);
+    (new.constraints)
+        .retain(|one| !(uses_column(one) && matches!(one.rule, ConstraintRule::Check { .. })));
+    (new.constraints.iter().find(|one| uses_column(one)))
+        .map_or(Ok(()), |one| Err(needed_by(table, &one.name)))
+}
+
+/// Returns whether a UNIQUE constraint has the named column.
+pub(crate) fn is_in_unique_constraint(table: &Table, name: &str) -> bool {
+    let column = table
+        .def
+        .column_index(name)
+        .map(|at| table.def.columns[at].id);
+    column.is_some_and(|id| unique_constraints(table).any(|index| index.has_column(id)))
 }
 
 /// Rewrites the CHECK constraints of `new`, the next version of `table`, for renamed columns. Fails if the new type of a

@@ -94,6 +94,30 @@ pub(crate) async fn release_column(
     Ok(())
 }
 
+/// Drops the UNIQUE constraints whose columns `new`, the next version of `table`, lacks. That version is a later command, so it is
+/// checked first: a rejected DROP COLUMN must not lose a constraint.
+pub(crate) async fn release_unique_constraints(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    new: &TableDef,
+) -> Result<(), Error> {
+    let engine = &env.state.engine;
+    let dropped = Vec::from_iter(unique_constraints(table).filter(|index| !index.fits(new)));
+    for index in &dropped {
+        super::replace_foreign_key_index(env, index).await?;
+    }
+    let current = engine.catalog().table_by_number(new.number).cloned();
+    let current = current.ok_or(Error::Conflict)?;
+    engine.check_dropped_columns(&current, new)?;
+    for index in dropped {
+        match engine.drop_index(index).await {
+            Err(IndexNotFound(_)) => {}
+            dropped => dropped?,
+        }
+    }
+    Ok(())
+}
+
 /// Drops the foreign keys that reference a column. Drops nothing and returns false if DROP COLUMN rejects the column.
 pub(crate) async fn release_references(
     env: &StatementEnv<'_>,
