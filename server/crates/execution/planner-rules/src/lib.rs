@@ -55,6 +55,7 @@ pub use semantics::syntax::function_calls::is_rewritten_scalar;
 pub use semantics::syntax::generated_names::with_implied_names;
 pub use semantics::syntax::ignored_clauses::{FunctionKind, check_clauses};
 pub use semantics::syntax::operators::rewrite_operators;
+pub use semantics::syntax::outer_columns::OUTER_PREFIX;
 pub use semantics::syntax::repeated_names::{restore_repeated_aliases, with_distinct_casts};
 pub use semantics::syntax::{RelationLookup, SeqColumn, parameter_count, rewrite_names};
 pub use semantics::table_functions::table_function;

@@ -5,7 +5,7 @@ use datafusion::common::error::GenericError;
 use datafusion::common::{DataFusionError, SchemaError};
 use datafusion::execution::context::SessionState;
 use kalam_link_core::diagnostics::ErrorKind;
-use kalam_planner_rules::Error as DialectError;
+use kalam_planner_rules::{Error as DialectError, OUTER_PREFIX};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::error::name_suggestions::nearest;
 
@@ -209,7 +209,7 @@ fn schema_error(error: SchemaError) -> Error {
             {
                 Some(relation) => Error::ColumnNotFound {
                     column: field.name.clone(),
-                    table: relation.to_string(),
+                    table: (relation.to_string()).replace(&format!("{OUTER_PREFIX}."), ""),
                     suggestion,
                 },
                 None => Error::Sql(kalam_sql::Error::UnknownColumn {

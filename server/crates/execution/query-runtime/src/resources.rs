@@ -125,6 +125,8 @@ impl QueryResources {
             return Error::Evicted;
         }
         let failure = self.spill.as_ref().and_then(QuerySpill::take_failure);
-        failure.unwrap_or(error)
+        // An error that several partitions share has lost its variant.
+        let is_killed = self.token.is_cancelled() && error.code() == Error::Killed.code();
+        failure.unwrap_or(if is_killed { Error::Killed } else { error })
     }
 }

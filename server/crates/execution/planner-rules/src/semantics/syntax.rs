@@ -7,7 +7,7 @@
 //!   selects `_seq` by name exposes it like any other column. A hidden key is exposed together with `_seq`.
 //! - In a USING or NATURAL join, the name of a join column refers to the merged column of both tables.
 //! - GROUP BY a primary key includes the other columns of that table.
-//! - The names of windows, whole rows, table functions and sort keys resolve as in PostgreSQL.
+//! - The names of windows, whole rows, table functions, sort keys and outer columns resolve as in PostgreSQL.
 //!
 //! [`ignored_clauses`] and [`operators`] are separate passes that run afterwards.
 
@@ -24,6 +24,7 @@ mod json_aggregates;
 mod named_windows;
 pub(crate) mod operators;
 mod order_by_names;
+pub(crate) mod outer_columns;
 pub(crate) mod repeated_names;
 mod row_comparisons;
 mod series_in_select;
@@ -101,10 +102,11 @@ pub fn rewrite_names<R: RelationLookup>(
         copies: CopyBudget::default(),
         exposes_seq: seq == SeqColumn::Exposed,
     };
-    match walk::visit_mut(&mut query, &mut selects) {
-        ControlFlow::Continue(()) => Ok((query, seq)),
-        ControlFlow::Break(error) => Err(error),
+    if let ControlFlow::Break(error) = walk::visit_mut(&mut query, &mut selects) {
+        return Err(error);
     }
+    outer_columns::prefix_outer_columns(&mut query);
+    Ok((query, seq))
 }
 
 /// The CTEs in scope, each with its column names if they are known before planning.

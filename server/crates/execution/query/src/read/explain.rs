@@ -8,8 +8,7 @@ use kalam_query_runtime::output::{arrow_conversion, result};
 use kalam_query_runtime::{Error, ExplainMode, PlanTarget, QueryStream};
 use kalam_sql::statement::Statement;
 
-use super::direct_query::FetchError;
-use super::fallback::Fallback;
+use super::fallback::{Fallback, Path};
 use super::pending_seqs;
 use crate::prepared::direct_plan::DirectPlan;
 use crate::prepared::statement_cache::Prepared;
@@ -36,52 +35,47 @@ pub async fn run(
         return Err(Error::internal("expected an EXPLAIN statement"));
     };
     pending_seqs::check(env, query)?;
-    let target = PlanTarget::Explanation(ExplainMode { analyze, verbose });
+    let mode = ExplainMode { analyze, verbose };
     let read_view = env.read_view();
-    let context = env.context_at(read_view.clone());
     let plan = prepared.direct(&read_view.catalog, &env.namespace, query);
-    let planned = |fallback: Fallback| Some(("fallback_reason", fallback.with_sql()));
-    let unlimited = |fallback| match fallback {
-        Fallback::Evaluation(_) => None,
-        fallback => Some((DIRECT_PLAN, format!("LongRun: no row limit, {fallback}"))),
-    };
-    let (plans, last) = match env
-        .state
-        .runner
-        .run(env.caller, query, &context, target)
-        .await
-    {
-        Ok(plans) => (Some(plans), last_row(env, &read_view, &plan, planned).await),
-        Err(rejection) if analyze => {
-            let read = plan.run_rejected(env, &read_view, rejection).await?;
-            (None, Some((DIRECT_PLAN, read.explanation)))
+    let target = PlanTarget::Explanation(mode);
+    match plan.run_planned(env, &read_view, query, target).await {
+        // The plans are shown even if a read fails.
+        Ok(plans) => {
+            let last = last_row(env, &read_view, &plan, mode, Ok(())).await;
+            append(Some(plans), last.ok())
         }
-        Err(rejection) if plan.overrules(env, &rejection) => {
-            let row = last_row(env, &read_view, &plan, unlimited).await;
-            (None, Some(row.ok_or(rejection)?))
+        Err(failure) if plan.overrules(env, &failure) => {
+            let last = last_row(env, &read_view, &plan, mode, Err(failure)).await?;
+            append(None, Some(last))
         }
-        Err(rejection) => return Err(rejection),
-    };
-    append(plans, last)
+        Err(error) => Err(error),
+    }
 }
 
-/// `fallback_row` describes a query that a direct read cannot finish. Returns `None` if a read fails, so that the plans are
-/// still shown.
+/// Describes the path that the query takes if the planner has the outcome `planned`.
 async fn last_row(
     env: &StatementEnv<'_>,
     read_view: &ReadView,
     plan: &DirectPlan,
-    fallback_row: fn(Fallback) -> Option<PlanRow>,
-) -> Option<PlanRow> {
-    let fallback = match plan.run(env, read_view).await.ok()? {
-        Ok(rows) => return Some((DIRECT_PLAN, rows.explanation())),
+    mode: ExplainMode,
+    planned: Result<(), Error>,
+) -> Result<PlanRow, Error> {
+    let fallback = match plan.run(env, read_view).await? {
+        Ok(rows) => return Ok((DIRECT_PLAN, rows.explanation())),
         Err(fallback) => fallback,
     };
-    match plan.retry_as_long_run(env, read_view, fallback).await {
-        Ok(read) => Some((DIRECT_PLAN, read.explanation)),
-        Err(FetchError::Failed(_)) => None,
-        Err(FetchError::Fallback(fallback)) => fallback_row(fallback),
-    }
+    let path = plan.choose_path(env, read_view, fallback, std::future::ready(planned));
+    Ok(match path.await? {
+        Path::LongRun(read) => (DIRECT_PLAN, read.explanation),
+        Path::Planner((), fallback) => ("fallback_reason", fallback.with_sql()),
+        Path::Unlimited(failure, _) if mode.analyze => {
+            let read = plan.run_unlimited(env, read_view, failure).await?;
+            (DIRECT_PLAN, read.explanation)
+        }
+        Path::Unlimited(failure, Fallback::Evaluation(_)) => return Err(failure),
+        Path::Unlimited(_, fallback) => (DIRECT_PLAN, format!("LongRun: no row limit, {fallback}")),
+    })
 }
 
 fn append(plans: Option<QueryStream>, last: Option<PlanRow>) -> Result<QueryStream, Error> {

@@ -2,11 +2,15 @@
 //!
 //! ```text
 //! direct read ─ too large, and correlated ─> long run ─┐
-//!      └─────── any other reason ──────────────────────┴─> planner ─ rejected ─> long run without a row limit
+//!      └─────── any other reason ──────────────────────┴─> planner ─ overruled ─> long run without a row limit
 //! ```
+//!
+//! The planner is overruled if it rejects a compiled query, or if a compiled, correlated query fails on a value. The planner
+//! evaluates a subquery for all rows of its tables, including those that no outer row selects.
 
 use std::fmt::{self, Display, Formatter};
 
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use kalam_direct_read::Obstacle;
 use kalam_engine::ReadView;
 use kalam_link_core::ErrorCode;
@@ -14,9 +18,18 @@ use kalam_query_runtime::ResultConsumer;
 use kalam_query_runtime::{Error, PlanTarget, QueryStream};
 use kalam_sql::ast;
 
+use super::UNCOUNTED_BYTES_MAX;
 use super::direct_query::{FetchError, LongRead, RowLimit};
 use crate::prepared::direct_plan::DirectPlan;
 use crate::request::statement_env::StatementEnv;
+
+/// The execution path of a query that a direct read could not finish. `T` is the planner's output.
+pub(super) enum Path<T> {
+    LongRun(LongRead),
+    Planner(T, Fallback),
+    /// A long run without a row limit, which has not started yet. The error is the planner's.
+    Unlimited(Error, Fallback),
+}
 
 /// The reason why a direct read has no result. It never depends on hidden rows (I16).
 pub(crate) enum Fallback {
@@ -92,84 +105,115 @@ impl DirectPlan {
         fallback: Fallback,
         consumer: ResultConsumer,
     ) -> Result<QueryStream, Error> {
-        match self.retry_as_long_run(env, read_view, fallback).await {
-            Ok(read) => return Ok(read.rows),
-            Err(FetchError::Failed(error)) => return Err(error),
-            Err(FetchError::Fallback(fallback)) => env.note_fallback(&fallback),
-        }
-        let context = env.context_at(read_view.clone());
-        let mut rows = match env
-            .state
-            .runner
-            .run(env.caller, query, &context, PlanTarget::Rows(consumer))
-            .await
-        {
-            Ok(rows) => rows,
-            Err(rejection) => {
-                Box::pin(self.run_rejected(env, read_view, rejection))
-                    .await?
-                    .rows
+        let planned = Box::pin(self.run_planned(env, read_view, query, PlanTarget::Rows(consumer)));
+        match self.choose_path(env, read_view, fallback, planned).await? {
+            Path::LongRun(read) => Ok(read.rows),
+            Path::Planner(mut rows, _) => {
+                // The planner's flags depend on its optimizations, and so on the parameters.
+                for (planned, compiled) in rows.fields.iter_mut().zip(self.fields()) {
+                    planned.flags.clone_from(&compiled.flags);
+                }
+                Ok(rows)
             }
-        };
-        // The planner's flags depend on its optimizations, and so on the parameters.
-        for (planned, compiled) in rows.fields.iter_mut().zip(self.fields()) {
-            planned.flags.clone_from(&compiled.flags);
+            Path::Unlimited(failure, _) => {
+                let read = Box::pin(self.run_unlimited(env, read_view, failure)).await?;
+                Ok(read.rows)
+            }
+        }
+    }
+
+    /// Chooses the path after a direct read has ended with `fallback`. It awaits `planned` only if it needs the planner.
+    pub(super) async fn choose_path<T>(
+        &self,
+        env: &StatementEnv<'_>,
+        read_view: &ReadView,
+        mut fallback: Fallback,
+        planned: impl Future<Output = Result<T, Error>>,
+    ) -> Result<Path<T>, Error> {
+        // The planner would read the inner tables whole.
+        if fallback.is_exceeded_limit() && self.is_correlated() {
+            fallback = match self.run_long(env, read_view, RowLimit::Bounded).await {
+                Ok(read) => return Ok(Path::LongRun(read)),
+                // The planner can spill to disk.
+                Err(FetchError::Failed(Error::Evicted)) => Fallback::TooManyBytes,
+                Err(FetchError::Failed(error)) => return Err(error),
+                Err(FetchError::Fallback(fallback)) => fallback,
+            };
+        }
+        env.note_fallback(&fallback);
+        match planned.await {
+            Ok(output) => Ok(Path::Planner(output, fallback)),
+            Err(failure) if self.overrules(env, &failure) => Ok(Path::Unlimited(failure, fallback)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Starts the query in the planner. The first rows of a correlated query are held back, because a long run can take over
+    /// only until a row has been delivered.
+    pub(super) async fn run_planned(
+        &self,
+        env: &StatementEnv<'_>,
+        read_view: &ReadView,
+        query: &ast::Query,
+        target: PlanTarget,
+    ) -> Result<QueryStream, Error> {
+        let (runner, context) = (&env.state.runner, env.context_at(read_view.clone()));
+        let mut rows = runner.run(env.caller, query, &context, target).await?;
+        if self.is_correlated() {
+            let (mut held, mut bytes, mut rest) = (Vec::new(), 0, rows.stream.fuse());
+            while bytes <= UNCOUNTED_BYTES_MAX
+                && let Some(batch) = rest.try_next().await?
+            {
+                bytes += batch.get_array_memory_size();
+                held.push(Ok(batch));
+            }
+            rows.stream = stream::iter(held).chain(rest).boxed();
         }
         Ok(rows)
     }
 
-    /// Retries a correlated query with higher limits, because the planner would read the inner tables whole.
-    pub(super) async fn retry_as_long_run(
+    /// Returns whether the query may have a result, although the planner has failed.
+    pub(super) fn overrules(&self, env: &StatementEnv<'_>, failure: &Error) -> bool {
+        let is_doubtful = match failure.code() {
+            ErrorCode::Unsupported | ErrorCode::InvalidSql => true,
+            ErrorCode::SqlExecutionError => {
+                self.is_correlated() && !matches!(failure, Error::Killed)
+            }
+            _ => false,
+        };
+        is_doubtful && self.query_for(env.caller).is_some()
+    }
+
+    /// Runs a query whose planner was overruled. Returns the planner's `failure` if a long run cannot run it either.
+    pub(super) async fn run_unlimited(
         &self,
         env: &StatementEnv<'_>,
         read_view: &ReadView,
-        fallback: Fallback,
-    ) -> Result<LongRead, FetchError> {
-        if !fallback.is_exceeded_limit()
-            || !self.query.as_ref().is_ok_and(|query| query.is_correlated())
-        {
-            return Err(fallback.into());
-        }
-        match self.run_long(env, read_view, RowLimit::Bounded).await {
-            // The planner can spill to disk.
-            Err(FetchError::Failed(Error::Evicted)) => Err(Fallback::TooManyBytes.into()),
-            other => other,
-        }
-    }
-
-    /// Returns whether the query is valid, although the planner has rejected it.
-    pub(super) fn overrules(&self, env: &StatementEnv<'_>, rejection: &Error) -> bool {
-        matches!(
-            rejection.code(),
-            ErrorCode::Unsupported | ErrorCode::InvalidSql
-        ) && self.query_for(env.caller).is_some()
-    }
-
-    /// Runs a query that the planner has rejected. Returns that rejection if a long run cannot run it either.
-    pub(super) async fn run_rejected(
-        &self,
-        env: &StatementEnv<'_>,
-        read_view: &ReadView,
-        rejection: Error,
+        failure: Error,
     ) -> Result<LongRead, Error> {
-        if !self.overrules(env, &rejection) {
-            return Err(rejection);
-        }
         let read = self.run_long(env, read_view, RowLimit::Unlimited).await;
         read.map_err(|error| match error {
             FetchError::Failed(error) => error,
             FetchError::Fallback(Fallback::Unreadable(error)) => (*error).into(),
-            FetchError::Fallback(Fallback::TooManyBytes) => Error::QueryMemory {
-                bytes_max: env.state.limits.query_memory_bytes,
-            },
+            FetchError::Fallback(Fallback::TooManyBytes)
+                if failure.code() != ErrorCode::SqlExecutionError =>
+            {
+                Error::QueryMemory {
+                    bytes_max: env.state.limits.query_memory_bytes,
+                }
+            }
             // Otherwise the planner has probably found the same invalid constant or parameter.
             FetchError::Fallback(Fallback::Evaluation(error))
-                if rejection.code() == ErrorCode::Unsupported
+                if failure.code() != ErrorCode::InvalidSql
                     && !matches!(*error, kalam_sql::Error::NeedsPlanner(_)) =>
             {
                 (*error).into()
             }
-            FetchError::Fallback(_) => rejection,
+            FetchError::Fallback(_) => failure,
         })
+    }
+
+    fn is_correlated(&self) -> bool {
+        self.query.as_ref().is_ok_and(|query| query.is_correlated())
     }
 }

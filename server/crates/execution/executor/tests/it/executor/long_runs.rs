@@ -214,3 +214,38 @@ async fn a_lateral_subquery_is_planned_only_if_a_join_keeps_its_result() {
         "[[2],[3]]"
     );
 }
+
+/// Creates two rooms, and many posts in a third room that does not exist.
+async fn rooms_and_orphans() -> Db {
+    let db = Db::open();
+    let setup =
+        "CREATE TABLE room (id INT PRIMARY KEY); CREATE TABLE post (id INT PRIMARY KEY, room INT);
+        INSERT INTO room VALUES (1), (2); INSERT INTO post VALUES (1, 1), (2, 1), (3, 2);
+        INSERT INTO post SELECT value + 10, 3 FROM range(50)";
+    db.run(&root(), setup).await;
+    db
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_that_no_outer_row_selects_cannot_fail_the_query() {
+    let base = rooms_and_orphans().await;
+    let sum = "(SELECT sum(6 / (3 - p.room)) FROM post p WHERE p.room = r.id)";
+    let sql = format!("SELECT {sum} AS n FROM room r ORDER BY id");
+    for rows_max in [0, 10, 4_096] {
+        let db = base.with_direct_rows(rows_max);
+        assert_eq!(db.rows(&root(), &sql).await, r#"[["6"],["6"]]"#);
+        let delete = format!("DELETE FROM room r WHERE {sum} <> 6 RETURNING id");
+        assert_eq!(db.rows(&root(), &delete).await, "[]");
+        let needed = sql.replace("= r.id", "> r.id");
+        assert_eq!(db.error(&root(), &needed).await.message, "division by zero");
+    }
+    let path = explain(
+        &base.with_direct_rows(0),
+        &root(),
+        &format!("ANALYZE {sql}"),
+    )
+    .await;
+    assert!(path.starts_with("direct_plan: LongRun: "), "{path}");
+    let path = explain(&base, &root(), &format!("ANALYZE {sql}")).await;
+    assert!(path.starts_with("direct_plan: DirectRead: "), "{path}");
+}
