@@ -1,5 +1,6 @@
 //! Compares the results of generated queries with those of a real PostgreSQL server. The templates, sample values and
-//! allowed differences are data files in `tests/postgres-comparison`.
+//! allowed differences are data files in `tests/postgres-comparison`. Every statement runs on two KalamDB servers, one with
+//! direct reads and one without.
 //!
 //! | Variable | Effect |
 //! |---|---|
@@ -8,6 +9,7 @@
 //! | `KALAMDB_COMPARISON_TEMPLATES='^array_'` | Uses only the templates that match the regular expression. |
 
 pub mod connection;
+mod correlated;
 mod coverage;
 mod differences;
 pub mod generator;
@@ -29,6 +31,9 @@ use generator::Generator;
 /// The number of statements that are in flight concurrently.
 const CLIENTS: usize = 2;
 
+/// The KalamDB servers, as the report names them.
+const SERVER_NAMES: [&str; 2] = ["direct reads on", "direct reads off"];
+
 /// The number of attempts to fill a template with arguments whose types PostgreSQL accepts.
 const ATTEMPTS_MAX: usize = 50;
 
@@ -48,7 +53,7 @@ async fn generated_queries_match_postgres() {
         setting("STATEMENTS").unwrap_or(by_form(templates.len(), 3 * templates.len(), 100_000));
     let seed: u64 = setting("SEED").unwrap_or(1);
 
-    let mut servers = Servers::start(&generator, seed).await;
+    let mut servers = Servers::with_generated_rows(&generator, seed).await;
     let mut runs = Vec::new();
     for first in 0..CLIENTS {
         let mut client = servers.connect().await;
@@ -67,7 +72,7 @@ async fn generated_queries_match_postgres() {
         });
     }
     let unlisted = futures::future::join_all(runs).await.concat();
-    servers.kalamdb.stop().await;
+    servers.stop().await;
     assert!(
         unlisted.is_empty(),
         "{} of {count} statements differ with seed {seed}:\n{}",
@@ -81,7 +86,7 @@ async fn generated_queries_match_postgres() {
 async fn each_allowed_difference_exists_and_is_in_the_manual() {
     let manual = crate::package_dir().join("../docs/sql/postgresql-differences.md");
     let manual = std::fs::read_to_string(manual).unwrap();
-    let mut servers = Servers::start(&Generator::load(), 1).await;
+    let mut servers = Servers::with_generated_rows(&Generator::load(), 1).await;
     let mut client = servers.connect().await;
     let mut problems = Vec::new();
     for rule in AllowedDifferences::load().difference {
@@ -94,36 +99,55 @@ async fn each_allowed_difference_exists_and_is_in_the_manual() {
             problems.push(format!("no such difference: {}\n{found}", rule.example));
         }
     }
-    servers.kalamdb.stop().await;
+    servers.stop().await;
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
-/// The two databases, with the same tables and rows.
+/// The databases, with the same tables and rows.
 struct Servers {
     postgres: PostgresServer,
-    kalamdb: TestNode,
+    /// In the order of [`SERVER_NAMES`].
+    kalamdb: Vec<TestNode>,
 }
 
 impl Servers {
-    async fn start(generator: &Generator, seed: u64) -> Self {
-        let limit = generator.direct_rows_max.to_string();
+    async fn with_generated_rows(generator: &Generator, seed: u64) -> Self {
+        let setup = generator.setup(&mut SeededRng::seeded(seed));
+        Self::start(generator.direct_rows_max, &setup).await
+    }
+
+    async fn start(direct_rows_max: usize, setup: &[String]) -> Self {
         let mut servers = Self {
             postgres: PostgresServer::spawn(),
-            kalamdb: TestNode::start_with(&[("KALAMDB_LIMITS_DIRECT_ROWS_MAX", limit.as_str())])
-                .await,
+            kalamdb: Vec::new(),
         };
+        for limit in [direct_rows_max, 0].map(|limit| limit.to_string()) {
+            let settings = [("KALAMDB_LIMITS_DIRECT_ROWS_MAX", limit.as_str())];
+            servers.kalamdb.push(TestNode::start_with(&settings).await);
+        }
         let mut client = servers.connect().await;
-        for sql in generator.setup(&mut SeededRng::seeded(seed)) {
-            client.postgres.query(&sql).await.unwrap();
-            client.kalamdb.query(&sql).await.unwrap();
+        for connection in client.kalamdb.iter_mut().chain([&mut client.postgres]) {
+            for sql in setup {
+                connection.query(sql).await.unwrap();
+            }
         }
         servers
     }
 
     async fn connect(&mut self) -> Client {
+        let mut kalamdb = Vec::new();
+        for node in &self.kalamdb {
+            kalamdb.push(Connection::to_kalamdb(node).await);
+        }
         Client {
             postgres: Connection::to_postgres(&mut self.postgres).await,
-            kalamdb: Connection::to_kalamdb(&self.kalamdb).await,
+            kalamdb,
+        }
+    }
+
+    async fn stop(self) {
+        for node in self.kalamdb {
+            node.stop().await;
         }
     }
 }
@@ -131,7 +155,7 @@ impl Servers {
 /// One connection to each database.
 struct Client {
     postgres: Connection,
-    kalamdb: Connection,
+    kalamdb: Vec<Connection>,
 }
 
 impl Client {
@@ -144,19 +168,33 @@ impl Client {
             let sql = parts.next().unwrap();
             let expected = self.postgres.query(sql).await;
             if is_valid(sql, &expected) {
-                let found = differences::between(sql, &expected, &self.kalamdb.query(sql).await);
-                let Some(query) = parts.next().filter(|_| !found.is_empty()) else {
-                    return found;
-                };
-                let expected = self.postgres.query(query).await;
-                let mut causes =
-                    differences::between(query, &expected, &self.kalamdb.query(query).await);
-                causes.retain(Difference::is_null_or_error);
-                return if causes.is_empty() { found } else { causes };
+                return self.differences(sql, &expected, parts.next()).await;
             }
             invalid = format!("{sql}: {expected:?}");
         }
         panic!("PostgreSQL rejects every statement of a template, such as {invalid}");
+    }
+
+    /// Runs a statement on each KalamDB server. If the statement hides its value, `value_query` can explain a difference.
+    async fn differences(
+        &mut self,
+        sql: &str,
+        expected: &Outcome,
+        value_query: Option<&str>,
+    ) -> Vec<Difference> {
+        let mut all = Vec::new();
+        for (server, kalamdb) in SERVER_NAMES.into_iter().zip(&mut self.kalamdb) {
+            let mut found = differences::between(sql, server, expected, &kalamdb.query(sql).await);
+            if let Some(query) = value_query.filter(|_| !found.is_empty()) {
+                let expected = self.postgres.query(query).await;
+                let mut causes =
+                    differences::between(query, server, &expected, &kalamdb.query(query).await);
+                causes.retain(Difference::is_null_or_error);
+                found = if causes.is_empty() { found } else { causes };
+            }
+            all.append(&mut found);
+        }
+        all
     }
 }
 

@@ -13,12 +13,18 @@ use super::data_file;
 #[derive(Clone)]
 pub struct Difference {
     sql: String,
+    server: &'static str,
     postgres: String,
     kalamdb: String,
 }
 
 /// Returns every difference in the types and values. Two errors are equal, unless KalamDB's is an internal error.
-pub fn between(sql: &str, expected: &Outcome, actual: &Outcome) -> Vec<Difference> {
+pub fn between(
+    sql: &str,
+    server: &'static str,
+    expected: &Outcome,
+    actual: &Outcome,
+) -> Vec<Difference> {
     let sides = match (expected, actual) {
         (Err(_), Err(error)) if !error.starts_with("XX") => Vec::new(),
         (Ok(expected), Ok(actual)) if shape(expected) == shape(actual) => {
@@ -28,6 +34,7 @@ pub fn between(sql: &str, expected: &Outcome, actual: &Outcome) -> Vec<Differenc
     };
     let difference = |(postgres, kalamdb)| Difference {
         sql: sql.to_owned(),
+        server,
         postgres,
         kalamdb,
     };
@@ -82,7 +89,7 @@ impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "  {}", self.sql)?;
         writeln!(f, "    PostgreSQL: {:.300}", self.postgres)?;
-        writeln!(f, "    KalamDB:    {:.300}", self.kalamdb)
+        writeln!(f, "    KalamDB:    {:.300} ({})", self.kalamdb, self.server)
     }
 }
 
