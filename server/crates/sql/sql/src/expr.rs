@@ -170,6 +170,8 @@ pub(crate) struct Usage {
     pub level_17: bool,
     /// Whether an array gets its element type from its elements, as `ARRAY[…]` without a cast does.
     pub inferred_array: bool,
+    /// Whether the planner may infer another type for such an array, or for a value that is computed from it.
+    pub uncertain_array: bool,
     /// The name of a function whose result may differ between servers.
     pub unportable: Option<&'static str>,
     /// The number of DECIMAL columns, casts to DECIMAL and literals too long for a DOUBLE that affect the result type.
@@ -370,11 +372,16 @@ impl Expr {
         self.uses.level_17
     }
 
-    /// Returns whether the expression has an array without a declared type. A query leaves such an array to the planner,
-    /// which infers other element types and supports multidimensional arrays.
+    /// Returns whether the expression has an array without a declared type.
     #[must_use]
     pub const fn has_inferred_array(&self) -> bool {
         self.uses.inferred_array
+    }
+
+    /// Returns whether a query must leave the expression to the planner, which may infer another type for an array.
+    #[must_use]
+    pub const fn has_uncertain_array(&self) -> bool {
+        self.uses.uncertain_array
     }
 
     /// Returns whether the expression reads a whole row, as in `to_jsonb(t)`.

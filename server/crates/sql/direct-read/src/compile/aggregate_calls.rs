@@ -69,7 +69,7 @@ impl Compiler<'_, '_> {
             (Some(argument), _) => self.value(argument)?,
         };
         let own = &argument.sql_type;
-        (!own.is_literal_decimal() && (!syntax.is_distinct || own.is_groupable())).then_some(())?;
+        (!syntax.is_distinct || own.is_groupable()).then_some(())?;
         Some((
             self.with_clauses(syntax, argument.id)?,
             syntax.function.result_type(own)?,

@@ -122,7 +122,7 @@ impl<'t> Compiler<'_, 't> {
         let PendingBlock { block, outputs, .. } = self.finish(inner)?;
         (self.current.block).add_subquery(block, SubqueryKind::Source);
         let column = |output: Output| source_column(Node::Column(output.field.index), output);
-        outputs.into_iter().map(column).collect()
+        Some(outputs.into_iter().map(column).collect())
     }
 }
 
@@ -179,7 +179,7 @@ impl<'t> PendingBlock<'t> {
             } else {
                 Node::Column(block.add_computed(Formula::Expr(id)))
             };
-            columns.push(source_column(node, output)?);
+            columns.push(source_column(node, output));
         }
         self.names
             .add(derived_names(qualifier, columns, JoinKind::Inner))
@@ -206,14 +206,13 @@ fn source_column(
         value,
         naming,
     }: Output,
-) -> Option<SourceColumn> {
-    // The planner's type of such a decimal depends on where it is used.
-    (!value.sql_type.is_literal_decimal()).then_some(SourceColumn {
+) -> SourceColumn {
+    SourceColumn {
         field,
         naming,
         node,
         sql_type: value.sql_type,
-    })
+    }
 }
 
 fn derived_names<'t>(

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use kalam_functions::library;
 use kalam_functions::result_types::is_integer;
-use kalam_link_core::DataType;
+use kalam_link_core::{DataType, Value};
 use kalam_model::Field;
 use kalam_sql::expr_tree::{
     Node, Origin, ResolvedOperand, SqlType, TypedNode, compile_operand, conjuncts, negate,
@@ -52,17 +52,16 @@ impl BoundValue {
 
 impl Operand {
     /// Returns a computed column that has one of the operand's values, or NULL.
-    pub fn selected_by(self, node: Node) -> Option<BoundValue> {
+    pub fn selected_by(self, node: Node) -> BoundValue {
         let column = self.column.map(|column| Field {
             name: String::new(),
             flags: Vec::new(),
             ..column
         });
-        // The planner's type of such a decimal depends on where it is used.
-        (!self.sql_type.is_literal_decimal()).then(|| BoundValue {
+        BoundValue {
             column,
             ..BoundValue::new(node, self.sql_type)
-        })
+        }
     }
 }
 
@@ -159,7 +158,7 @@ impl Compiler<'_, '_> {
                 *root = value.sql_type.to_json_argument(root.clone(), ast).ok()?;
                 value.sql_type = SqlType::computed(DataType::Json, Origin::Plain);
             }
-            root.ty.known().map(|_| value)
+            (root.ty.known().is_some() || value.sql_type == SqlType::Null).then_some(value)
         })
     }
 
@@ -171,6 +170,10 @@ impl Compiler<'_, '_> {
         if is_operand(ast) {
             let value = self.operand(ast)?;
             return Some(self.current.block.add_operand(value));
+        }
+        if matches!(ast, ast::Expr::Value(literal) if literal.value == ast::Value::Null) {
+            let null = BoundValue::new(Node::Constant(Value::Null), SqlType::Null);
+            return Some(self.current.block.add_operand(null));
         }
         let (mut resolved, mut columns) = (Vec::new(), Vec::new());
         for (ast, may_be_row) in unresolved_operands(ast) {
@@ -193,7 +196,7 @@ impl Compiler<'_, '_> {
         self.note_compared_parameters(ast, &|operand| {
             columns[resolved.iter().position(|own| own.ast == *operand)?]
         });
-        (!expr.is_volatile() && !expr.has_inferred_array()).then(|| Operand {
+        (!expr.is_volatile() && !expr.has_uncertain_array()).then(|| Operand {
             id: self.current.block.add_expr(expr.root, Some(ast)),
             sql_type: expr.sql_type,
             column: None,
@@ -237,7 +240,7 @@ impl Compiler<'_, '_> {
         let node = block.add_subquery_value(inner.block, kind);
         match (kind, &inner.outputs[..]) {
             (SubqueryKind::Exists, _) => {}
-            (SubqueryKind::Scalar, [only]) => return only.value.clone().selected_by(node),
+            (SubqueryKind::Scalar, [only]) => return Some(only.value.clone().selected_by(node)),
             (SubqueryKind::In(operand), [Output { value, .. }])
                 if value.sql_type.is_groupable() =>
             {

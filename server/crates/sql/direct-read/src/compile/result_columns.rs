@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use kalam_link_core::DataType;
 use kalam_link_core::value::FieldFlag;
 use kalam_model::hidden_key::ROW_ID;
-use kalam_model::{Field, HiddenType};
+use kalam_model::{DeclaredType, Field, HiddenType};
 use kalam_sql::column_names::{contains_subquery, postgres_name, written_name};
 use kalam_sql::expr_tree::{Node, Origin, SEQ, SqlType, folded_parts};
 use kalam_sql::query_shape::is_plain_wildcard;
@@ -148,7 +149,7 @@ impl PendingBlock<'_> {
     fn add_output(&mut self, name: String, naming: Naming, value: Operand) -> Option<()> {
         let index = self.outputs.len();
         let computed = computed_field(name, index, &value.sql_type);
-        let field = match &value.column {
+        let mut field = match &value.column {
             Some(column) => Field {
                 name: computed.name,
                 index,
@@ -157,6 +158,10 @@ impl PendingBlock<'_> {
             },
             None => computed,
         };
+        // The planner's own lists have strings instead of UUIDs and JSON.
+        if let SqlType::InferredArray(DataType::Uuid | DataType::Json, _) = value.sql_type {
+            field.declared = Some(DeclaredType::array_of(DataType::Text));
+        }
         self.block.outputs.push(value.id);
         self.outputs.push(Output {
             field,

@@ -2,7 +2,7 @@
 
 use kalam_link_core::DataType;
 use kalam_model::Field;
-use kalam_sql::expr_tree::{SqlType, Ty};
+use kalam_sql::expr_tree::{Origin, SqlType, Ty};
 use kalam_sql::query_shape::JoinKind;
 use kalam_sql::set_function::{Elements, SetFunctionCall};
 
@@ -25,18 +25,29 @@ impl Compiler<'_, '_> {
                 array.sql_type.ty(),
                 Ty::Known(DataType::Json | DataType::Text)
             );
-            let data_type = match (elements, array.sql_type) {
-                (Elements::Json, _) if is_json => DataType::Json,
-                (Elements::Text, _) if is_json => DataType::Text,
-                (Elements::Typed, SqlType::Array(element, None)) => element,
+            let sql_type = match (elements, array.sql_type) {
+                (Elements::Json, _) if is_json => SqlType::of_column(DataType::Json, None),
+                (Elements::Text, _) if is_json => SqlType::of_column(DataType::Text, None),
+                (Elements::Typed, SqlType::Array(element, None)) => {
+                    SqlType::of_column(element, None)
+                }
+                (Elements::Typed, SqlType::InferredArray(element, None)) => match element {
+                    DataType::Uuid | DataType::Json => return None,
+                    DataType::Decimal { .. } => SqlType::of_column(element, None),
+                    _ => SqlType::computed(element, Origin::Plain),
+                },
                 _ => return None,
             };
+            let data_type = sql_type.ty().known()?;
             columns.push(FunctionColumn {
                 array: array.id,
                 elements,
                 data_type,
             });
-            names.push(SourceColumn::new(Field::new(name, data_type, index)));
+            names.push(SourceColumn {
+                sql_type,
+                ..SourceColumn::new(Field::new(name, data_type, index))
+            });
         }
         let current = &mut self.current;
         // A correlated subquery in an argument would be computed only after the joins.

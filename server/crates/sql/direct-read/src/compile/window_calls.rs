@@ -106,7 +106,7 @@ impl Compiler<'_, '_> {
                 let value = self.value(value)?;
                 return Some((
                     self.value_function(&name, &value, others)?,
-                    value.selected_by(result)?,
+                    value.selected_by(result),
                 ));
             }
             _ => return None,

@@ -3,7 +3,7 @@
 //! Only this module compiles an operand that is an array, so that no other operator mistakes one for JSON.
 
 use kalam_functions::array;
-use kalam_functions::result_types::{fold_types, is_decimal, is_numeric, union_type};
+use kalam_functions::result_types::{fold_types, is_decimal, is_integer, is_numeric, union_type};
 use kalam_link_core::{DataType, Value};
 use kalam_model::ColumnType;
 use sqlparser::ast::{self, AccessExpr, BinaryOperator, Expr as E, Subscript};
@@ -11,6 +11,7 @@ use sqlparser::ast::{self, AccessExpr, BinaryOperator, Expr as E, Subscript};
 use super::compile::{Compiler, cast_to, constant, fold, needs_planner, require};
 use super::conditions::{boolean, negate};
 use super::origin::Origin;
+use super::sql_type::SqlType;
 use super::{Comparison, Node, OnFailure, RowValues, Ty, TypedNode};
 use crate::array_operation::{ArrayOperand, ArrayOperation as Op};
 use crate::error::Error;
@@ -99,29 +100,55 @@ impl Compiler<'_> {
 
     /// Compiles `ARRAY[…]` without a cast, with the element type that the planner would choose.
     pub(super) fn list(&mut self, items: &[E], ast: &E) -> Result<TypedNode, Error> {
-        let items = items.iter().map(|item| self.expr(item));
-        let items: Vec<_> = items.collect::<Result<_, _>>()?;
-        let element = self.inferred_element(items.iter().map(|item| item.ty), ast)?;
+        let items = self.items(items, Elements::Inferred)?;
+        let types = Vec::from_iter(items.iter().map(|item| item.ty));
+        let element = self.inferred_element(&types, ast)?;
         Ok(call(Op::Build, element, items))
     }
 
-    fn inferred_element(
-        &mut self,
-        types: impl Iterator<Item = Ty>,
-        ast: &E,
-    ) -> Result<DataType, Error> {
+    fn items(&mut self, written: &[E], elements: Elements) -> Result<Vec<TypedNode>, Error> {
+        let compile = |ast: &E| {
+            let item = self.expr(ast)?;
+            // The array would not record that its strings are JSON.
+            self.uses.uncertain_array |= elements == Elements::Inferred
+                && item.ty == Ty::Known(DataType::Text)
+                && self.holds_json(&item, ast);
+            Ok(item)
+        };
+        written.iter().map(compile).collect()
+    }
+
+    fn inferred_element(&mut self, types: &[Ty], ast: &E) -> Result<DataType, Error> {
         self.uses.inferred_array = true;
         let common = |a, b| match a == b {
             true => Some(a),
             false => union_type(a, b).filter(|_| is_numeric(a) && is_numeric(b)),
         };
-        match fold_types(types, common) {
+        let element = match fold_types(types.iter().copied(), common) {
             Some(Ty::Known(own)) if is_decimal(own) && self.uses.declared_decimals == 0 => {
-                Ok(DataType::Double)
+                DataType::Double
             }
-            Some(Ty::Known(own)) => Ok(own),
-            Some(Ty::Null) => Ok(DataType::Text),
-            _ => Err(needs_planner(ast)),
+            Some(Ty::Known(own)) => own,
+            Some(Ty::Null) => DataType::Text,
+            _ => return Err(needs_planner(ast)),
+        };
+        let mut known = types.iter().filter_map(|own| own.known());
+        self.uses.uncertain_array |= match element {
+            DataType::Double => false,
+            _ if is_integer(element) => false,
+            DataType::Embedding(_) => true,
+            DataType::Timestamp if self.origin == Origin::Instant => true,
+            _ => known.next() != Some(element) || known.any(|own| own != element),
+        };
+        Ok(element)
+    }
+
+    /// Returns the type of `ast`, which is an array.
+    pub(super) fn array_type(&self, element: DataType, ast: &E) -> SqlType {
+        let labels = (element == DataType::Text).then(|| self.element_enum(ast));
+        match self.elements_of(ast) {
+            Some(Elements::Inferred) => SqlType::InferredArray(element, labels.flatten()),
+            _ => SqlType::Array(element, labels.flatten()),
         }
     }
 
@@ -129,7 +156,10 @@ impl Compiler<'_> {
     pub(super) fn elements_of(&self, ast: &E) -> Option<Elements> {
         let element = match ast {
             E::Nested(inner) => return self.elements_of(inner),
-            _ if let Some(operand) = self.resolved(ast) => operand.value.ty.element(),
+            _ if let Some(operand) = self.resolved(ast) => match operand.sql_type {
+                SqlType::InferredArray(..) => return Some(Elements::Inferred),
+                _ => operand.value.ty.element(),
+            },
             E::Identifier(name) => self.column(&[name]).ok()?.ty.element(),
             E::CompoundIdentifier(parts) => self.column(&Vec::from_iter(parts)).ok()?.ty.element(),
             _ if matches!(ast, E::Array(_)) || text_splitter(ast).is_some() => {
@@ -260,6 +290,8 @@ impl Compiler<'_> {
         }
         self.uses.declared_decimals += usize::from(is_decimal(element));
         self.uses.inferred_array |= operation.returns_counts();
+        self.uses.uncertain_array |= operation.returns_counts()
+            || (elements == Elements::Inferred && is_uncertain(operation, element, written));
         let result = call(operation, element, arguments);
         match operation {
             // The planner counts the elements of its own lists as BIGINT.
@@ -285,14 +317,19 @@ impl Compiler<'_> {
         for (position, operand) in written.iter().enumerate() {
             operands.push(match (role(position), without_parentheses(operand)) {
                 (Role::Array, E::Array(list)) => {
-                    let items = list.elem.iter().map(|item| self.expr(item));
-                    let items: Vec<_> = items.collect::<Result<_, _>>()?;
+                    let items = self.items(&list.elem, elements)?;
                     types.extend(items.iter().map(|item| item.ty));
                     Unconverted::Items(items)
                 }
                 (Role::Array, _) => {
                     let array = self.any_operand(operand)?;
                     types.extend(array.ty.element().map(Ty::Known));
+                    // An array of decimal literals has already become one of DOUBLEs.
+                    self.uses.declared_decimals += usize::from(
+                        elements == Elements::Inferred
+                            && !self.is_stored()
+                            && array.ty.element().is_some_and(is_decimal),
+                    );
                     Unconverted::Value(array)
                 }
                 (role, _) => {
@@ -308,7 +345,11 @@ impl Compiler<'_> {
             Elements::Declared(element) => element,
             Elements::Inferred => {
                 self.use_level_17(ast)?;
-                self.inferred_element(types.into_iter(), ast)?
+                let is_citext =
+                    |operand: &&E| self.element_enum(operand).is_some_and(|of| of.is_citext());
+                let has_citext = written.iter().any(is_citext);
+                self.uses.uncertain_array |= has_citext;
+                self.inferred_element(&types, ast)?
             }
         };
         let typed = |mut value: TypedNode, expected| {
@@ -372,6 +413,8 @@ impl Compiler<'_> {
     ) -> Result<TypedNode, Error> {
         let (element, mut arguments) =
             self.array_operands(choices, |_| Role::Array, elements, ast)?;
+        self.uses.uncertain_array |=
+            elements == Elements::Inferred && choices.iter().copied().any(is_parameter);
         let node = if let E::Case { conditions, .. } = ast {
             if arguments.len() == conditions.len() {
                 self.use_level_17(ast)?;
@@ -398,6 +441,24 @@ impl Compiler<'_> {
             ty: Ty::Array(element),
         })
     }
+}
+
+/// Returns whether the planner may have another result type for an operation on arrays without a declared type. It has
+/// strings instead of UUIDs and JSON, and lets a string literal or a parameter change the element type.
+fn is_uncertain(operation: Op, element: DataType, written: &[&E]) -> bool {
+    let changes_type = |(position, operand): (usize, &&E)| {
+        let is_other_string = string_literal(without_parentheses(operand)).is_some()
+            && (element != DataType::Text || operation.takes_array(position));
+        operation.scalar_type(position).is_none() && (is_parameter(operand) || is_other_string)
+    };
+    match operation {
+        Op::Subscript => matches!(element, DataType::Uuid | DataType::Json),
+        _ => operation.returns_array() && written.iter().enumerate().any(changes_type),
+    }
+}
+
+fn is_parameter(ast: &E) -> bool {
+    crate::parameter_index(without_parentheses(ast)).is_some()
 }
 
 /// Returns the elements of the first declared array, or else those of any array.

@@ -160,8 +160,7 @@ impl<'a> Compiler<'a> {
                 _ => SqlType::Stored(decimal, self.origin.max(Origin::Declared)),
             },
             Ty::Known(data_type) => SqlType::Stored(data_type, self.origin),
-            Ty::Array(DataType::Text) => SqlType::Array(DataType::Text, self.element_enum(ast)),
-            Ty::Array(element) => SqlType::Array(element, None),
+            Ty::Array(element) => self.array_type(element, ast),
             Ty::Interval => SqlType::Interval,
             Ty::Null | Ty::Unknown => SqlType::Unknown,
         }
@@ -231,7 +230,8 @@ impl<'a> Compiler<'a> {
             None => self.origin.of_result(&compiled, ast),
         };
         self.origin = origin.max(earlier_origin);
-        let declares = matches!(compiled.node, Node::Column(_) | Node::Outer(_))
+        let is_literal = resolved.is_some_and(|operand| operand.sql_type.is_literal_decimal());
+        let declares = (matches!(compiled.node, Node::Column(_) | Node::Outer(_)) && !is_literal)
             || matches!(ast, ast::Expr::Cast { .. } | ast::Expr::TypedString(_));
         match compiled.ty {
             Ty::Known(DataType::Decimal { .. }) => {

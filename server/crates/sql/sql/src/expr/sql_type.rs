@@ -17,8 +17,10 @@ use crate::Error;
 /// The type of a column or an expression. It tells apart the types whose values are stored in the same way.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SqlType {
-    /// The type of a bare NULL, or of a value that depends on a parameter.
+    /// The type of a value that depends on a parameter, or that is computed only from NULLs.
     Unknown,
+    /// The type of a bare NULL in a query. It takes the type of the other operands of a UNION.
+    Null,
     /// A type whose values are stored as they are.
     Stored(DataType, Origin),
     /// A choice between JSON values, such as `coalesce(tags, '[]')`. Clients receive it as TEXT.
@@ -30,6 +32,8 @@ pub enum SqlType {
     Interval,
     /// An array, with the enum type of its elements if they have one.
     Array(DataType, Option<Arc<EnumType>>),
+    /// An array that got its type from its elements, as `ARRAY[…]` and `array_agg` do. Other operands can widen that type.
+    InferredArray(DataType, Option<Arc<EnumType>>),
 }
 
 impl SqlType {
@@ -61,12 +65,13 @@ impl SqlType {
     pub const fn ty(&self) -> Ty {
         match *self {
             Self::Unknown => Ty::Unknown,
+            Self::Null => Ty::Null,
             Self::Stored(data_type, _) => Ty::Known(data_type),
             Self::JsonText | Self::Char | Self::Tsvector | Self::Enum(_) => {
                 Ty::Known(DataType::Text)
             }
             Self::Interval => Ty::Interval,
-            Self::Array(element, _) => Ty::Array(element),
+            Self::Array(element, _) | Self::InferredArray(element, _) => Ty::Array(element),
         }
     }
 
@@ -82,7 +87,9 @@ impl SqlType {
     #[must_use]
     pub const fn enum_type(&self) -> Option<&Arc<EnumType>> {
         match self {
-            Self::Enum(of) | Self::Array(_, Some(of)) => Some(of),
+            Self::Enum(of) | Self::Array(_, Some(of)) | Self::InferredArray(_, Some(of)) => {
+                Some(of)
+            }
             _ => None,
         }
     }
@@ -99,8 +106,8 @@ impl SqlType {
         match self {
             Self::Stored(own, _) => !matches!(own, DataType::Json | DataType::Embedding(_)),
             Self::Enum(of) => !of.is_citext(),
-            Self::Char | Self::Tsvector | Self::Interval => true,
-            Self::Unknown | Self::JsonText | Self::Array(..) => false,
+            Self::Null | Self::Char | Self::Tsvector | Self::Interval => true,
+            Self::Unknown | Self::JsonText | Self::Array(..) | Self::InferredArray(..) => false,
         }
     }
 
@@ -136,10 +143,14 @@ impl SqlType {
         match self {
             _ if self.is_literal_decimal() => (DataType::Double, None),
             Self::Stored(data_type, _) => (*data_type, None),
-            Self::Unknown | Self::JsonText | Self::Char | Self::Tsvector => (DataType::Text, None),
+            Self::Unknown | Self::Null | Self::JsonText | Self::Char | Self::Tsvector => {
+                (DataType::Text, None)
+            }
             Self::Enum(of) => (DataType::Text, Some(DeclaredType::Enum(Arc::clone(of)))),
             Self::Interval => (DataType::Text, Some(DeclaredType::Interval)),
-            Self::Array(element, _) => (DataType::Json, Some(DeclaredType::array_of(*element))),
+            Self::Array(element, _) | Self::InferredArray(element, _) => {
+                (DataType::Json, Some(DeclaredType::array_of(*element)))
+            }
         }
     }
 
