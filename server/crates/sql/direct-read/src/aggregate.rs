@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 
 use kalam_functions::arithmetic;
 use kalam_functions::cast::{OnFailure, cast};
+use kalam_functions::decimal_arithmetic::{AVERAGE_DIGITS, PrecisionScale};
 use kalam_functions::result_types::is_integer;
 use kalam_link_core::{DataType, Decimal, Value};
 use kalam_sql::expr_tree::{Arithmetic, Origin, SqlType, Ty};
@@ -31,6 +32,10 @@ pub(super) enum Aggregate {
     ArrayAgg,
     /// `json_agg` or `jsonb_agg`, with the function that converts each value.
     JsonAgg(&'static str),
+    /// `json_object_agg` or `jsonb_object_agg`. It receives each member as an object.
+    JsonObjectAgg {
+        is_jsonb: bool,
+    },
 }
 
 /// A call of an aggregate function, as it is written.
@@ -38,7 +43,8 @@ pub(super) struct AggregateSyntax<'a> {
     pub function: Aggregate,
     /// `None` for `count(*)`.
     pub argument: Option<&'a ast::Expr>,
-    pub separator: Option<&'a ast::Expr>,
+    /// The separator of `string_agg`, or the value of `json_object_agg`.
+    pub second_argument: Option<&'a ast::Expr>,
     pub is_distinct: bool,
     pub order_by: &'a [ast::OrderByExpr],
     pub filter: Option<&'a ast::Expr>,
@@ -84,15 +90,19 @@ impl<'a> AggregateSyntax<'a> {
         let function = Aggregate::named(&fold(name.as_ident()?))?;
         let is_distinct = match list.duplicate_treatment {
             None => false,
-            Some(DuplicateTreatment::Distinct) if !function.depends_on_order() => true,
+            Some(DuplicateTreatment::Distinct) if !function.returns_json() => true,
             Some(_) => return None,
         };
-        let (argument, separator) = match (function, &list.args[..]) {
-            (Aggregate::Count, [Unnamed(Wildcard)]) if !is_distinct => (None, None),
-            (Aggregate::StringAgg, [Unnamed(Expr(text)), Unnamed(Expr(separator))]) => {
-                (Some(text), Some(separator))
+        let takes_two = matches!(
+            function,
+            Aggregate::StringAgg | Aggregate::JsonObjectAgg { .. }
+        );
+        let (argument, second_argument) = match &list.args[..] {
+            [Unnamed(Wildcard)] if function == Aggregate::Count && !is_distinct => (None, None),
+            [Unnamed(Expr(first)), Unnamed(Expr(second))] if takes_two => {
+                (Some(first), Some(second))
             }
-            (_, [Unnamed(Expr(only))]) if function != Aggregate::StringAgg => (Some(only), None),
+            [Unnamed(Expr(only))] if !takes_two => (Some(only), None),
             _ => return None,
         };
         let order_by = match &list.clauses[..] {
@@ -103,7 +113,7 @@ impl<'a> AggregateSyntax<'a> {
         Some(Self {
             function,
             argument,
-            separator,
+            second_argument,
             is_distinct,
             order_by,
             filter: filter.as_deref(),
@@ -125,12 +135,18 @@ impl Aggregate {
             "array_agg" => Self::ArrayAgg,
             "json_agg" => Self::JsonAgg("to_json"),
             "jsonb_agg" => Self::JsonAgg("to_jsonb"),
+            "json_object_agg" => Self::JsonObjectAgg { is_jsonb: false },
+            "jsonb_object_agg" => Self::JsonObjectAgg { is_jsonb: true },
             _ => return None,
         })
     }
 
-    const fn depends_on_order(self) -> bool {
-        matches!(self, Self::StringAgg | Self::ArrayAgg | Self::JsonAgg(_))
+    pub const fn depends_on_order(self) -> bool {
+        matches!(self, Self::StringAgg | Self::ArrayAgg) || self.returns_json()
+    }
+
+    pub const fn returns_json(self) -> bool {
+        matches!(self, Self::JsonAgg(_) | Self::JsonObjectAgg { .. })
     }
 
     /// Returns the result type, or `None` if the aggregate needs the planner.
@@ -138,7 +154,23 @@ impl Aggregate {
         use DataType as D;
         let (own, origin) = match (self, argument) {
             (Self::Count, _) => return Some(SqlType::Stored(D::BigInt, Origin::BigInt)),
-            (Self::ArrayAgg, _) => return Some(SqlType::Stored(D::Json, Origin::Plain)),
+            // An array would not record that its timestamps are instants.
+            (
+                Self::ArrayAgg,
+                SqlType::Stored(D::Embedding(_), _) | SqlType::Stored(_, Origin::Instant),
+            ) => return None,
+            (Self::ArrayAgg, _) => {
+                let Ty::Known(element) = argument.ty() else {
+                    return None;
+                };
+                return Some(SqlType::InferredArray(
+                    element,
+                    argument.enum_type().cloned(),
+                ));
+            }
+            (Self::Min | Self::Max, SqlType::Enum(of)) if !of.is_citext() => {
+                return Some(argument.clone());
+            }
             (_, SqlType::Stored(own, origin)) => (*own, *origin),
             (_, SqlType::Char) | (Self::StringAgg, SqlType::Enum(_)) => (D::Text, Origin::Plain),
             _ => return None,
@@ -151,6 +183,13 @@ impl Aggregate {
                 precision: Decimal::PRECISION_MAX.min(precision + SUM_DIGITS),
                 scale,
             },
+            (Self::Avg, D::Decimal { precision, scale }) => {
+                let widened = PrecisionScale { precision, scale }.averaged();
+                D::Decimal {
+                    precision: Decimal::PRECISION_MAX.min(widened.precision + AVERAGE_DIGITS),
+                    scale: Decimal::PRECISION_MAX.min(widened.scale + AVERAGE_DIGITS),
+                }
+            }
             (Self::Sum | Self::Avg, D::Float | D::Double) => D::Double,
             (Self::Sum, _) if is_integer(own) => D::BigInt,
             (Self::Avg, _) if is_integer(own) => D::Double,
@@ -158,7 +197,7 @@ impl Aggregate {
             (Self::Min | Self::Max, _)
             | (Self::BoolAnd | Self::BoolOr, D::Boolean)
             | (Self::StringAgg, D::Text)
-            | (Self::JsonAgg(_), D::Json) => own,
+            | (Self::JsonAgg(_) | Self::JsonObjectAgg { .. }, D::Json) => own,
             _ => return None,
         };
         Some(SqlType::computed(data_type, origin))
@@ -180,11 +219,14 @@ impl Accumulator {
         let wanted = match (self.function, value) {
             (A::JsonAgg(_), Value::Json(json)) => return self.append(json, ", "),
             (A::JsonAgg(_), _) => return self.append("null", ", "),
+            (A::JsonObjectAgg { .. }, Value::Json(object)) => {
+                return self.append(&object[1..object.len() - 1], ", ");
+            }
             (A::ArrayAgg, Value::Json(cell)) => return self.append(cell, ","),
             (_, Value::Null) => return Ok(()),
             (A::StringAgg, Value::Text(text)) => return self.append(text, separator),
             (A::Sum | A::Avg, _) => return self.add_number(value),
-            (A::Count | A::StringAgg | A::ArrayAgg, _) => None,
+            (A::Count | A::StringAgg | A::ArrayAgg | A::JsonObjectAgg { .. }, _) => None,
             (A::Min | A::BoolAnd, _) => Some(Ordering::Less),
             (A::Max | A::BoolOr, _) => Some(Ordering::Greater),
         };
@@ -214,6 +256,7 @@ impl Accumulator {
     fn add_number(&mut self, value: &Value) -> Result<(), Error> {
         let widen = |to| cast(std::borrow::Cow::Borrowed(value), to, OnFailure::Error);
         let value = match value {
+            Value::Decimal(_) => value.clone(),
             _ if self.function == Aggregate::Avg => widen(DataType::Double)?,
             Value::Float(_) => widen(DataType::Double)?,
             Value::SmallInt(number) => Value::BigInt((*number).into()),
@@ -239,6 +282,14 @@ impl Accumulator {
         match (self.function, self.result) {
             (Aggregate::Count, _) => Value::BigInt(self.count),
             (Aggregate::Avg, Value::Double(sum)) => Value::Double(sum / self.count as f64),
+            // The values already have the scale of the result.
+            (Aggregate::Avg, Value::Decimal(sum)) => {
+                let average = Decimal::new(sum.unscaled() / i128::from(self.count), sum.scale());
+                Value::Decimal(average.expect("an average has no more digits than its sum"))
+            }
+            (Aggregate::JsonObjectAgg { .. }, Value::Text(members)) => {
+                Value::Json(format!("{{ {members} }}"))
+            }
             (Aggregate::JsonAgg(_) | Aggregate::ArrayAgg, Value::Text(items)) => {
                 Value::Json(format!("[{items}]"))
             }

@@ -125,8 +125,8 @@ struct PendingBlock<'t> {
     has_written_names: bool,
     /// Whether the outputs become result columns unchanged.
     is_result: bool,
-    /// Whether the next aggregate or subquery is a whole result column. Only there can `array_agg` appear, because its value
-    /// is already encoded for the client.
+    /// Whether the next aggregate or subquery is a whole result column. Only there can `array_agg` build two dimensions,
+    /// which no expression can read.
     is_at_result_column: bool,
 }
 
@@ -225,9 +225,9 @@ impl<'t> Compiler<'_, 't> {
             && block
                 .grouping
                 .as_ref()
-                .is_none_or(|grouping| grouping.keys.is_empty())
+                .is_none_or(|grouping| grouping.keys.values.is_empty())
             && block.windows.is_empty()
-            && block.distinct.is_empty()
+            && block.distinct.values.is_empty()
     }
 
     /// Runs `compile` for an argument or a clause that may contain only some of the calls that are allowed around it.

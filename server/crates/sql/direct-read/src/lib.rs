@@ -47,7 +47,7 @@ pub struct PlainQuery {
     /// Whether the query reads one table, joins it to single rows by primary key, and has no subquery, window function, GROUP BY
     /// or DISTINCT. Its work is then proportional to the rows that it reads.
     pub is_simple: bool,
-    /// Whether a result column is in a form that only suits a client: an encoded `array_agg`, or a decimal that became a DOUBLE.
+    /// Whether a result column is in a form that only suits a client: an `array_agg` of BYTES or of arrays, or a decimal that became a DOUBLE.
     pub has_client_values: bool,
     /// The number of blocks, which share the budget for scanning text.
     blocks: usize,
@@ -89,8 +89,8 @@ struct Block {
     order: Vec<OrderColumn>,
     /// The computed columns of `order`.
     order_values: Vec<(usize, ExprId)>,
-    /// Of the sorted rows that have equal values of these expressions, only the first is kept.
-    distinct: Vec<ExprId>,
+    /// Of the sorted rows that have equal keys, only one is kept.
+    distinct: GroupKeys,
     limit: Option<Limit>,
     offset: Option<Limit>,
     outputs: Vec<ExprId>,
@@ -195,15 +195,25 @@ pub enum Stage {
     Output,
 }
 
-/// The aggregation of a block. A group's first row stands for the group, and receives the results of the aggregates.
+/// The aggregation of a block. One row stands for each group, and receives the results of the aggregates.
 /// That is correct because a valid block reads only columns that are constant in a group.
 #[derive(Debug, Default)]
 struct Grouping {
     /// Without keys, there is one group, even if it has no rows.
-    keys: Vec<ExprId>,
+    keys: GroupKeys,
     /// Each call, with the position of its result in the working row.
     aggregates: Vec<(AggregateCall, usize)>,
     having: Vec<ExprId>,
+}
+
+/// The values by which GROUP BY or DISTINCT groups rows.
+#[derive(Debug, Default)]
+struct GroupKeys {
+    values: Vec<ExprId>,
+    /// The expression that is compared for each value, such as the lower case of a citext.
+    compared: Vec<ExprId>,
+    /// The JSON values. A group shows the least of their texts, so that the result does not depend on the order of the rows.
+    documents: Vec<ExprId>,
 }
 
 /// A call of an aggregate.
@@ -213,6 +223,8 @@ struct AggregateCall {
     argument: ExprId,
     /// The elements of the argument of `array_agg(ARRAY[…])`. `argument` is the first.
     elements: Vec<ExprId>,
+    /// Whether the result is a whole result column, in which BYTES have the form that the client has asked for.
+    is_result: bool,
     /// The second argument of `string_agg`.
     separator: Option<ExprId>,
     is_distinct: bool,
@@ -261,7 +273,7 @@ impl Block {
 
     /// Returns whether a result row can depend on several working rows, so that LIMIT does not bound the rows to read.
     const fn combines_rows(&self) -> bool {
-        self.grouping.is_some() || !self.windows.is_empty() || !self.distinct.is_empty()
+        self.grouping.is_some() || !self.windows.is_empty() || !self.distinct.values.is_empty()
     }
 
     /// Returns the index of the last source among the first `count` that has a full join.

@@ -37,6 +37,9 @@ pub enum Arithmetic {
     Remainder,
 }
 
+/// The number of digits that DataFusion adds to the precision and the scale of an average.
+pub const AVERAGE_DIGITS: u8 = 4;
+
 /// The precision and scale of a decimal type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PrecisionScale {
@@ -92,6 +95,15 @@ impl PrecisionScale {
             self.integer_digits().max(other.integer_digits()),
             self.scale.max(other.scale),
         )
+    }
+
+    /// Returns the type to which `avg` widens its argument, so that its result has the scale of a quotient.
+    #[must_use]
+    pub fn averaged(self) -> Self {
+        let quotient = self.result(Arithmetic::Divide, Self::of(1.into()));
+        let scale = self.scale.max(quotient.scale - AVERAGE_DIGITS);
+        let precision = (self.integer_digits() + scale).min(Decimal::PRECISION_MAX);
+        Self { precision, scale }
     }
 
     /// Returns the result type of `self operator other`.

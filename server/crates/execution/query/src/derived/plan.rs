@@ -9,7 +9,7 @@ use futures::StreamExt as _;
 use kalam_engine::live::{QueryRows, RESULT_BYTES_MAX, RESULT_ROWS_MAX, ResultLayout};
 use kalam_engine::{IdGenerator, ReadView};
 use kalam_link_core::{DataType, ErrorCode, Value};
-use kalam_model::{Change, DeclaredType, Field, Row};
+use kalam_model::{Change, DeclaredType, Field, HiddenType, Row};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::ResultConsumer;
 use kalam_query_runtime::output::{arrow_conversion, json_encoding};
@@ -167,7 +167,8 @@ async fn describe(env: &StatementEnv<'_>, query: ast::Query) -> Result<Described
             matches!(
                 field.declared,
                 Some(DeclaredType::Enum(_) | DeclaredType::Interval)
-            )
+            ) || field.data_type.value_type() == DataType::Json
+                || field.hidden == Some(HiddenType::Json)
         };
         described.unsortable.extend(
             plain

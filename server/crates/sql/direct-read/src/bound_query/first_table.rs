@@ -76,7 +76,7 @@ impl BoundQuery<'_> {
 
     /// Returns the function and the argument, if the block computes one aggregate over all its rows.
     fn only_aggregate(&self, grouping: &Grouping) -> Option<(Aggregate, &Node)> {
-        let ([(call, _)], []) = (&grouping.aggregates[..], &grouping.keys[..]) else {
+        let ([(call, _)], []) = (&grouping.aggregates[..], &grouping.keys.values[..]) else {
             return None;
         };
         (call.filter.is_empty()).then(|| (call.function, &self.exprs[call.argument.0].node))

@@ -4,13 +4,13 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use kalam_link_core::{SeqId, Value, append_cell};
+use kalam_link_core::{BytesEncoding, SeqId, Value, append_cell};
 use kalam_model::{OrderColumn, Row};
 use kalam_sql::Error;
 
 use super::{BoundQuery, NearestRows, Rows};
 use crate::aggregate::{Accumulator, Aggregate};
-use crate::{AggregateCall, ExprId};
+use crate::{AggregateCall, ExprId, GroupKeys};
 
 /// The values by which rows are grouped. All NULLs are equal.
 #[derive(PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl BoundQuery<'_> {
         let Some(grouping) = &self.block.grouping else {
             return Ok(rows);
         };
-        let (mut rows, count) = match &grouping.keys[..] {
+        let (mut rows, count) = match &grouping.keys.compared[..] {
             [] => (
                 Vec::from_iter(rows.into_iter().map(|(seq, row)| (0, seq, row))),
                 1,
@@ -57,7 +57,7 @@ impl BoundQuery<'_> {
         if rows.is_empty() && count == 1 {
             rows.push((0, SeqId::ZERO, Row(Vec::new())));
         }
-        let mut grouped = first_rows(rows);
+        let mut grouped = self.one_row_per_group(&grouping.keys, rows)?;
         for (_, row) in &mut grouped {
             row.0.resize(self.block.width, Value::Null);
             for ((_, position), results) in grouping.aggregates.iter().zip(&mut results) {
@@ -77,9 +77,9 @@ impl BoundQuery<'_> {
             rows = self.compute_windows(rows)?;
         }
         // Equal rows are interchangeable, so they need not be sorted.
-        let is_distinct_first = block.distinct == block.outputs;
+        let is_distinct_first = block.distinct.values == block.outputs;
         if is_distinct_first {
-            rows = first_rows(self.assign_groups(&block.distinct, rows)?.0);
+            rows = self.distinct(rows)?;
         }
         let distances = usize::from(self.store_distances(&mut rows)?);
         for (position, value) in &block.order_values[distances..] {
@@ -93,8 +93,8 @@ impl BoundQuery<'_> {
                 compare_by(&block.order, &a.0, &b.0).then(a_seq.cmp(b_seq))
             });
         }
-        if !block.distinct.is_empty() && !is_distinct_first {
-            rows = first_rows(self.assign_groups(&block.distinct, rows)?.0);
+        if !block.distinct.values.is_empty() && !is_distinct_first {
+            rows = self.distinct(rows)?;
         }
         rows.truncate(self.end);
         rows.drain(..self.offset.min(rows.len()));
@@ -131,6 +131,29 @@ impl BoundQuery<'_> {
             );
         }
         Ok(true)
+    }
+
+    fn distinct(&self, rows: Rows) -> Result<Rows, Error> {
+        let keys = &self.block.distinct;
+        self.one_row_per_group(keys, self.assign_groups(&keys.compared, rows)?.0)
+    }
+
+    /// Returns the first row of each group, or the one with the least [documents](GroupKeys::documents).
+    fn one_row_per_group(&self, keys: &GroupKeys, rows: Vec<GroupedRow>) -> Result<Rows, Error> {
+        let documents = |seq, row: &Row| self.eval_all(&keys.documents, seq, row).map(GroupKey);
+        let mut chosen = Rows::new();
+        for (group, seq, row) in rows {
+            match chosen.get_mut(group) {
+                None => chosen.push((seq, row)),
+                Some(_) if keys.documents.is_empty() => {}
+                Some(least) => {
+                    if documents(seq, &row)? < documents(least.0, &least.1)? {
+                        *least = (seq, row);
+                    }
+                }
+            }
+        }
+        Ok(chosen)
     }
 
     /// Numbers the groups of rows with equal keys in the order of their first rows. Also returns their count.
@@ -199,10 +222,7 @@ impl BoundQuery<'_> {
         let mut accumulators = Vec::from_iter((0..count).map(|_| Accumulator::new(call.function)));
         let mut seen = BTreeSet::new();
         for (group, seq, row) in input {
-            let value = match call.function {
-                Aggregate::ArrayAgg => Cow::Owned(self.array_cell(call, *seq, row)?),
-                _ => self.eval(&self.exprs[call.argument.0], *seq, row)?,
-            };
+            let value = self.input(call, *seq, row)?;
             if !call.is_distinct || seen.insert((*group, GroupKey(vec![self.copy(value.clone())?])))
             {
                 self.accumulate(call, &value, (*seq, row), &mut accumulators[*group])?;
@@ -211,7 +231,21 @@ impl BoundQuery<'_> {
         Ok(accumulators)
     }
 
-    /// Adds the value that a row contributes to an aggregate.
+    /// Returns the value that a row contributes to an aggregate.
+    #[inline(always)]
+    pub(super) fn input<'r>(
+        &'r self,
+        call: &AggregateCall,
+        seq: SeqId,
+        row: &'r Row,
+    ) -> Result<Cow<'r, Value>, Error> {
+        match call.function {
+            Aggregate::ArrayAgg => self.array_cell(call, seq, row).map(Cow::Owned),
+            _ => self.eval(&self.exprs[call.argument.0], seq, row),
+        }
+    }
+
+    /// Adds the [input](Self::input) of a row to an aggregate.
     #[inline]
     pub(super) fn accumulate(
         &self,
@@ -235,9 +269,14 @@ impl BoundQuery<'_> {
 
     /// Returns the wire form of the element, or of the inner array, that a row adds to `array_agg`.
     fn array_cell(&self, call: &AggregateCall, seq: SeqId, row: &Row) -> Result<Value, Error> {
+        let bytes = if call.is_result {
+            self.array_bytes
+        } else {
+            BytesEncoding::Array
+        };
         let append = |id: ExprId, cell: &mut Vec<u8>| {
             let value = self.eval(&self.exprs[id.0], seq, row)?;
-            append_cell(&self.array_bytes.apply(&value), cell);
+            append_cell(&bytes.apply(&value), cell);
             Ok::<_, Error>(())
         };
         let mut cell = Vec::new();
@@ -259,17 +298,6 @@ impl BoundQuery<'_> {
             String::from_utf8(cell).expect("cells are UTF-8"),
         ))
     }
-}
-
-/// Returns the first row of each group.
-fn first_rows(rows: Vec<GroupedRow>) -> Rows {
-    let mut first = Vec::new();
-    for (group, seq, row) in rows {
-        if group == first.len() {
-            first.push((seq, row));
-        }
-    }
-    first
 }
 
 pub(super) fn compare_by(order: &[OrderColumn], a: &[Value], b: &[Value]) -> Ordering {

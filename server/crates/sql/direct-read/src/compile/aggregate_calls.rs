@@ -1,12 +1,14 @@
 //! Compiles the calls of aggregate functions. The result of each becomes a computed column.
 
-use kalam_functions::result_types::is_integer;
 use kalam_link_core::{DataType, Value};
-use kalam_model::{ColumnType, DeclaredType, Field};
-use kalam_sql::expr_tree::{Node, Origin, SqlType, simple_call};
+use kalam_model::{ColumnType, DeclaredType, Field, OrderColumn};
+use kalam_sql::ColumnScope;
+use kalam_sql::expr_tree::{
+    Node, Origin, ResolvedOperand, SqlType, Ty, TypedNode, compile_operand, simple_call,
+};
 use sqlparser::ast::{self, SelectItem, SetExpr};
 
-use super::expressions::BoundValue;
+use super::expressions::{BoundValue, unwritten};
 use super::select_list::{few, order_column};
 use super::{Calls, Compiler, Operand};
 use crate::aggregate::{Aggregate, AggregateSyntax};
@@ -18,13 +20,19 @@ impl Compiler<'_, '_> {
         (self.current.allowed_calls >= Calls::Aggregates).then_some(())?;
         let captures = self.current.block.captures.len();
         let is_result = std::mem::take(&mut self.current.is_at_result_column);
-        let (call, sql_type, column) =
-            self.allowing(Calls::None, |this| match syntax.function {
-                Aggregate::ArrayAgg => this.array_call(Some(syntax).filter(|_| is_result)?),
-                _ => this
-                    .aggregate_call(syntax)
-                    .map(|(call, sql_type)| (call, sql_type, None)),
-            })?;
+        let position = self.current.block.add_column();
+        let result = Node::Column(position);
+        let (mut call, value) = self.allowing(Calls::None, |this| {
+            match (syntax.function, syntax.argument) {
+                (Aggregate::ArrayAgg, Some(ast::Expr::Array(array))) if is_result => {
+                    this.nested_array_call(syntax, &array.elem, result)
+                }
+                _ => this.aggregate_call(syntax, result),
+            }
+        })?;
+        call.is_result = is_result;
+        self.has_client_values |=
+            is_result && (value.node.ty == Ty::Array(DataType::Bytes) || !call.elements.is_empty());
         let block = &mut self.current.block;
         // An aggregate that reads only the columns of an outer query belongs to that query.
         let is_own = |node: &Node| matches!(node, Node::Column(_) | Node::Seq);
@@ -33,91 +41,122 @@ impl Compiler<'_, '_> {
         {
             return None;
         }
-        let position = block.add_column();
         block
             .grouping
             .get_or_insert_default()
             .aggregates
             .push((call, position));
-        Some(BoundValue {
-            column,
-            ..BoundValue::new(Node::Column(position), sql_type)
-        })
+        Some(value)
     }
 
-    /// Compiles the argument and the clauses of any aggregate but `array_agg`. Also returns the result type.
+    /// Compiles the arguments and the clauses of an aggregate, and its value. `result` is the node that reads what it accumulates.
     pub(super) fn aggregate_call(
         &mut self,
         syntax: &AggregateSyntax<'_>,
-    ) -> Option<(AggregateCall, SqlType)> {
-        let argument = match (syntax.argument, syntax.function) {
-            (None, _) => {
-                let boolean = SqlType::computed(DataType::Boolean, Origin::Plain);
-                let counted = BoundValue::new(Node::Constant(Value::Boolean(true)), boolean);
-                self.current.block.add_operand(counted)
+        result: Node,
+    ) -> Option<(AggregateCall, BoundValue)> {
+        use Aggregate as A;
+        let argument = self.argument(syntax)?;
+        let (block, own) = (&mut self.current.block, &argument.sql_type);
+        (!syntax.is_distinct || syntax.function == A::Count || own.has_one_form()).then_some(())?;
+        let mut value = BoundValue::new(result, syntax.function.result_type(own)?);
+        let input = match (syntax.function, own, value.node.ty) {
+            (A::Count, ..) if syntax.is_distinct => block.group_key(&argument)?,
+            (A::Avg, _, average @ Ty::Known(DataType::Decimal { .. })) => {
+                block.cast(argument.id, average)?
             }
-            (Some(argument), Aggregate::JsonAgg(conversion)) => {
-                let call =
-                    kalam_sql::call(ast::Ident::new(conversion).into(), vec![argument.clone()]);
-                self.value(&ast::Expr::Function(call))?
+            (A::Min | A::Max, SqlType::Enum(of), _) => {
+                let position = TypedNode {
+                    ty: Ty::Known(DataType::BigInt),
+                    ..value.node
+                };
+                value.node = SqlType::label_at(of, position, &unwritten()).ok()?;
+                block.sort_key(&argument, &unwritten())?
             }
-            (Some(argument), Aggregate::Count)
-                if let Some(row) = self.current.names.whole_row(argument) =>
-            {
-                self.current.block.add_operand(row)
+            (A::JsonObjectAgg { is_jsonb: true }, ..) => {
+                value = to_jsonb(value)?;
+                argument.id
             }
-            (Some(argument), _) => self.value(argument)?,
+            (A::ArrayAgg, SqlType::Stored(element @ (DataType::Uuid | DataType::Json), _), _) => {
+                let declared = argument
+                    .column
+                    .as_ref()
+                    .and_then(|own| own.declared.clone());
+                value.column = Some(array_column(ColumnType {
+                    declared,
+                    ..(*element).into()
+                }));
+                argument.id
+            }
+            _ => argument.id,
         };
-        let own = &argument.sql_type;
-        (!syntax.is_distinct || own.is_groupable()).then_some(())?;
-        Some((
-            self.with_clauses(syntax, argument.id)?,
-            syntax.function.result_type(own)?,
-        ))
+        let mut call = self.with_clauses(syntax, input)?;
+        if syntax.is_distinct && syntax.function.depends_on_order() {
+            // As in PostgreSQL, the distinct values are sorted, and nothing else can sort them.
+            let is_argument = |term: &ast::OrderByExpr| Some(&term.expr) == syntax.argument;
+            syntax.order_by.iter().all(is_argument).then_some(())?;
+            call.order.push(OrderColumn::ascending(call.order.len()));
+            call.order_values
+                .push(self.current.block.sort_key(&argument, &unwritten())?);
+        }
+        Some((call, value))
     }
 
-    /// Compiles `array_agg`, whose argument may be `ARRAY[…]`. Also returns its type and its result column.
-    fn array_call(
+    /// Compiles the value that each row contributes.
+    fn argument(&mut self, syntax: &AggregateSyntax<'_>) -> Option<Operand> {
+        let Some(argument) = syntax.argument else {
+            let boolean = SqlType::computed(DataType::Boolean, Origin::Plain);
+            let counted = BoundValue::new(Node::Constant(Value::Boolean(true)), boolean);
+            return Some(self.current.block.add_operand(counted));
+        };
+        match syntax.function {
+            Aggregate::JsonAgg(conversion) => self.value(&call(conversion, vec![argument.clone()])),
+            Aggregate::JsonObjectAgg { .. } => {
+                let member = vec![argument.clone(), syntax.second_argument?.clone()];
+                self.value(&call("json_build_object", member))
+            }
+            Aggregate::Count if let Some(row) = self.current.names.whole_row(argument) => {
+                Some(self.current.block.add_operand(row))
+            }
+            Aggregate::ArrayAgg => self.element(argument),
+            _ => self.value(argument),
+        }
+    }
+
+    /// Compiles an element of `array_agg`. As in `ARRAY[…]`, a decimal that is computed from literals becomes a DOUBLE.
+    fn element(&mut self, ast: &ast::Expr) -> Option<Operand> {
+        let mut value = self.value(ast)?;
+        if value.sql_type.is_literal_decimal() {
+            value.sql_type = SqlType::computed(DataType::Double, Origin::Plain);
+            value.id = self.current.block.cast(value.id, value.sql_type.ty())?;
+        }
+        // The array would not record that its strings are JSON.
+        (value.sql_type != SqlType::JsonText).then_some(value)
+    }
+
+    /// Compiles `array_agg(ARRAY[…])`, whose elements must all have one type.
+    fn nested_array_call(
         &mut self,
         syntax: &AggregateSyntax<'_>,
-    ) -> Option<(AggregateCall, SqlType, Option<Field>)> {
-        let (written, is_nested) = match syntax.argument? {
-            ast::Expr::Array(array) => (&array.elem[..], true),
-            only => (std::slice::from_ref(only), false),
-        };
-        let elements = written.iter().map(|element| self.array_element(element));
+        written: &[ast::Expr],
+        result: Node,
+    ) -> Option<(AggregateCall, BoundValue)> {
+        let elements = written.iter().map(|element| self.element(element));
         let elements = elements.collect::<Option<Vec<_>>>()?;
-        let (first, data_type) = elements.first()?;
-        let mut call = self.with_clauses(syntax, first.id)?;
-        let mut declared = DeclaredType::array_of(*data_type);
-        if is_nested {
-            let id =
-                |(element, own): &(Operand, DataType)| (own == data_type).then_some(element.id);
-            call.elements = elements.iter().map(id).collect::<Option<_>>()?;
-            declared = DeclaredType::array_of(ColumnType::declared(DataType::Json, declared));
-        }
-        self.has_client_values = true;
-        let field = Field {
-            declared: Some(declared),
-            ..Field::new("", DataType::Json, 0)
-        };
-        Some((
-            call,
-            syntax.function.result_type(&first.sql_type)?,
-            Some(field),
-        ))
-    }
-
-    /// Compiles an element that certainly has the same type in the planner, and returns it with that type.
-    fn array_element(&mut self, element: &ast::Expr) -> Option<(Operand, DataType)> {
-        let value = self.value(element)?;
-        let data_type = match value.sql_type {
-            SqlType::Char | SqlType::Enum(_) => DataType::Text,
-            SqlType::Stored(own @ (DataType::Text | DataType::Bytes), _) => own,
-            SqlType::Stored(own, _) if is_integer(own) && value.column.is_some() => own,
+        let first = elements.first().filter(|_| !syntax.is_distinct)?;
+        let (mut call, ty) = (self.with_clauses(syntax, first.id)?, first.sql_type.ty());
+        let id = |element: &Operand| (element.sql_type.ty() == ty).then_some(element.id);
+        call.elements = elements.iter().map(id).collect::<Option<_>>()?;
+        let inner = match ty {
+            Ty::Known(DataType::Uuid | DataType::Json) => DeclaredType::array_of(DataType::Text),
+            Ty::Known(element) if first.sql_type.is_sortable() => DeclaredType::array_of(element),
             _ => return None,
         };
-        Some((value, data_type))
+        let value = BoundValue {
+            column: Some(array_column(ColumnType::declared(DataType::Json, inner))),
+            ..BoundValue::new(result, SqlType::Array(DataType::Json, None))
+        };
+        Some((call, value))
     }
 
     fn with_clauses(
@@ -126,10 +165,9 @@ impl Compiler<'_, '_> {
         argument: ExprId,
     ) -> Option<AggregateCall> {
         let mut separator = None;
-        if let Some(text) = syntax.separator {
+        if let (Aggregate::StringAgg, Some(text)) = (syntax.function, syntax.second_argument) {
             let id = self.value(text)?.id;
             let root = self.current.block.root(id);
-
             separator =
                 Some((root.ty.known() == Some(DataType::Text) && !root.reads_row()).then_some(id)?);
         }
@@ -143,12 +181,35 @@ impl Compiler<'_, '_> {
             function: syntax.function,
             argument,
             elements: Vec::new(),
+            is_result: false,
             separator,
             is_distinct: syntax.is_distinct,
             order,
             order_values,
             filter: (syntax.filter).map_or(Some(Vec::new()), |filter| self.condition(filter))?,
         })
+    }
+}
+
+fn call(function: &str, arguments: Vec<ast::Expr>) -> ast::Expr {
+    ast::Expr::Function(kalam_sql::call(ast::Ident::new(function).into(), arguments))
+}
+
+fn to_jsonb(json: BoundValue) -> Option<BoundValue> {
+    let operand = [ResolvedOperand {
+        ast: unwritten(),
+        value: json.node,
+        sql_type: json.sql_type,
+    }];
+    let converted = call("to_jsonb", vec![unwritten()]);
+    let converted = compile_operand(&converted, &ColumnScope::Resolved(&operand)).ok()?;
+    Some(BoundValue::new(converted.root.node, converted.sql_type))
+}
+
+fn array_column(element: ColumnType) -> Field {
+    Field {
+        declared: Some(DeclaredType::array_of(element)),
+        ..Field::new("", DataType::Json, 0)
     }
 }
 
@@ -173,7 +234,6 @@ fn is_json_aggregate(expr: &ast::Expr) -> bool {
             matches!(&select.projection[..], [SelectItem::UnnamedExpr(only) | SelectItem::ExprWithAlias { expr: only, .. }]
                 if is_json_aggregate(only))
         }
-        _ => AggregateSyntax::of(expr)
-            .is_some_and(|call| matches!(call.function, Aggregate::JsonAgg(_))),
+        _ => AggregateSyntax::of(expr).is_some_and(|call| call.function.returns_json()),
     }
 }

@@ -7,8 +7,8 @@ use kalam_functions::result_types::is_integer;
 use kalam_link_core::{DataType, Value};
 use kalam_model::Field;
 use kalam_sql::expr_tree::{
-    Node, Origin, ResolvedOperand, SqlType, TypedNode, compile_operand, conjuncts, negate,
-    simple_call,
+    Node, OnFailure, Origin, ResolvedOperand, SqlType, Ty, TypedNode, cast_to, compile_operand,
+    conjuncts, negate, simple_call,
 };
 use kalam_sql::{ColumnScope, ParameterType, walk};
 use sqlparser::ast::{self, Visitor};
@@ -82,6 +82,16 @@ impl Block {
             sql_type: value.sql_type,
             column: value.column,
         }
+    }
+
+    /// Adds the cast of a value to another type, unless it has that type or is a bare NULL.
+    pub(super) fn cast(&mut self, id: ExprId, target: Ty) -> Option<ExprId> {
+        if [target, Ty::Null].contains(&self.root(id).ty) {
+            return Some(id);
+        }
+        let (value, ast) = (self.root(id).clone(), unwritten());
+        let cast = cast_to(value, target.known()?, OnFailure::Error, &ast).ok()?;
+        Some(self.add_expr(cast, Some(&ast)))
     }
 
     /// Returns the expression by which a value is sorted, such as the position of an enum's label.
@@ -215,7 +225,7 @@ impl Compiler<'_, '_> {
             } => {
                 // Subqueries run before the window functions.
                 let operand = self.allowing(Calls::Aggregates, |this| this.value(expr))?;
-                operand.sql_type.is_groupable().then_some(())?;
+                operand.sql_type.has_one_form().then_some(())?;
                 (subquery, SubqueryKind::In(operand.id), *negated)
             }
             ast::Expr::Function(call) if call.over.is_some() => return self.window_call(call),
@@ -242,7 +252,7 @@ impl Compiler<'_, '_> {
             (SubqueryKind::Exists, _) => {}
             (SubqueryKind::Scalar, [only]) => return Some(only.value.clone().selected_by(node)),
             (SubqueryKind::In(operand), [Output { value, .. }])
-                if value.sql_type.is_groupable() =>
+                if value.sql_type.has_one_form() =>
             {
                 let types = [
                     block.root(operand).ty.known()?,
@@ -257,6 +267,11 @@ impl Compiler<'_, '_> {
             SqlType::computed(DataType::Boolean, Origin::Plain),
         ))
     }
+}
+
+/// Returns the stand-in for the AST of a value that the query does not spell out. Only errors show it.
+pub(super) fn unwritten() -> ast::Expr {
+    ast::Expr::Identifier(ast::Ident::new("value"))
 }
 
 /// Returns whether the meaning of an expression depends on the surrounding query.

@@ -132,11 +132,11 @@ impl Block {
         if self.computed.is_empty() {
             return;
         }
-        let (mut grouped, mut sorted) = (Vec::new(), self.distinct.clone());
+        let (mut grouped, mut sorted) = (Vec::new(), self.distinct.values.clone());
         sorted.extend(self.order_values.iter().map(|(_, value)| *value));
         sorted.extend(self.windows.iter().flat_map(|call| call.inputs()));
         if let Some(grouping) = &self.grouping {
-            grouped.extend(&grouping.keys);
+            grouped.extend(&grouping.keys.values);
             grouped.extend(
                 grouping
                     .aggregates

@@ -29,13 +29,14 @@ pub(super) fn is_valid(block: &Block, tables: &[PlainTable<'_>]) -> bool {
             .outputs
             .iter()
             .chain(&grouping.having)
-            .chain(&block.distinct),
+            .chain(&block.distinct.values),
     );
     exprs.extend(block.order_values.iter().map(|(_, value)| value));
     let is_sort_value = |position| block.order_values.iter().any(|(own, _)| *own == position);
     // A key can be an output, which may call an aggregate.
     let mut key_columns = grouping
         .keys
+        .values
         .iter()
         .flat_map(|key| block.root(*key).positions());
     !key_columns.any(|position| grouped.is_call_result(position))
@@ -48,6 +49,7 @@ impl GroupedBlock<'_> {
     fn is_constant(&self, expr: &TypedNode) -> bool {
         self.grouping
             .keys
+            .values
             .iter()
             .any(|key| self.block.root(*key) == expr)
             || match expr.node {
@@ -70,6 +72,7 @@ impl GroupedBlock<'_> {
     fn is_key(&self, position: usize) -> bool {
         self.grouping
             .keys
+            .values
             .iter()
             .any(|key| self.block.root(*key).is_at(position))
     }

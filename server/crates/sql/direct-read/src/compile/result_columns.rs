@@ -50,7 +50,17 @@ impl Compiler<'_, '_> {
             };
             self.current.is_at_result_column = self.current.is_result
                 && (matches!(expr, ast::Expr::Subquery(_)) || AggregateSyntax::of(expr).is_some());
-            let value = self.value(expr)?;
+            let mut value = self.value(expr)?;
+            // The planner declares the element type of such a column of the result or of a view.
+            if let SqlType::InferredArray(element @ (DataType::Uuid | DataType::Json), _) =
+                value.sql_type
+                && matches!(item, SelectItem::ExprWithAlias { .. })
+                && AggregateSyntax::of(expr).is_some()
+                && self.current.has_written_names
+                && (self.enclosing.is_empty() || self.current.names.is_isolated)
+            {
+                value.sql_type = SqlType::Array(element, None);
+            }
             let is_not_null = self.tables.is_empty()
                 && matches!(expr, ast::Expr::Cast { .. })
                 && matches!(&self.current.block.root(value.id).node, Node::Constant(own) if !own.is_null());

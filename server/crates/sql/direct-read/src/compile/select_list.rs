@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use kalam_model::OrderColumn;
-use kalam_sql::expr_tree::Node;
+use kalam_sql::expr_tree::{Node, SqlType};
 use kalam_sql::{fold, walk};
 use sqlparser::ast::{self, Distinct, OrderByKind, SelectItem};
 
+use super::expressions::unwritten;
 use super::names::{Lookup, reference};
 use super::{Calls, Compiler, Operand, Output, PendingBlock};
-use crate::{Block, ExprId};
+use crate::{Block, ExprId, GroupKeys};
 
 /// The maximum number of terms in ORDER BY, GROUP BY or DISTINCT ON. Each may repeat an output's expression.
 const TERMS_MAX: usize = 16;
@@ -42,7 +43,7 @@ impl Compiler<'_, '_> {
     pub(super) fn distinct_outputs(&mut self, sorted: &[ExprId]) -> Option<()> {
         self.blame(DISTINCT, None, |this| {
             let PendingBlock { block, outputs, .. } = &mut this.current;
-            block.distinct = groupable(outputs.iter().map(|output| &output.value))?;
+            block.distinct = block.group_keys(outputs.iter().map(|output| &output.value))?;
             sorted
                 .iter()
                 .all(|value| block.is_distinct_value(*value))
@@ -83,7 +84,9 @@ impl Compiler<'_, '_> {
             .map(|term| self.sort_value(term, projection));
         let values = values.collect::<Option<Vec<_>>>()?;
         let block = &mut self.current.block;
-        block.distinct = groupable(values.iter())?;
+        block.distinct = block.group_keys(values.iter())?;
+        // The order alone chooses each row.
+        block.distinct.documents.clear();
         let leading = sorted
             .iter()
             .take_while(|value| block.is_distinct_value(**value))
@@ -122,8 +125,9 @@ impl Compiler<'_, '_> {
             Some(having) => self.allowing(Calls::Aggregates, |this| this.condition(having))?,
             None => Vec::new(),
         };
+        let keys = self.current.block.group_keys(keys.iter())?;
         let grouping = self.current.block.grouping.get_or_insert_default();
-        (grouping.keys, grouping.having) = (groupable(keys.iter())?, having);
+        (grouping.keys, grouping.having) = (keys, having);
         Some(())
     }
 
@@ -223,13 +227,29 @@ impl Block {
 
     fn is_distinct_value(&self, value: ExprId) -> bool {
         self.distinct
+            .values
             .iter()
             .any(|own| self.root(*own) == self.root(value))
     }
-}
 
-fn groupable<'a>(values: impl Iterator<Item = &'a Operand>) -> Option<Vec<ExprId>> {
-    values
-        .map(|value| value.sql_type.is_groupable().then_some(value.id))
-        .collect()
+    fn group_keys<'a>(&mut self, values: impl Iterator<Item = &'a Operand>) -> Option<GroupKeys> {
+        let mut keys = GroupKeys::default();
+        for value in values {
+            keys.values.push(value.id);
+            keys.compared.push(self.group_key(value)?);
+            keys.documents
+                .extend(value.sql_type.holds_json().then_some(value.id));
+        }
+        Some(keys)
+    }
+
+    /// Returns the expression whose results are identical for equal values.
+    pub(super) fn group_key(&mut self, value: &Operand) -> Option<ExprId> {
+        match &value.sql_type {
+            own if own.has_one_form() => Some(value.id),
+            // The planner chooses among the forms of an interval by its own order.
+            SqlType::Interval => None,
+            _ => self.sort_key(value, &unwritten()),
+        }
+    }
 }

@@ -13,7 +13,7 @@ use super::expressions::BoundValue;
 use super::select_list::{few, order_column};
 use super::{Calls, Compiler, Operand};
 use crate::ExprId;
-use crate::aggregate::{Aggregate, AggregateSyntax};
+use crate::aggregate::AggregateSyntax;
 use crate::window::{Frame, FrameBound, WindowCall, WindowFunction};
 
 /// The maximum number of window functions in a block. Each sorts all rows.
@@ -81,11 +81,9 @@ impl Compiler<'_, '_> {
     ) -> Option<(WindowFunction, BoundValue)> {
         use WindowFunction as F;
         if let Some(syntax) = AggregateSyntax::of_call(call) {
-            let is_plain = syntax.function != Aggregate::ArrayAgg
-                && !syntax.is_distinct
-                && syntax.order_by.is_empty();
-            let (aggregate, sql_type) = self.aggregate_call(Some(&syntax).filter(|_| is_plain)?)?;
-            return Some((F::Aggregate(aggregate), BoundValue::new(result, sql_type)));
+            (!syntax.is_distinct && syntax.order_by.is_empty()).then_some(())?;
+            let (aggregate, value) = self.aggregate_call(&syntax, result)?;
+            return Some((F::Aggregate(aggregate), value));
         }
         let call = ast::Function {
             over: None,

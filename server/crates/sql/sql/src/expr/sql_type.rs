@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use kalam_functions::library::JSON_ORDER_KEY;
+use kalam_functions::library::enums::ENUM_LABEL;
 use kalam_functions::library::operators::{INTERVAL_LENGTH, INTERVAL_TEXT};
-use kalam_link_core::DataType;
+use kalam_link_core::{DataType, Value};
 use kalam_model::{DeclaredType, EnumType, TypeSynonym};
 use sqlparser::ast;
 
-use super::compile::cast_to;
+use super::compile::{cast_to, constant};
 use super::enums::enum_position;
 use super::origin::Origin;
 use super::shared_call::SharedCall;
@@ -100,32 +102,39 @@ impl SqlType {
         matches!(self, Self::Stored(DataType::Decimal { .. }, Origin::Plain))
     }
 
-    /// Returns whether [`sort_key`](Self::sort_key) orders the values.
+    /// Returns whether the values are JSON documents.
     #[must_use]
-    pub fn is_sortable(&self) -> bool {
-        match self {
-            Self::Stored(own, _) => !matches!(own, DataType::Json | DataType::Embedding(_)),
-            Self::Enum(of) => !of.is_citext(),
-            Self::Null | Self::Char | Self::Tsvector | Self::Interval => true,
-            Self::Unknown | Self::JsonText | Self::Array(..) | Self::InferredArray(..) => false,
-        }
+    pub const fn holds_json(&self) -> bool {
+        matches!(self, Self::JsonText | Self::Stored(DataType::Json, _))
     }
 
-    /// Returns whether equal values are identical, so that any of them can stand for its group.
+    /// Returns whether [`sort_key`](Self::sort_key) orders the values.
     #[must_use]
-    pub fn is_groupable(&self) -> bool {
-        self.is_sortable()
-            && !matches!(
-                self,
-                Self::Interval | Self::Stored(DataType::Float | DataType::Double, _)
-            )
+    pub const fn is_sortable(&self) -> bool {
+        !matches!(
+            self,
+            Self::Unknown
+                | Self::Stored(DataType::Embedding(_), _)
+                | Self::Array(..)
+                | Self::InferredArray(..)
+        )
+    }
+
+    /// Returns whether equal values are identical, so that they can be grouped without their [`sort_key`](Self::sort_key).
+    #[must_use]
+    pub fn has_one_form(&self) -> bool {
+        match self {
+            Self::Enum(of) => !of.is_citext(),
+            Self::Interval => false,
+            _ => self.is_sortable() && !self.holds_json(),
+        }
     }
 
     /// Returns the type of a column of a UNION, or `None` if an operand would need a cast.
     #[must_use]
     pub fn union(&self, other: &Self) -> Option<Self> {
         match (self, other) {
-            (Self::Enum(of), _) | (_, Self::Enum(of)) if of.is_citext() => None,
+            (Self::Enum(of), _) | (_, Self::Enum(of)) if of.is_citext() && self != other => None,
             (Self::Stored(own, first), Self::Stored(other, second)) if own == other => {
                 Some(Self::Stored(*own, *first.max(second)))
             }
@@ -172,8 +181,21 @@ impl SqlType {
             Self::Interval => SharedCall::new(&INTERVAL_LENGTH)
                 .with_arguments(vec![value.clone()], ast)
                 .map(Some),
+            _ if self.holds_json() => SharedCall::new(&JSON_ORDER_KEY)
+                .with_arguments(vec![value.clone()], ast)
+                .map(Some),
             _ => Ok(None),
         }
+    }
+
+    /// Converts the [`sort_key`](Self::sort_key) of an enum value back to its label.
+    pub fn label_at(
+        of: &EnumType,
+        position: TypedNode,
+        ast: &ast::Expr,
+    ) -> Result<TypedNode, Error> {
+        let labels = constant(Value::Text(of.encode()));
+        SharedCall::new(&ENUM_LABEL).with_arguments(vec![position, labels], ast)
     }
 
     /// Converts a value to the type that the JSON functions need, in which an instant has its offset.

@@ -191,8 +191,6 @@ pub(super) fn aggregate(
     is_distinct: bool,
     args: &mut [Operand<'_>],
 ) {
-    // The number of digits that DataFusion adds to the scale of an average.
-    const ADDED_DIGITS: u8 = 4;
     match (function.name(), &mut *args) {
         (name @ ("sum" | "avg" | "min" | "max"), [span]) if is_time_span(span.data_type()) => {
             // DataFusion compares the differences of timestamps correctly, and only its sums can remove duplicates.
@@ -208,10 +206,7 @@ pub(super) fn aggregate(
         }
         ("avg", [number]) => {
             if let Some(own) = digits_of(number.data_type()).filter(|_| number.is_decimal()) {
-                let quotient = own.result(Arithmetic::Divide, PrecisionScale::of(1.into()));
-                let scale = own.scale.max(quotient.scale - ADDED_DIGITS);
-                let precision = (own.integer_digits() + scale).min(Decimal::PRECISION_MAX);
-                number.cast(&decimal_type(PrecisionScale { precision, scale }));
+                number.cast(&decimal_type(own.averaged()));
             }
         }
         (
