@@ -188,9 +188,10 @@ UNION ALL
 SELECT json_build_object('stage', stage, 'object', object, 'subjects', coalesce(array_remove(subjects, NULL), '{}'),
   'difference', nullif(difference, ''), 'loss', loss,
   -- In Supabase, auth.uid() is a UUID, and NULL for a service. A policy applies only to users, and needs no cast. The markers
-  -- enclose each call outside of comments and strings.
-  'sql', CASE WHEN sql ^@ 'CREATE POLICY' THEN sql ELSE replace(replace(regexp_replace(sql,
-    $re$("[^"]*"|--[^\n\r]*|/\*(?:[^*]|\*+[^*/])*\*+/|\m[eE]'(?:[^'\\]|\\.|'')*'|'[^']*'|\$(?!function|procedure)\w*\$[^$]*\$\w*\$)|\m(auth)\.uid\(\)$re$,
-    '\1<kalam:\2>', 'g'), '<kalam:auth>', 'TRY_CAST(auth.uid() AS UUID)'), '<kalam:>', '') END)::text
+  -- enclose each call outside of comments and strings. KalamDB has uuid_generate_v4() only as a whole default.
+  'sql', CASE WHEN sql ^@ 'CREATE POLICY' THEN sql ELSE replace(replace(replace(regexp_replace(sql,
+    $re$("[^"]*"|--[^\n\r]*|/\*(?:[^*]|\*+[^*/])*\*+/|\m[eE]'(?:[^'\\]|\\.|'')*'|'[^']*'|\$(?!function|procedure)\w*\$[^$]*\$\w*\$)|\m(auth)\.uid\(\)|\m(uuid_generate_v4)\(\)$re$,
+    '\1<kalam:\2\3>', 'g'), '<kalam:auth>', 'TRY_CAST(auth.uid() AS UUID)'), '<kalam:>', ''), '<kalam:uuid_generate_v4>',
+    coalesce((SELECT min(proname::text) FROM own_routines WHERE proname = 'uuid_generate_v4'), 'gen_random_uuid') || '()') END)::text
 FROM (TABLE checked_steps UNION ALL TABLE reviews) s WHERE sql IS NOT NULL OR difference <> '' OR loss IS NOT NULL
 ORDER BY rank, object, sql

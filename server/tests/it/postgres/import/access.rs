@@ -154,6 +154,26 @@ async fn ordinary_policies_open_without_a_review() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
+async fn the_functions_of_the_schema_extensions_open_without_a_review() {
+    check(&[r#"-- open
+CREATE EXTENSION "uuid-ossp" SCHEMA extensions;
+GRANT USAGE ON SCHEMA extensions TO authenticated;
+CREATE TABLE app.invitations (
+  id text PRIMARY KEY DEFAULT extensions.uuid_generate_v4()::text, token text DEFAULT encode(extensions.gen_random_bytes(16), 'hex'),
+  hash text GENERATED ALWAYS AS (encode(extensions.digest(token, 'sha256'), 'hex')) STORED);
+INSERT INTO app.invitations DEFAULT VALUES;
+CREATE FUNCTION app.invite(word text) RETURNS text LANGUAGE plpgsql SET search_path = app, extensions AS $$ BEGIN
+  INSERT INTO invitations VALUES (extensions.uuid_generate_v4(), encode(gen_random_bytes(8), 'hex'));
+  RETURN encode(extensions.digest(word, 'sha1'), 'hex');
+END $$;
+-- try: INSERT INTO app.invitations DEFAULT VALUES RETURNING length(id), length(token), length(hash)
+-- try: SELECT app.invite('uuid_generate_v4()')
+-- try: SELECT count(DISTINCT hash), sum(length(token)) FROM app.invitations"#])
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn each_guard_works_or_closes_what_depends_on_it() {
     check(&guards().1).await;
 }
