@@ -7,6 +7,7 @@ mod computed_values;
 mod first_table;
 mod group_and_sort;
 mod joins;
+mod set_functions;
 mod subqueries;
 mod windows;
 

@@ -22,15 +22,16 @@ use std::sync::Arc;
 use kalam_link_core::DataType;
 use kalam_model::{IndexDef, TableDef, ViewDef};
 use kalam_sql::expr_tree::shorten;
-use kalam_sql::query_shape::{QueryParts, QueryShape, plain_alias, plain_select};
+use kalam_sql::query_shape::{QueryParts, QueryShape, plain_select};
 use kalam_sql::statement::TableRef;
 use kalam_sql::text_search_call::TextSearchCall;
 use kalam_sql::{Limit, ParameterType};
 use sqlparser::ast::{self, LimitClause, SetExpr};
 
 use super::{Block, PlainQuery, Relation, Source};
+use derived_tables::Duplicates;
 use expressions::Operand;
-use names::BlockNames;
+use names::{BlockNames, relation_alias};
 pub use result_columns::computed_field;
 use result_columns::{Naming, Output};
 
@@ -105,7 +106,7 @@ struct Compiler<'a, 't> {
 /// A common table expression.
 struct Cte {
     name: String,
-    query: Rc<ast::Query>,
+    definition: Rc<ast::Cte>,
     is_used: bool,
 }
 
@@ -290,14 +291,14 @@ impl<'t> Compiler<'_, 't> {
                 (with.cte_tables.len() <= BLOCKS_MAX).then_some(())
             })?;
             for cte in &with.cte_tables {
-                let name = plain_alias(&cte.alias)?;
+                let name = relation_alias(&cte.alias)?;
                 (self.ctes[outer_ctes..]
                     .iter()
                     .all(|other| other.name != name))
                 .then_some(())?;
                 self.ctes.push(Cte {
                     name,
-                    query: Rc::new((*cte.query).clone()),
+                    definition: Rc::new(cte.clone()),
                     is_used: false,
                 });
             }
@@ -309,11 +310,7 @@ impl<'t> Compiler<'_, 't> {
             self.sources_and_filter(select)?;
             self.select_list(select, groups, query.order_by)?;
         } else {
-            self.blame(
-                "VALUES, INTERSECT, EXCEPT, or a UNION of different types",
-                None,
-                |this| this.union(query),
-            )?;
+            self.union_or_values(query)?;
         }
         if let Some(clause) = query.limit {
             self.blame("a computed LIMIT or OFFSET", Some(clause), |this| {
@@ -323,6 +320,27 @@ impl<'t> Compiler<'_, 't> {
         // The caller checks the permissions for the compiled tables only.
         let are_used = self.ctes.drain(outer_ctes..).all(|cte| cte.is_used);
         self.blame("unused CTEs", None, |_| are_used.then_some(()))
+    }
+
+    /// Compiles a query without a select list of its own.
+    fn union_or_values(&mut self, query: QueryParts<'_>) -> Option<()> {
+        let duplicates = match query.body {
+            SetExpr::Values(values) => {
+                self.blame("these VALUES", None, |this| this.values(values))?;
+                Duplicates::Keep
+            }
+            body => self.blame(
+                "INTERSECT, EXCEPT, or a UNION of these types",
+                None,
+                |this| this.union(body),
+            )?,
+        };
+        self.current.names.visible = 0..1;
+        self.current.wildcard(&[])?;
+        if duplicates == Duplicates::Remove {
+            self.distinct_outputs(&[])?;
+        }
+        self.order_by(query.order_by, &[]).map(drop)
     }
 
     /// Compiles LIMIT and OFFSET.

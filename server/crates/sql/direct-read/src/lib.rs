@@ -1,7 +1,7 @@
 //! Plain queries: SELECT statements that can run without the planner.
 //!
 //! A plain query is a tree of *blocks*, one for each SELECT. A block joins its sources with nested loops, and filters,
-//! groups, sorts and limits the rows. A source is a table, a set-returning function, another block or a UNION of blocks.
+//! groups, sorts and limits the rows. A source is a table, a set-returning function, VALUES, another block or a UNION of blocks.
 //! The compiler resolves all names and types, validates the query, and describes its result columns.
 //!
 //! ```text
@@ -68,8 +68,8 @@ struct Block {
     subqueries: Vec<Subquery>,
     /// The values of subqueries and of a merged block's outputs. Each reads only those before it.
     computed: Vec<ComputedValue>,
-    /// The columns of each set-returning function in FROM.
-    functions: Vec<Vec<FunctionColumn>>,
+    /// The set-returning functions in FROM.
+    functions: Vec<SetFunction>,
     /// The sources, in join order. There is at least one.
     sources: Vec<Source>,
     /// The searched column, the query and its mode, if the first table is a call of `text_search`. `_score` then follows that table's
@@ -138,6 +138,20 @@ pub enum Relation {
     Function(usize),
     /// The single, empty row of a SELECT without FROM.
     OneRow,
+}
+
+/// A source whose rows are computed from expressions.
+#[derive(Debug)]
+enum SetFunction {
+    /// `unnest`, `jsonb_each` and similar functions.
+    Elements(Vec<FunctionColumn>),
+    /// `generate_series`. Without a step, it counts up by 1.
+    Series {
+        bounds: [ExprId; 2],
+        step: Option<ExprId>,
+    },
+    /// The rows of VALUES.
+    Values(Vec<Vec<ExprId>>),
 }
 
 /// A column of a set-returning function, whose values are the elements of an array.

@@ -180,7 +180,7 @@ pub fn plain_join(join: &ast::Join) -> Option<(JoinKind, Option<&ast::Expr>)> {
 }
 
 /// Returns the name that an alias gives to a relation, unless the alias also renames columns.
-pub fn plain_alias(alias: &ast::TableAlias) -> Option<String> {
+fn plain_alias(alias: &ast::TableAlias) -> Option<String> {
     (alias.columns.is_empty() && alias.at.is_none()).then(|| fold(&alias.name))
 }
 

@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 use sqlparser::ast::{self, Expr, Ident, TableAlias, TableFactor};
 
 use crate::error::Error;
+use crate::from_items::NamedItem;
 use crate::scalar_functions::{plain_argument, simple_call};
 use crate::token_reader::fold;
 use crate::tokenize::standard_syntax::volatile_function;
@@ -34,13 +35,20 @@ const MEMBER_FUNCTIONS: [&str; 4] = [
 ];
 
 /// The time that one element takes, relative to scanning one byte. Charging it also limits their memory.
-const ELEMENT_COST: usize = 256;
+pub const ELEMENT_COST: usize = 256;
 
 /// A call of a set-returning function in FROM.
 pub struct SetFunctionCall<'a> {
     name: String,
     arguments: Vec<&'a Expr>,
     alias: Option<&'a TableAlias>,
+}
+
+/// A call of `generate_series` in FROM.
+pub struct SeriesCall<'a> {
+    pub bounds: [&'a Expr; 2],
+    pub step: Option<&'a Expr>,
+    pub alias: Option<&'a TableAlias>,
 }
 
 /// The way in which the elements of an array become values.
@@ -159,6 +167,28 @@ impl<'a> SetFunctionCall<'a> {
 
     fn column_aliases(&self) -> &[ast::TableAliasColumnDef] {
         self.alias.map_or(&[], |alias| &alias.columns)
+    }
+}
+
+impl<'a> SeriesCall<'a> {
+    pub const NAME: &'static str = "generate_series";
+
+    #[must_use]
+    pub fn of(factor: &'a TableFactor) -> Option<Self> {
+        let item = NamedItem::of(factor).filter(|item| !item.with_ordinality)?;
+        let (arguments, [name]) = (item.arguments?, &item.name.0[..]) else {
+            return None;
+        };
+        let arguments: Vec<_> = arguments
+            .iter()
+            .map(plain_argument)
+            .collect::<Option<_>>()?;
+        let (bounds, step) = arguments.split_first_chunk()?;
+        (fold(name.as_ident()?) == Self::NAME && step.len() <= 1).then(|| Self {
+            bounds: *bounds,
+            step: step.first().copied(),
+            alias: item.alias,
+        })
     }
 }
 

@@ -34,22 +34,6 @@ impl BoundQuery<'_> {
         self.retain(&self.block.filter, rows)
     }
 
-    /// Returns the rows of a set-returning function. `row` contains the columns of the preceding sources.
-    pub fn function_rows(&self, function: usize, seq: SeqId, row: &Row) -> Result<Vec<Row>, Error> {
-        let (columns, mut rows) = (&self.block.functions[function], Vec::new());
-        for column in columns {
-            let array = self.eval(&self.exprs[column.array.0], seq, row)?;
-            let values = column
-                .elements
-                .read(&array, column.data_type, &self.budget)?;
-            rows.resize_with(values.len(), || Row(Vec::with_capacity(columns.len())));
-            for (row, value) in rows.iter_mut().zip(values) {
-                row.0.push(value);
-            }
-        }
-        Ok(rows)
-    }
-
     /// Returns the restrictions on a source's table. `row` contains the columns of the preceding sources.
     #[must_use]
     pub fn restrictions(

@@ -12,8 +12,8 @@ use kalam_sql::expr_tree::{Node, constant};
 use kalam_sql::query_shape::{JoinKind, QueryParts};
 use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
 
-use super::names::{SourceColumn, SourceNames, full_name};
-use super::{Compiler, Naming, Output, PendingBlock};
+use super::names::{SourceColumn, SourceNames, column_aliases, full_name};
+use super::{Compiler, Naming, Output, PendingBlock, computed_field};
 use crate::{Formula, Relation, SubqueryKind};
 
 /// A query in FROM.
@@ -25,6 +25,13 @@ pub(super) enum Derived<'q, 't> {
     /// An index into [`Compiler::ctes`].
     Cte(usize),
     View(&'t ViewDef),
+}
+
+/// The treatment of equal rows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Duplicates {
+    Keep,
+    Remove,
 }
 
 impl Derived<'_, '_> {
@@ -53,12 +60,15 @@ impl<'t> Compiler<'_, 't> {
             }
             Derived::Cte(index) => {
                 self.ctes[index].is_used = true;
-                let query = Rc::clone(&self.ctes[index].query);
+                let cte = Rc::clone(&self.ctes[index].definition);
                 // A CTE can refer only to earlier ones.
                 let hidden = self.ctes.split_off(index);
-                let inner = self.inner_block(inner, |this| this.query(&query));
+                let mut inner = self.inner_block(inner, |this| this.query(&cte.query))?;
                 self.ctes.extend(hidden);
-                inner
+                if !cte.alias.columns.is_empty() {
+                    inner.rename_outputs(&column_aliases(&cte.alias.columns, inner.outputs.len())?);
+                }
+                Some(inner)
             }
             Derived::View(view) => self.view(view, inner),
         }
@@ -70,9 +80,7 @@ impl<'t> Compiler<'_, 't> {
         let compile = |this: &mut Self| this.query(&*kalam_sql::parse_query(&view.query).ok()?);
         let mut inner = self.inner_block(inner, compile)?;
         (self.ctes, self.view) = outer;
-        for (output, name) in inner.outputs.iter_mut().zip(&view.columns) {
-            (output.field.name, output.naming) = (name.clone(), Naming::Certain);
-        }
+        inner.rename_outputs(&view.columns);
         Some(inner)
     }
 
@@ -88,9 +96,9 @@ impl<'t> Compiler<'_, 't> {
         self.current.add_derived(relation, qualifier, columns, kind)
     }
 
-    /// Compiles a UNION into the current block. The operands must have the same types.
-    pub(super) fn union(&mut self, query: QueryParts<'_>) -> Option<()> {
-        let (operands, is_distinct) = union_operands(query.body)?;
+    /// Compiles a UNION into the only source of the current block.
+    pub(super) fn union(&mut self, body: &SetExpr) -> Option<Duplicates> {
+        let (operands, duplicates) = union_operands(body)?;
         let mut columns = Vec::new();
         for operand in &operands {
             let (parts, mut inner) = (QueryParts::of_operand(operand)?, PendingBlock::default());
@@ -108,13 +116,14 @@ impl<'t> Compiler<'_, 't> {
             }
         }
         let (current, relation) = (&mut self.current, Relation::Union(operands.len()));
-        current.add_derived(relation, vec![String::new()], columns, JoinKind::Inner)?;
-        current.names.visible = 0..1;
-        current.wildcard(&[])?;
-        if is_distinct {
-            self.distinct_outputs(&[])?;
+        for operand in &mut current.block.subqueries {
+            for (index, column) in columns.iter().enumerate() {
+                let block = &mut operand.block;
+                block.outputs[index] = block.cast(block.outputs[index], column.sql_type.ty())?;
+            }
         }
-        self.order_by(query.order_by, &[]).map(drop)
+        current.add_derived(relation, vec![String::new()], columns, JoinKind::Inner)?;
+        Some(duplicates)
     }
 
     /// Adds a block to the subqueries of the current one, and returns its columns.
@@ -141,6 +150,12 @@ impl<'t> PendingBlock<'t> {
         self.names.add(derived_names(qualifier, columns, kind))?;
         self.place_source(index, relation, width, kind);
         Some(())
+    }
+
+    fn rename_outputs(&mut self, names: &[String]) {
+        for (output, name) in self.outputs.iter_mut().zip(names) {
+            (output.field.name, output.naming) = (name.clone(), Naming::Certain);
+        }
     }
 
     /// Returns whether the block can be merged into one that begins with it. Values are computed after all joins, so they
@@ -189,8 +204,14 @@ impl<'t> PendingBlock<'t> {
 impl SourceColumn {
     /// Widens a column of a UNION, so that it also describes the values of another operand.
     fn unite(&mut self, other: &Self) -> Option<()> {
+        let types = |own: &Self| (own.sql_type.ty(), own.sql_type.in_result().0);
+        let is_converted = types(self) != types(other);
         self.sql_type = self.sql_type.union(&other.sql_type)?;
         let field = &mut self.field;
+        if is_converted {
+            *field = computed_field(take(&mut field.name), field.index, &self.sql_type);
+            return Some(());
+        }
         field.flags.retain(|flag| other.field.flags.contains(flag));
         if field.declared != other.field.declared {
             field.declared = self.sql_type.in_result().1;
@@ -227,13 +248,14 @@ fn derived_names<'t>(
         offset: 0,
         is_optional: kind != JoinKind::Inner,
         is_scalar: false,
+        allows_wildcard: true,
     }
 }
 
 /// Returns the operands of a chain of UNIONs, and whether it removes duplicates. A query in parentheses is a UNION ALL with
 /// one operand.
-fn union_operands(mut body: &SetExpr) -> Option<(Vec<&SetExpr>, bool)> {
-    let (mut operands, mut removes_duplicates) = (Vec::new(), None);
+fn union_operands(mut body: &SetExpr) -> Option<(Vec<&SetExpr>, Duplicates)> {
+    let (mut operands, mut duplicates) = (Vec::new(), None);
     while let SetExpr::SetOperation {
         op: SetOperator::Union,
         set_quantifier,
@@ -241,12 +263,12 @@ fn union_operands(mut body: &SetExpr) -> Option<(Vec<&SetExpr>, bool)> {
         right,
     } = body
     {
-        let is_distinct = match set_quantifier {
-            SetQuantifier::All => false,
-            SetQuantifier::Distinct | SetQuantifier::None => true,
+        let own = match set_quantifier {
+            SetQuantifier::All => Duplicates::Keep,
+            SetQuantifier::Distinct | SetQuantifier::None => Duplicates::Remove,
             _ => return None,
         };
-        if is_distinct != *removes_duplicates.get_or_insert(is_distinct) {
+        if own != *duplicates.get_or_insert(own) {
             break;
         }
         operands.push(&**right);
@@ -257,5 +279,5 @@ fn union_operands(mut body: &SetExpr) -> Option<(Vec<&SetExpr>, bool)> {
     }
     operands.push(body);
     operands.reverse();
-    Some((operands, removes_duplicates == Some(true)))
+    Some((operands, duplicates.unwrap_or(Duplicates::Keep)))
 }

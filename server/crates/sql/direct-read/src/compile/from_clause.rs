@@ -1,18 +1,19 @@
 //! Compiles FROM and WHERE. Each condition is checked as soon as the sources that it reads have been joined.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use kalam_model::{Field, TableDef};
 use kalam_sql::expr_tree::{SqlType, conjuncts};
-use kalam_sql::query_shape::{JoinKind, plain_alias, plain_join, plain_table};
-use kalam_sql::set_function::SetFunctionCall;
+use kalam_sql::query_shape::{JoinKind, plain_join, plain_table};
+use kalam_sql::set_function::{SeriesCall, SetFunctionCall};
 use kalam_sql::text_search_call::with_score_column;
 use kalam_sql::{RELATIONS_MAX, walk};
-use sqlparser::ast::{self, TableFactor};
+use sqlparser::ast::{self, JoinConstraint, JoinOperator, TableFactor};
 
 use super::derived_tables::Derived;
 use super::join_order::{is_good_as_written, join_order, listed_columns, listed_in_projection};
-use super::names::{SourceColumn, SourceNames, full_name};
+use super::names::{SourceColumn, SourceNames, full_name, relation_alias};
 use super::{Compiler, Cte, JoinOrder, PendingBlock, PlainRelation};
 use crate::{Block, ExprId, Relation, Source};
 
@@ -28,6 +29,8 @@ struct FromItem<'q> {
     on: Option<&'q ast::Expr>,
     /// The condition of the join instead of `on`, if it has a subquery.
     on_with_subquery: Option<&'q ast::Expr>,
+    /// The columns of USING.
+    using: &'q [ast::ObjectName],
     /// Whether all its rows are read first, as a full join needs for its own item and for the first.
     is_buffered: bool,
     /// The items that the condition can refer to. A comma hides the earlier ones.
@@ -40,6 +43,7 @@ enum Target<'q, 't> {
     Table(usize),
     Derived(Derived<'q, 't>),
     Function(SetFunctionCall<'q>),
+    Series(SeriesCall<'q>),
     /// The item as a subquery, which checks the join's condition if that has a subquery.
     Wrapped,
 }
@@ -63,8 +67,38 @@ impl<'q> FromItem<'q> {
             kind,
             on: on.filter(|_| on_with_subquery.is_none()),
             on_with_subquery,
+            using: &[],
             is_buffered: kind == JoinKind::Full,
             visible,
+        }
+    }
+
+    fn joined(join: &'q ast::Join, visible: Range<usize>) -> Option<Self> {
+        use JoinConstraint::Using;
+        use JoinOperator as J;
+        let (kind, using) = match (&join.join_operator, join.global) {
+            (J::Join(Using(names)) | J::Inner(Using(names)), false) => (JoinKind::Inner, names),
+            (J::Left(Using(names)) | J::LeftOuter(Using(names)), false) => (JoinKind::Left, names),
+            _ => return Some(Self::new(&join.relation, plain_join(join)?, visible)),
+        };
+        Some(Self {
+            using,
+            ..Self::new(&join.relation, (kind, None), visible)
+        })
+    }
+
+    /// Returns the names that its alias gives to the columns of a table or a query.
+    fn column_aliases(&self) -> &'q [ast::TableAliasColumnDef] {
+        match self.factor {
+            TableFactor::Table {
+                alias: Some(alias),
+                args: None,
+                ..
+            }
+            | TableFactor::Derived {
+                alias: Some(alias), ..
+            } => &alias.columns,
+            _ => &[],
         }
     }
 }
@@ -76,9 +110,10 @@ impl<'t> Compiler<'_, 't> {
             let (start, first) = (items.len(), (JoinKind::Inner, None));
             items.push(FromItem::new(&from.relation, first, start..start + 1));
             for join in &from.joins {
-                let constraint =
-                    self.blame("one of the joins", Some(join), |_| plain_join(join))?;
-                let item = FromItem::new(&join.relation, constraint, start..items.len() + 1);
+                let visible = start..items.len() + 1;
+                let item = self.blame("one of the joins", Some(join), |_| {
+                    FromItem::joined(join, visible)
+                })?;
                 if item.is_buffered {
                     let is_supported = start == 0 && item.on_with_subquery.is_none();
                     self.blame("one of the joins", Some(join), |_| {
@@ -98,12 +133,14 @@ impl<'t> Compiler<'_, 't> {
         selection: Option<&ast::Expr>,
         projection: &[ast::SelectItem],
     ) -> Option<()> {
-        self.sources(items, selection, projection)?;
+        let using = self.sources(items, selection, projection)?;
         // A merged block may have contributed several sources.
         let merged = self.current.block.sources.len().saturating_sub(items.len());
         let mut filter = Vec::new();
         for (index, item) in items.iter().enumerate() {
-            let Some(on) = item.on else { continue };
+            let Some(on) = item.on.or(using[index].as_ref()) else {
+                continue;
+            };
             self.current.names.visible = item.visible.clone();
             let on = self.condition(on)?;
             if item.kind == JoinKind::Inner {
@@ -132,30 +169,36 @@ impl<'t> Compiler<'_, 't> {
     }
 
     /// Defines the names of the sources, and lays out their columns in join order. Only the tables of the inner joins at
-    /// the start of FROM are reordered.
+    /// the start of FROM are reordered. Returns the condition of each item that has USING.
     fn sources(
         &mut self,
         items: &[FromItem<'_>],
         filter: Option<&ast::Expr>,
         projection: &[ast::SelectItem],
-    ) -> Option<()> {
+    ) -> Option<Vec<Option<ast::Expr>>> {
         let mut targets = Vec::with_capacity(items.len());
         for item in items {
             let resolve = |this: &mut Self| this.resolve(item);
             targets.push(self.blame(UNSUPPORTED_ITEM, Some(item.factor), resolve)?);
         }
         let listed = listed_in_projection(projection, &self.current.listed_outputs);
-        let mut movable = Vec::new();
+        let (mut movable, mut using) = (Vec::new(), Vec::with_capacity(items.len()));
         for (item, (target, alias)) in items.iter().zip(&targets).take(MOVABLE_SOURCES_MAX) {
             let (Target::Table(table), JoinKind::Inner) = (target, item.kind) else {
                 break;
             };
             movable.push((*table, self.add_table(*table, alias.clone(), item.kind)?));
+            using.push(self.name_columns(item)?);
         }
         self.current.names.visible = 0..movable.len();
         let (names, on) = (
             &self.current.names,
-            Vec::from_iter(items[..movable.len()].iter().map(|item| item.on)),
+            Vec::from_iter(
+                items
+                    .iter()
+                    .zip(&using)
+                    .map(|(item, using)| item.on.or(using.as_ref())),
+            ),
         );
         let is_root = self.enclosing.is_empty();
         let order = match self.join_order {
@@ -180,43 +223,75 @@ impl<'t> Compiler<'_, 't> {
             (self.current).place_source(index, Relation::Table(table), width, JoinKind::Inner);
         }
         for (index, (target, alias)) in targets.into_iter().enumerate().skip(movable.len()) {
-            let (item, mut inner) = (&items[index], PendingBlock::default());
-            let qualifier = match target {
+            let item = &items[index];
+            match target {
                 Target::Table(table) => {
                     let width = self.add_table(table, alias, item.kind)?;
                     (self.current).place_source(index, Relation::Table(table), width, item.kind);
-                    continue;
                 }
                 Target::Function(call) => {
                     self.blame(UNSUPPORTED_ITEM, Some(item.factor), |this| {
                         this.add_function(&call, item.kind)
-                    })?;
-                    continue;
+                    })?
+                }
+                Target::Series(call) => {
+                    self.blame(UNSUPPORTED_ITEM, Some(item.factor), |this| {
+                        this.add_series(&call, item.kind)
+                    })?
                 }
                 Target::Derived(derived) => {
                     // The planner passes the conditions and join keys of a query on to the tables in its subqueries.
-                    let is_alone = items.len() == 1 && filter.is_none();
+                    let (is_alone, mut inner) = (
+                        items.len() == 1 && filter.is_none(),
+                        PendingBlock::default(),
+                    );
                     inner.block.may_scan = self.current.block.may_scan && is_alone;
                     let qualifier = alias.map_or_else(|| derived.name(), |alias| vec![alias]);
                     inner.listed_outputs = listed_columns(filter, &listed, &qualifier);
-                    inner = self.derived_table(&derived, inner)?;
-                    qualifier
+                    let inner = self.derived_table(&derived, inner)?;
+                    self.add_query(inner, qualifier, items, index)?;
                 }
                 Target::Wrapped => {
-                    inner = self.wrapped(item)?;
-                    inner.names.sources.first()?.qualifier.clone()
+                    let inner = self.wrapped(item)?;
+                    let qualifier = inner.names.sources.first()?.qualifier.clone();
+                    self.add_query(inner, qualifier, items, index)?;
                 }
-            };
-            if index == 0 && !item.is_buffered && inner.can_merge(items.len() == 1) {
-                self.current.merge(inner, qualifier)?;
-            } else {
-                self.add_block(inner, qualifier, item.kind)?;
             }
+            using.push(self.name_columns(item)?);
         }
         if items.is_empty() {
             (self.current.block).add_source(Relation::OneRow, 0, JoinKind::Inner);
         }
-        Some(())
+        Some(using)
+    }
+
+    /// Adds the block of the item at `index`.
+    fn add_query(
+        &mut self,
+        inner: PendingBlock<'t>,
+        qualifier: Vec<String>,
+        items: &[FromItem<'_>],
+        index: usize,
+    ) -> Option<()> {
+        if index == 0 && !items[0].is_buffered && inner.can_merge(items.len() == 1) {
+            self.current.merge(inner, qualifier)
+        } else {
+            self.add_block(inner, qualifier, items[index].kind)
+        }
+    }
+
+    /// Applies the column aliases and the USING of the item that was added last. Returns the condition of USING, if it has one.
+    fn name_columns(&mut self, item: &FromItem<'_>) -> Option<Option<ast::Expr>> {
+        self.blame(UNSUPPORTED_ITEM, Some(item.factor), |this| {
+            let names = &mut this.current.names;
+            if let aliases @ [_, ..] = item.column_aliases() {
+                names.rename(aliases)?;
+            }
+            match item.using {
+                [] => Some(None),
+                using => names.merge_using(using, item.visible.clone()).map(Some),
+            }
+        })
     }
 
     /// Returns the object that an item reads, and the item's alias.
@@ -224,11 +299,10 @@ impl<'t> Compiler<'_, 't> {
         if item.is_buffered {
             return Some((Target::Wrapped, None));
         }
-        if let Some(call) = SetFunctionCall::of(item.factor) {
-            return item
-                .on_with_subquery
-                .is_none()
-                .then_some((Target::Function(call), None));
+        let function = (SetFunctionCall::of(item.factor).map(Target::Function))
+            .or_else(|| SeriesCall::of(item.factor).map(Target::Series));
+        if let Some(function) = function {
+            return item.on_with_subquery.is_none().then_some((function, None));
         }
         if item.on_with_subquery.is_some() {
             return Some((Target::Wrapped, None));
@@ -241,7 +315,7 @@ impl<'t> Compiler<'_, 't> {
         } = item.factor
         {
             let alias =
-                (alias.as_ref()).map_or(Some(None), |alias| plain_alias(alias).map(Some))?;
+                (alias.as_ref()).map_or(Some(None), |alias| relation_alias(alias).map(Some))?;
             let derived = Derived::Subquery {
                 query: subquery,
                 is_lateral: *lateral,
@@ -249,7 +323,15 @@ impl<'t> Compiler<'_, 't> {
             return Some((Target::Derived(derived), alias));
         }
         let search = self.search.as_ref().filter(|_| self.tables.is_empty());
-        let (mut name, alias) = plain_table(item.factor, search)?;
+        let mut factor = Cow::Borrowed(item.factor);
+        if !item.column_aliases().is_empty()
+            && let TableFactor::Table {
+                alias: Some(alias), ..
+            } = factor.to_mut()
+        {
+            alias.columns.clear();
+        }
+        let (mut name, alias) = plain_table(&factor, search)?;
         let is_named = |cte: &Cte| name.namespace.is_none() && cte.name == name.name;
         if let Some(index) = self.ctes.iter().rposition(is_named) {
             return Some((
@@ -330,6 +412,7 @@ impl<'t> Compiler<'_, 't> {
             offset: 0,
             is_optional: kind == JoinKind::Left,
             is_scalar: false,
+            allows_wildcard: true,
         })?;
         Some(def.columns.len())
     }

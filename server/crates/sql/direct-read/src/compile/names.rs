@@ -1,13 +1,15 @@
 //! Resolves column names in a block and in the blocks around it.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
+use kalam_functions::result_types::is_integer;
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, Value};
 use kalam_model::hidden_key::ROW_ID;
 use kalam_model::{Field, TableId};
 use kalam_sql::expr_tree::{
-    Node, Origin, SEQ, SqlType, TypedNode, boolean, constant, json_row, negate,
+    Node, Origin, SEQ, SqlType, TypedNode, boolean, constant, folded_parts, json_row, negate,
 };
 use kalam_sql::fold;
 use sqlparser::ast;
@@ -24,6 +26,17 @@ pub(super) struct BlockNames<'t> {
     pub visible: Range<usize>,
     /// Whether the enclosing blocks are hidden. They are for a CTE or a view, which is compiled at its reference.
     pub is_isolated: bool,
+    /// The columns of USING, with those of later joins first, which is their order in `*`.
+    pub merged: Vec<MergedColumn>,
+}
+
+/// A column of USING. Each side is the index of a source, and that of a column in the source.
+pub(super) struct MergedColumn {
+    /// The first source of the join, before whose columns `*` has this one.
+    pub first_source: usize,
+    /// The column that the unqualified name refers to.
+    pub left: (usize, usize),
+    pub right: (usize, usize),
 }
 
 /// The name and the columns of a source.
@@ -39,6 +52,8 @@ pub(super) struct SourceNames<'t> {
     pub is_optional: bool,
     /// Whether its name also stands for its only column, as that of a function does.
     pub is_scalar: bool,
+    /// Whether the names that `*` gives to its columns are known.
+    pub allows_wildcard: bool,
 }
 
 /// A column of a source.
@@ -75,11 +90,122 @@ pub(super) fn full_name(id: &TableId) -> Vec<String> {
     vec![id.namespace.to_string(), id.name.to_string()]
 }
 
+/// Returns the name that an alias gives to a relation.
+pub(super) fn relation_alias(alias: &ast::TableAlias) -> Option<String> {
+    alias.at.is_none().then(|| fold(&alias.name))
+}
+
+/// Returns the names in an alias such as `t (a, b)`, if it has a different one for each of `count` columns.
+pub(super) fn column_aliases(
+    aliases: &[ast::TableAliasColumnDef],
+    count: usize,
+) -> Option<Vec<String>> {
+    let names = Vec::from_iter(aliases.iter().map(|alias| fold(&alias.name)));
+    let distinct = BTreeSet::from_iter(names.iter().map(String::as_str));
+    let is_plain = aliases.iter().all(|alias| alias.data_type.is_none())
+        && !distinct.contains(SEQ)
+        && !distinct.contains(ROW_ID);
+    (is_plain && names.len() == count && distinct.len() == count).then_some(names)
+}
+
 impl<'t> BlockNames<'t> {
     /// Adds a source, unless another has the same name.
     pub fn add(&mut self, source: SourceNames<'t>) -> Option<()> {
         let is_unique = |other: &SourceNames<'_>| other.qualifier.last() != source.qualifier.last();
         (self.sources.iter().all(is_unique)).then(|| self.sources.push(source))
+    }
+
+    /// Renames the columns of the last source.
+    pub fn rename(&mut self, aliases: &[ast::TableAliasColumnDef]) -> Option<()> {
+        let source = self.sources.last_mut()?;
+        let is_table = source.table.is_some();
+        let columns = source.columns.iter_mut();
+        let columns = Vec::from_iter(columns.filter(|own| !is_table || own.field.name != ROW_ID));
+        for (name, column) in column_aliases(aliases, columns.len())?
+            .into_iter()
+            .zip(columns)
+        {
+            (column.field.name, column.naming) = (name, Naming::Certain);
+        }
+        Some(())
+    }
+
+    /// Merges the columns that USING names, and returns the join's condition. The last of `joined` is its right side.
+    pub fn merge_using(
+        &mut self,
+        names: &[ast::ObjectName],
+        joined: Range<usize>,
+    ) -> Option<ast::Expr> {
+        let (mut equalities, last) = (Vec::new(), joined.end - 1);
+        for (at, name) in names.iter().enumerate() {
+            let name = folded_parts(name).ok().filter(|parts| parts.len() == 1)?;
+            let mut find = |visible| {
+                self.visible = visible;
+                match self.find(&name) {
+                    Lookup::Column(source, column) => Some((source, column)),
+                    _ => None,
+                }
+            };
+            let (left, right) = (find(joined.start..last)?, find(last..joined.end)?);
+            let types = [left, right]
+                .map(|(source, column)| &self.sources[source].columns[column].sql_type);
+            let are_integers = types
+                .iter()
+                .all(|own| own.ty().known().is_some_and(is_integer));
+            (are_integers || types[0] == types[1]).then_some(())?;
+            let [first, second] = [left, right].map(|(source, _)| {
+                let parts = self.sources[source].qualifier.iter().chain(&name);
+                Box::new(ast::Expr::CompoundIdentifier(
+                    parts
+                        .map(|part| ast::Ident::with_quote('"', part))
+                        .collect(),
+                ))
+            });
+            equalities.push(ast::Expr::BinaryOp {
+                left: first,
+                op: ast::BinaryOperator::Eq,
+                right: second,
+            });
+            self.merged.insert(
+                at,
+                MergedColumn {
+                    first_source: joined.start,
+                    left,
+                    right,
+                },
+            );
+        }
+        (!equalities.is_empty()).then(|| kalam_sql::balanced(equalities, &ast::BinaryOperator::And))
+    }
+
+    /// Returns the source and the index of each column of a wildcard with this qualifier, which may be empty.
+    pub fn wildcard_columns(&self, qualifier: &[String]) -> Option<Vec<(usize, usize)>> {
+        let merged = if qualifier.is_empty() {
+            &self.merged[..]
+        } else {
+            &[]
+        };
+        let mut found = Vec::new();
+        for (index, source) in self.sources.iter().enumerate() {
+            if !source.qualifier.ends_with(qualifier) {
+                continue;
+            }
+            source.allows_wildcard.then_some(())?;
+            for own in merged.iter().filter(|own| own.first_source == index) {
+                if !found.contains(&own.left) {
+                    found.push(own.left);
+                }
+            }
+            for (column, own) in source.columns.iter().enumerate() {
+                let is_merged = merged
+                    .iter()
+                    .any(|own| [own.left, own.right].contains(&(index, column)));
+                if !is_merged && (source.table.is_none() || own.field.name != ROW_ID) {
+                    found.push((index, column));
+                }
+            }
+        }
+        Some(found)
     }
 
     pub fn find(&self, parts: &[String]) -> Lookup {
@@ -100,7 +226,11 @@ impl<'t> BlockNames<'t> {
                 });
             }
             for (column, own) in source.columns.iter().enumerate() {
-                if own.field.name == *name {
+                let is_hidden = || {
+                    qualifier.is_empty()
+                        && self.merged.iter().any(|own| own.right == (index, column))
+                };
+                if own.field.name == *name && !is_hidden() {
                     found.push(match own.naming {
                         Naming::Certain => Lookup::Column(index, column),
                         Naming::Generated(_) => Lookup::Uncertain,

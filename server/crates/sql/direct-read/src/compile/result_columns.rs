@@ -96,24 +96,16 @@ impl PendingBlock<'_> {
     /// Adds the columns of the sources that have this qualifier, which may be empty.
     pub(super) fn wildcard(&mut self, qualifier: &[String]) -> Option<()> {
         let count = self.outputs.len();
-        for source in 0..self.names.sources.len() {
-            if !self.names.sources[source].qualifier.ends_with(qualifier) {
-                continue;
-            }
-            for index in 0..self.names.sources[source].columns.len() {
-                let source = &self.names.sources[source];
-                let column = &source.columns[index];
-                if source.table.is_some() && column.field.name == ROW_ID {
-                    continue;
-                }
-                // The planner leaves a subquery's `_seq` out of some wildcards.
-                let name = Some(column.field.name.clone()).filter(|name| name != SEQ)?;
-                let (naming, value) = (
-                    column.naming.clone(),
-                    self.block.add_operand(source.read(index)),
-                );
-                self.add_output(name, naming, value)?;
-            }
+        for (source, index) in self.names.wildcard_columns(qualifier)? {
+            let source = &self.names.sources[source];
+            let column = &source.columns[index];
+            // The planner leaves a subquery's `_seq` out of some wildcards.
+            let name = Some(column.field.name.clone()).filter(|name| name != SEQ)?;
+            let (naming, value) = (
+                column.naming.clone(),
+                self.block.add_operand(source.read(index)),
+            );
+            self.add_output(name, naming, value)?;
         }
         (self.outputs.len() > count).then_some(())
     }
@@ -130,6 +122,17 @@ impl PendingBlock<'_> {
             Err(start) => (start, contains_subquery(expr)),
         };
         let mut column = reference(expr);
+        // The planner numbers a repeated column of USING by other rules.
+        let is_repeated = |parts: &[String]| {
+            !wildcards.is_empty()
+                || self
+                    .outputs
+                    .iter()
+                    .any(|own| Some(&own.field.name) == parts.last())
+        };
+        if !self.names.merged.is_empty() && column.as_deref().is_some_and(is_repeated) {
+            return None;
+        }
         let is_included = column
             .as_ref()
             .is_some_and(|parts| self.is_in_wildcard(parts, wildcards));

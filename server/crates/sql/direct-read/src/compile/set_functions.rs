@@ -1,14 +1,20 @@
-//! Compiles the set-returning functions in FROM.
+//! Compiles the set-returning functions in FROM, and VALUES.
 
+use kalam_functions::result_types::is_integer;
 use kalam_link_core::DataType;
 use kalam_model::Field;
 use kalam_sql::expr_tree::{Origin, SqlType, Ty};
+use kalam_sql::fold;
 use kalam_sql::query_shape::JoinKind;
-use kalam_sql::set_function::{Elements, SetFunctionCall};
+use kalam_sql::set_function::{Elements, SeriesCall, SetFunctionCall};
+use sqlparser::ast;
 
-use super::Compiler;
-use super::names::SourceColumn;
-use crate::{FunctionColumn, Relation};
+use super::names::{SourceColumn, column_aliases};
+use super::{Compiler, Operand, PendingBlock, computed_field};
+use crate::{FunctionColumn, Relation, SetFunction};
+
+/// The maximum number of values in VALUES. Each is compiled and bound as an expression of its own.
+const VALUES_MAX: usize = 1_000;
 
 impl Compiler<'_, '_> {
     /// Adds a call as the last source of the current block. Its arguments can read the preceding sources.
@@ -49,13 +55,140 @@ impl Compiler<'_, '_> {
                 ..SourceColumn::new(Field::new(name, data_type, index))
             });
         }
-        let current = &mut self.current;
-        // A correlated subquery in an argument would be computed only after the joins.
-        (current.block.width == width).then_some(())?;
-        let relation = Relation::Function(current.block.functions.len());
-        current.block.functions.push(columns);
-        current.add_derived(relation, vec![call.qualifier()], names, kind)?;
+        let (current, function) = (&mut self.current, SetFunction::Elements(columns));
+        current.add_set_function(function, width, call.qualifier(), names, kind)?;
         current.names.sources.last_mut()?.is_scalar = call.is_scalar();
         Some(())
     }
+
+    /// Like [`add_function`](Self::add_function), for `generate_series`.
+    pub(super) fn add_series(&mut self, call: &SeriesCall<'_>, kind: JoinKind) -> Option<()> {
+        self.current.names.visible = 0..self.current.names.sources.len();
+        let width = self.current.block.width;
+        let (start, stop) = (self.expr(call.bounds[0])?, self.expr(call.bounds[1])?);
+        let step = call
+            .step
+            .map_or(Some(None), |step| self.expr(step).map(Some))?;
+        let sql_type = series_type(&start.sql_type, &stop.sql_type, step.as_ref())?;
+        let (current, mut bounds) = (&mut self.current, [start.id, stop.id]);
+        if sql_type.ty() != Ty::Known(DataType::BigInt) {
+            for bound in &mut bounds {
+                *bound = current.block.cast(*bound, sql_type.ty())?;
+            }
+        }
+        let renamed = call.alias.filter(|alias| !alias.columns.is_empty());
+        let name = renamed.map_or(Some("value".to_owned()), |alias| {
+            column_aliases(&alias.columns, 1)?.pop()
+        })?;
+        let qualifier = call
+            .alias
+            .map_or(SeriesCall::NAME.to_owned(), |alias| fold(&alias.name));
+        let function = SetFunction::Series {
+            bounds,
+            step: step.map(|step| step.id),
+        };
+        current.add_set_function(
+            function,
+            width,
+            qualifier,
+            vec![computed_column(name, 0, sql_type)],
+            kind,
+        )?;
+        let source = current.names.sources.last_mut()?;
+        source.is_scalar = renamed.is_none();
+        // The planner names the column after the alias if any clause uses that name.
+        source.allows_wildcard = call.alias.is_none() || renamed.is_some();
+        Some(())
+    }
+
+    /// Compiles VALUES into the only source of the current block.
+    pub(super) fn values(&mut self, values: &ast::Values) -> Option<()> {
+        let count = values.rows.first()?.len();
+        let is_plain = !values.explicit_row
+            && !values.value_keyword
+            && values.rows.iter().all(|row| row.len() == count);
+        (is_plain && count * values.rows.len() <= VALUES_MAX).then_some(())?;
+        let (mut types, mut rows) = (vec![SqlType::Null; count], Vec::new());
+        for row in &values.rows {
+            let mut cells = Vec::with_capacity(count);
+            for (cell, common) in row.iter().zip(&mut types) {
+                let cell = self
+                    .value(cell)
+                    .filter(|cell| keeps_type_in_values(&cell.sql_type))?;
+                *common = common.union(&cell.sql_type)?;
+                cells.push(cell.id);
+            }
+            rows.push(cells);
+        }
+        let current = &mut self.current;
+        for (cell, common) in rows.iter_mut().flat_map(|row| row.iter_mut().zip(&types)) {
+            *cell = current.block.cast(*cell, common.ty())?;
+        }
+        let column =
+            |(index, sql_type)| computed_column(format!("column{}", index + 1), index, sql_type);
+        let columns = types.into_iter().enumerate().map(column).collect();
+        current.add_set_function(
+            SetFunction::Values(rows),
+            0,
+            String::new(),
+            columns,
+            JoinKind::Inner,
+        )
+    }
+}
+
+impl PendingBlock<'_> {
+    /// Adds a source. `width` is that of the working row before its expressions were compiled.
+    fn add_set_function(
+        &mut self,
+        function: SetFunction,
+        width: usize,
+        qualifier: String,
+        columns: Vec<SourceColumn>,
+        kind: JoinKind,
+    ) -> Option<()> {
+        // A correlated subquery in an argument would be computed only after the joins.
+        (self.block.width == width).then_some(())?;
+        let relation = Relation::Function(self.block.functions.len());
+        self.block.functions.push(function);
+        self.add_derived(relation, vec![qualifier], columns, kind)
+    }
+}
+
+fn series_type(start: &SqlType, stop: &SqlType, step: Option<&Operand>) -> Option<SqlType> {
+    use DataType::{Date, DateTime, Timestamp};
+    let step = step.map(|step| step.sql_type.ty());
+    if step != Some(Ty::Interval) {
+        let types = || [start.ty(), stop.ty()].into_iter().chain(step);
+        // Three parameters may be times and an interval.
+        let counts = types().filter_map(Ty::known).all(is_integer)
+            && (step.is_none() || types().any(|own| own.known().is_some()));
+        return counts.then(|| SqlType::of_column(DataType::BigInt, None));
+    }
+    let (data_type, origin) = match (start.ty().known()?, stop.ty().known()?) {
+        // PostgreSQL converts dates to timestamps with a time zone here.
+        (Date, Date) => (Timestamp, Origin::Instant),
+        (Date | Timestamp, Date | Timestamp | DateTime) => {
+            (Timestamp, start.origin().max(stop.origin()))
+        }
+        (DateTime, Date | Timestamp | DateTime) => (DateTime, Origin::Plain),
+        _ => return None,
+    };
+    Some(SqlType::computed(data_type, origin))
+}
+
+/// Returns false for the types that the planner keeps in VALUES only if all rows are written alike.
+const fn keeps_type_in_values(sql_type: &SqlType) -> bool {
+    match sql_type {
+        SqlType::Stored(own, _) => !matches!(
+            own,
+            DataType::Uuid | DataType::Json | DataType::Embedding(_)
+        ),
+        other => matches!(other, SqlType::Null),
+    }
+}
+
+fn computed_column(name: String, index: usize, sql_type: SqlType) -> SourceColumn {
+    let column = SourceColumn::new(computed_field(name, index, &sql_type));
+    SourceColumn { sql_type, ..column }
 }

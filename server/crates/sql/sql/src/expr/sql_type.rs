@@ -5,6 +5,7 @@ use std::sync::Arc;
 use kalam_functions::library::JSON_ORDER_KEY;
 use kalam_functions::library::enums::ENUM_LABEL;
 use kalam_functions::library::operators::{INTERVAL_LENGTH, INTERVAL_TEXT};
+use kalam_functions::result_types::{is_decimal, is_numeric, union_type};
 use kalam_link_core::{DataType, Value};
 use kalam_model::{DeclaredType, EnumType, TypeSynonym};
 use sqlparser::ast;
@@ -130,7 +131,7 @@ impl SqlType {
         }
     }
 
-    /// Returns the type of a column of a UNION, or `None` if an operand would need a cast.
+    /// Returns the type of a column of a UNION or of VALUES, or `None` if only the planner knows it.
     #[must_use]
     pub fn union(&self, other: &Self) -> Option<Self> {
         match (self, other) {
@@ -138,6 +139,25 @@ impl SqlType {
             (Self::Stored(own, first), Self::Stored(other, second)) if own == other => {
                 Some(Self::Stored(*own, *first.max(second)))
             }
+            // The planner reads a constant such as `1e0` as a decimal there.
+            (Self::Stored(DataType::Double, _), exact @ Self::Stored(own, _))
+            | (exact @ Self::Stored(own, _), Self::Stored(DataType::Double, _))
+                if is_decimal(*own) && !exact.is_literal_decimal() =>
+            {
+                None
+            }
+            (Self::Stored(own, first), Self::Stored(other, second)) => {
+                let common = match (*own, *other) {
+                    (DataType::Date, time @ (DataType::Timestamp | DataType::DateTime))
+                    | (time @ (DataType::Timestamp | DataType::DateTime), DataType::Date) => time,
+                    (own, other) if is_numeric(own) && is_numeric(other) => union_type(own, other)?,
+                    (own, other) => {
+                        union_type(own, other).filter(|time| *time == DataType::DateTime)?
+                    }
+                };
+                Some(Self::computed(common, *first.max(second)))
+            }
+            (Self::Null, other) | (other, Self::Null) => Some(other.clone()),
             (labels @ Self::Enum(_), Self::Stored(DataType::Text, _))
             | (Self::Stored(DataType::Text, _), labels @ Self::Enum(_)) => Some(labels.clone()),
             (Self::Char, text @ Self::Stored(DataType::Text, _))
