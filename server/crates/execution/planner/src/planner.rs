@@ -62,6 +62,19 @@ impl Planner for DataFusionPlanner {
         })
     }
 
+    fn qualified_columns(&self, task: &PlanningTask) -> Result<Vec<QualifiedColumn>, Error> {
+        let qualified = |Column { relation, name, .. }| QualifiedColumn {
+            namespace: (relation.as_ref().and_then(|table| table.schema())).map(str::to_owned),
+            table: relation.map(|table| table.table().to_owned()),
+            name,
+        };
+        let target = PlanTarget::Rows(ResultConsumer::Client);
+        self.inspect(task, |names| {
+            let columns = logical(task, names, target)?.schema().columns();
+            Ok(columns.into_iter().map(qualified).collect())
+        })
+    }
+
     fn view_fields(&self, task: &PlanningTask, view: &ViewDef) -> Result<Vec<Field>, Error> {
         let schema = self.inspect(task, |names| Ok(names.view_schema(view)))?;
         Ok(schema.map(|schema| fields_of(&schema)).unwrap_or_default())
@@ -232,16 +245,10 @@ fn physical(
 }
 
 fn describe(logical: &LogicalPlan, physical: &Arc<dyn ExecutionPlan>) -> Description {
-    let qualified = |Column { relation, name, .. }| QualifiedColumn {
-        namespace: (relation.as_ref().and_then(|table| table.schema())).map(str::to_owned),
-        table: relation.map(|table| table.table().to_owned()),
-        name,
-    };
     let schema = result_schema(logical, physical);
     Description {
         fields: fields_of(&schema),
         schema,
-        columns: Vec::from_iter(logical.schema().columns().into_iter().map(qualified)),
         sorts_json: kalam_planner_rules::sorts_json(logical),
     }
 }

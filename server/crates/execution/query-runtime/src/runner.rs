@@ -206,6 +206,19 @@ impl QueryRunner {
             .await
     }
 
+    /// See [`Planner::qualified_columns`].
+    pub async fn qualified_columns(
+        self: &Arc<Self>,
+        caller: &Caller,
+        query: &ast::Query,
+        context: &StatementContext,
+    ) -> Result<Vec<QualifiedColumn>, Error> {
+        self.ask(caller, query, context, |own, task| {
+            own.qualified_columns(task)
+        })
+        .await
+    }
+
     /// See [`Planner::view_fields`].
     pub async fn view_fields(
         self: &Arc<Self>,

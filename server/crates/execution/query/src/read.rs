@@ -21,7 +21,7 @@ use kalam_query_runtime::output::result::{self, StatementResult};
 use kalam_query_runtime::output::{arrow_conversion, json_encoding};
 use kalam_query_runtime::{Error, QueryStream};
 use kalam_sql::statement::Statement;
-use kalam_sql::{ParameterType, ast};
+use kalam_sql::{ParameterType, ast, highest_parameter};
 
 use crate::prepared::direct_plan::DirectPlan;
 use crate::prepared::statement_cache::Prepared;
@@ -124,10 +124,36 @@ pub async fn batches(
     (plan.fall_back(env, &read_view, query, fallback, ResultConsumer::Client)).await
 }
 
-/// Returns the result columns of a query, unless only the planner can describe it.
-pub fn compiled_fields(env: &StatementEnv<'_>, query: &ast::Query) -> Option<Vec<Field>> {
+/// The amount of planning that describes a query which does not compile.
+#[derive(Clone, Copy)]
+pub enum Planning {
+    /// No expression is evaluated, so the parameters can be arbitrary values of the right types.
+    Logical,
+    /// The planner also checks that it can run the query.
+    Complete,
+}
+
+/// Returns the result columns of a query: from its compiled form, or else from the planner.
+pub async fn describe(
+    env: &StatementEnv<'_>,
+    query: &ast::Query,
+    planning: Planning,
+) -> Result<Vec<Field>, Error> {
     let plan = DirectPlan::compile(&env.catalog(), &env.namespace, query);
-    Some(plan.query_for(env.caller)?.fields.clone())
+    // The planner reports a missing parameter.
+    if let Some(plain) = plan.query_for(env.caller)
+        && highest_parameter(query) <= env.params.len()
+    {
+        return Ok(plain.fields.clone());
+    }
+    let (runner, context) = (&env.state.runner, env.context());
+    let fields = match planning {
+        Planning::Logical => runner.logical_fields(env.caller, query, &context).await,
+        Planning::Complete => {
+            (runner.describe(env.caller, query, &context).await).map(|planned| planned.fields)
+        }
+    };
+    fields.map_err(|error| plan.with_obstacle(query, error))
 }
 
 /// Returns the [types of parameters](PlainQuery::parameter_types) that are known without the planner.

@@ -4,6 +4,7 @@ mod parameter_types;
 mod write_probe;
 
 use kalam_model::{DataType, Field};
+use kalam_query::read::{self, Planning};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::context::statement_context::CteResult;
@@ -70,15 +71,7 @@ pub(crate) async fn columns(
     statement: &Statement,
 ) -> Result<Vec<Field>, Error> {
     match statement {
-        Statement::Select(query) => match kalam_query::read::compiled_fields(env, query) {
-            Some(fields) => Ok(fields),
-            None => {
-                env.state
-                    .runner
-                    .logical_fields(env.caller, query, &env.context())
-                    .await
-            }
-        },
+        Statement::Select(query) => read::describe(env, query, Planning::Logical).await,
         Statement::CteWrites(writes) => {
             let (mut returned, mut fields) = (Vec::new(), Vec::new());
             for part in &writes.parts {
@@ -107,7 +100,7 @@ fn fixed_columns(statement: &Statement) -> &'static [(&'static str, DataType)] {
     use ResultColumns as C;
     match statement.properties().columns {
         C::None | C::Selected | C::Listing => &[],
-        C::Plan => kalam_query::read::explain::COLUMNS,
+        C::Plan => read::explain::COLUMNS,
         C::Subscription => live_queries::COLUMNS,
         C::Messages => topics::MESSAGE_COLUMNS,
         C::NewApiKey => api_keys::CREATED,

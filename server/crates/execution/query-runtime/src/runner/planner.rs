@@ -23,6 +23,9 @@ pub trait Planner: Send + Sync {
     /// Returns the result columns without evaluating an expression, so the parameters can be arbitrary values of the right types.
     fn logical_fields(&self, task: &PlanningTask) -> Result<Vec<Field>, Error>;
 
+    /// Like [`logical_fields`](Self::logical_fields), but returns the names by which the query can refer to the columns.
+    fn qualified_columns(&self, task: &PlanningTask) -> Result<Vec<QualifiedColumn>, Error>;
+
     /// Returns the columns of a view, or none if a schema change has broken it.
     fn view_fields(&self, task: &PlanningTask, view: &ViewDef) -> Result<Vec<Field>, Error>;
 
@@ -64,7 +67,6 @@ pub struct PlannedQuery {
 pub struct Description {
     pub fields: Vec<Field>,
     pub schema: SchemaRef,
-    pub columns: Vec<QualifiedColumn>,
     /// Whether the query sorts rows by a JSON value or an enum, whose order is not that of its text.
     pub sorts_json: bool,
 }

@@ -17,6 +17,7 @@ use kalam_link_core::ErrorCode;
 use kalam_query_runtime::ResultConsumer;
 use kalam_query_runtime::{Error, PlanTarget, QueryStream};
 use kalam_sql::ast;
+use kalam_sql::column_names::contains_subquery;
 
 use super::UNCOUNTED_BYTES_MAX;
 use super::direct_query::{FetchError, LongRead, RowLimit};
@@ -158,7 +159,8 @@ impl DirectPlan {
         target: PlanTarget,
     ) -> Result<QueryStream, Error> {
         let (runner, context) = (&env.state.runner, env.context_at(read_view.clone()));
-        let mut rows = runner.run(env.caller, query, &context, target).await?;
+        let rows = runner.run(env.caller, query, &context, target).await;
+        let mut rows = rows.map_err(|error| self.with_obstacle(query, error))?;
         if self.is_correlated() {
             let (mut held, mut bytes, mut rest) = (Vec::new(), 0, rows.stream.fuse());
             while bytes <= UNCOUNTED_BYTES_MAX
@@ -211,6 +213,23 @@ impl DirectPlan {
             }
             FetchError::Fallback(_) => failure,
         })
+    }
+
+    /// Adds to the planner's rejection of a query with subqueries why no long run can take over, because removing either
+    /// obstacle may be enough.
+    pub(super) fn with_obstacle(&self, query: &ast::Query, mut error: Error) -> Error {
+        if let (Error::Unsupported { hint, .. }, Err(obstacle)) = (&mut error, &self.query)
+            && (contains_subquery(&query.body)
+                || contains_subquery(&query.with)
+                || contains_subquery(&query.order_by))
+        {
+            let reason = Fallback::Unsupported(obstacle.clone()).with_sql();
+            let advice = hint.take().map(|own| own + "; ").unwrap_or_default();
+            *hint = Some(format!(
+                "{advice}the query needs the planner because {reason}"
+            ));
+        }
+        error
     }
 
     fn is_correlated(&self) -> bool {

@@ -10,6 +10,7 @@ use kalam_link_core::quote;
 use kalam_model::object_name::{check_identifier, check_new_identifier};
 use kalam_model::{Action, DeclaredType, Field, HiddenType, TableDef, TableKind, TypeSynonym};
 use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::read::{self, Planning};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::names::{table_lookup, visibility};
@@ -103,16 +104,7 @@ async fn derive_columns(
     query: &Query,
     names: &[String],
 ) -> Result<(), Error> {
-    let fields = match kalam_query::read::compiled_fields(env, query) {
-        Some(fields) => fields,
-        None => {
-            env.state
-                .runner
-                .describe(env.caller, query, &env.context())
-                .await?
-                .fields
-        }
-    };
+    let fields = read::describe(env, query, Planning::Complete).await?;
     if names.len() > fields.len() {
         let reason = format!("{} column names for {} columns", names.len(), fields.len());
         return Err(Error::definition(&create.table.name, reason));

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 
 use kalam_model::object_name::check_new_identifier;
 use kalam_model::{Action, TableId, ViewDef, WrittenQuery};
+use kalam_query::read::{self, Planning};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
-use kalam_query_runtime::context::statement_context::StatementContext;
 use kalam_query_runtime::names::{table_lookup, visibility};
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::ast::Query;
@@ -18,7 +18,7 @@ use kalam_sql::statement::CreateView;
 
 use super::require_permission;
 
-/// Creates a view, after validating it by planning its query with the caller's permissions.
+/// Creates a view, after validating its query with the caller's permissions.
 pub(crate) async fn create(
     env: &StatementEnv<'_>,
     statement: &CreateView,
@@ -45,10 +45,12 @@ pub(crate) async fn create(
         }
     }
     // When the view is read, unqualified names resolve in the view's namespace, so they must do the same here.
-    let context = StatementContext {
+    let inside = StatementEnv {
         namespace: id.namespace.clone(),
-        ..env.context()
+        read_view: Some(env.read_view()),
+        ..env.clone()
     };
+    let context = inside.context();
     if !env.params.is_empty() {
         return Err(Error::definition(&id, "a view cannot have parameters"));
     }
@@ -65,12 +67,7 @@ pub(crate) async fn create(
     // Validate the stored text, which is what later queries will parse.
     let text = kalam_sql::canonical_query(&query);
     let query = kalam_sql::parse_query(&text)?;
-    let fields = env
-        .state
-        .runner
-        .describe(env.caller, &query, &context)
-        .await?
-        .fields;
+    let fields = read::describe(&inside, &query, Planning::Complete).await?;
     let names: Vec<&str> = if statement.columns.is_empty() {
         fields.iter().map(|field| field.name.as_str()).collect()
     } else {

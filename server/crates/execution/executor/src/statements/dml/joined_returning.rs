@@ -128,7 +128,10 @@ impl<'a> JoinedReturning<'a> {
             sources.from.clone(),
         )?;
         let (runner, context) = (&env.state.runner, env.context());
-        for found in runner.describe(env.caller, &query, &context).await?.columns {
+        for found in runner
+            .qualified_columns(env.caller, &query, &context)
+            .await?
+        {
             self.push(reference_to(&found), found.name);
         }
         Ok(())

@@ -7,6 +7,7 @@ use kalam_link_core::ErrorCode;
 use kalam_link_core::diagnostics::Severity;
 use kalam_link_core::quote;
 use kalam_model::{Field, Namespace, TableBinding, TableDef, TableId, ViewDef};
+use kalam_query::read::{self, Planning};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::names::table_references::visit_table_references;
@@ -102,18 +103,12 @@ pub(crate) async fn report(
     result
 }
 
-/// Plans a view without running it, and returns its result columns.
+/// Returns the result columns of a view, without running it.
 pub(crate) async fn fields(env: &StatementEnv<'_>, view: &TableId) -> Result<Vec<Field>, Error> {
     let query = format!(
         "SELECT * FROM {}",
         quote::qualified(view.namespace.as_str(), &view.name)
     );
     let query = kalam_sql::parse_query(&query)?;
-    let context = env.context();
-    let planned = env
-        .state
-        .runner
-        .describe(env.caller, &query, &context)
-        .await?;
-    Ok(planned.fields)
+    read::describe(env, &query, Planning::Complete).await
 }

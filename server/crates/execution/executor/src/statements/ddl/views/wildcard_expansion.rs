@@ -36,13 +36,11 @@ pub(super) async fn expand_wildcards(
                 projection.push(item);
                 continue;
             }
-            let planned = env
-                .state
-                .runner
-                .describe(env.caller, &alone, context)
+            let runner = &env.state.runner;
+            let columns = runner
+                .qualified_columns(env.caller, &alone, context)
                 .await?;
-            let written = planned
-                .columns
+            let written = columns
                 .into_iter()
                 .map(|column| select_item(column, options));
             projection.extend(written);
