@@ -119,10 +119,12 @@ pub const fn is_time_span(data_type: &ArrowType) -> bool {
 }
 
 /// The key of the field metadata that marks each hidden type in the input of a query.
-const HIDDEN_METADATA: [(HiddenType, &str); 3] = [
+const HIDDEN_METADATA: [(HiddenType, &str); 5] = [
     (HiddenType::Json, "kalam:json"),
     (HiddenType::Instant, "kalam:instant"),
     (HiddenType::Numeric, UNCONSTRAINED_METADATA),
+    (HiddenType::Uuid, "kalam:uuid"),
+    (HiddenType::Char, "kalam:char"),
 ];
 
 /// Records a hidden type in the metadata of a field.

@@ -38,7 +38,6 @@ pub use limits::yield_after_batch::yield_after_batch;
 pub use limits::{BATCH_ROWS, cancellation, memory, spilling};
 pub use optimizer_rules::{optimizer_rules, physical_optimizer_rules};
 pub use semantics::cast_types::CastTypePlanner;
-pub use semantics::char_padding::trim_char_constants;
 pub use semantics::checked_arithmetic::CheckedArithmetic;
 pub use semantics::enum_order::order_enums;
 pub use semantics::function_names::function_names;
@@ -61,6 +60,7 @@ pub use semantics::syntax::{RelationLookup, SeqColumn, parameter_count, rewrite_
 pub use semantics::table_functions::table_function;
 pub use semantics::type_resolution::json_values::sorts_json;
 pub use semantics::type_resolution::resolve_types;
+pub use semantics::untyped_casts::without_untyped_cast;
 pub use semantics::uuid_embedding_literals::{CHOICE_FUNCTIONS, normalize_literals};
 pub use workarounds::align_recursive_cte_metadata::align_recursive_cte_metadata;
 pub use workarounds::except_intersect_all::number_duplicates;

@@ -7,7 +7,6 @@
 
 mod canonical_floats;
 pub(crate) mod cast_types;
-pub(crate) mod char_padding;
 pub(crate) mod checked_arithmetic;
 mod declared_arrays;
 pub(crate) mod enum_order;
@@ -27,5 +26,6 @@ pub(crate) mod table_functions;
 mod text_casts;
 pub(crate) mod tsvector;
 pub(crate) mod type_resolution;
+pub(crate) mod untyped_casts;
 pub(crate) mod uuid_embedding_literals;
 mod uuid_json_casts;

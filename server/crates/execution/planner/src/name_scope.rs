@@ -38,7 +38,7 @@ use kalam_planner_rules::{
     check_plan, check_syntax, enum_cast, flatten_lateral_unnests, inherit_subquery_order, memory,
     normalize_literals, number_duplicates, order_enums, overload_for_tsvector,
     remove_repeated_sort_keys, resolve_types, rewrite_enum_casts, rewrite_names, rewrite_operators,
-    table_function, trim_char_constants, with_distinct_casts,
+    table_function, with_distinct_casts,
 };
 use kalam_query_runtime::Error;
 use kalam_query_runtime::PlanningTask;
@@ -179,7 +179,6 @@ impl<'a> NameScope<'a> {
                     Ok(plan)
                 }
             })
-            .and_then(trim_char_constants)
             .and_then(overload_for_tsvector)
             .and_then(|plan| {
                 let (plan, hidden) = resolve_types(plan, consumer)?;

@@ -78,16 +78,20 @@ pub enum HiddenType {
     Instant,
     /// A NUMERIC without a precision, whose scale is not a part of its value.
     Numeric,
+    /// TEXT that holds a UUID, such as `coalesce(owner, author)`.
+    Uuid,
+    /// TEXT that comes from a CHAR(n), and is compared without trailing spaces.
+    Char,
 }
 
 impl HiddenType {
-    /// Returns the type that has the meaning of these values, whose type is `shown`.
+    /// Returns the type of a table's column for these values, whose type is `shown`.
     #[must_use]
     pub const fn data_type(self, shown: DataType) -> DataType {
         match self {
             Self::Json => DataType::Json,
             Self::Instant => DataType::DateTime,
-            Self::Numeric => shown,
+            Self::Numeric | Self::Uuid | Self::Char => shown,
         }
     }
 }

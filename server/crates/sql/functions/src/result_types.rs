@@ -1,11 +1,17 @@
 //! Computes result types and common types by DataFusion's rules.
 //!
-//! DataFusion represents JSON and UUID as text, so they are treated as text here whenever two types are combined.
+//! DataFusion represents JSON and UUID as text, so they are treated as text here whenever two types are combined. An
+//! [`Origin`] records the type that PostgreSQL has instead. String literals and parameters are *untyped*: they take the type
+//! of the other operands.
 
+use std::borrow::Cow;
+
+use kalam_link_core::cell::{UuidText, parse_uuid};
 use kalam_link_core::{DataType, Value};
 use kalam_model::{ColumnDef, DeclaredType};
 
-use crate::decimal_arithmetic::{Arithmetic, PrecisionScale};
+use crate::coerce::check_json;
+use crate::decimal_arithmetic::{Arithmetic, DECIMAL_SCALE_DEFAULT, PrecisionScale};
 
 /// The static type of an expression node.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -72,6 +78,100 @@ impl Ty {
             Self::Array(_) | Self::Interval => false,
         }
     }
+}
+
+/// The source of a value, which shows the type that it has in PostgreSQL. A number or a timestamp that is computed from
+/// several others has the greatest of their origins. The origins below `Plain` pass only to an expression that returns
+/// one of its operands.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Origin {
+    /// A list of strings that hold JSON, such as `array_agg(settings)`.
+    JsonList,
+    /// A string that holds JSON. Its type may be TEXT, as for `coalesce(tags, '[]')`.
+    Json,
+    /// A UUID. Its type may be TEXT, as for `coalesce(owner, author)`.
+    Uuid,
+    /// A CHAR(n), which has no trailing spaces.
+    Char,
+    /// An ordinary integer, a value that is not a number, or a float that is computed from exact numbers, such as an
+    /// average. PostgreSQL uses a decimal for such a float, so ties are rounded away from zero.
+    Plain,
+    /// An integer that is a BIGINT in PostgreSQL too, so that its sum is a decimal there. A small literal is `Plain`.
+    BigInt,
+    /// An integer from `extract` or `round`, or a sum of BIGINTs. PostgreSQL uses a decimal here, so a division keeps its
+    /// fraction.
+    Extracted,
+    /// In a plan, a decimal that is computed only from literals and integers. Clients and inexact functions receive it as
+    /// a DOUBLE. In a row expression, such a decimal is `Plain`.
+    Literal,
+    /// A decimal or float from a column or a cast, a DOUBLE constant, or a literal with too many digits for a DOUBLE.
+    #[default]
+    Declared,
+    /// A NUMERIC without a precision, or a decimal that is computed from one. Its scale is not a part of its value.
+    Unconstrained,
+    /// A TIMESTAMP that denotes an instant, as NOW() does, or a list of them.
+    Instant,
+}
+
+impl Origin {
+    /// Returns the origin of a value of this type, whose operands have the origin `self`.
+    pub const fn for_type(self, data_type: DataType) -> Self {
+        match (self, data_type) {
+            (Self::Instant, DataType::Timestamp) => self,
+            (_, DataType::Text) if self.is_string() => self,
+            (Self::Unconstrained, DataType::Decimal { scale, .. })
+                if scale >= DECIMAL_SCALE_DEFAULT =>
+            {
+                self
+            }
+            (Self::Unconstrained, _) => Self::Declared.for_type(data_type),
+            (Self::Extracted, _) if is_integer(data_type) => self,
+            (Self::BigInt | Self::Declared, DataType::BigInt) => Self::BigInt,
+            (Self::Declared, _) if is_numeric(data_type) && !is_integer(data_type) => self,
+            (_, DataType::Embedding(_)) => Self::Declared,
+            _ => Self::Plain,
+        }
+    }
+
+    /// Returns whether the origin stands for a type that is represented as a string.
+    pub const fn is_string(self) -> bool {
+        matches!(self, Self::Json | Self::Uuid | Self::Char)
+    }
+
+    /// Returns the origin of a choice between two values.
+    #[must_use]
+    pub fn common(self, other: Self) -> Self {
+        match self == other {
+            true => self,
+            false => self.max(other).max(Self::Plain),
+        }
+    }
+
+    /// Returns an untyped string in the form that the strings of this origin have, or `None` if it is not one of them.
+    pub fn read_untyped(self, text: &str) -> Option<Cow<'_, str>> {
+        match self {
+            Self::Json => check_json(text).ok().map(|()| text.into()),
+            Self::Uuid => parse_uuid(text).map(|uuid| UuidText(&uuid).to_string().into()),
+            Self::Char => Some(text.trim_end_matches(' ').into()),
+            _ => None,
+        }
+    }
+}
+
+/// Returns whether the untyped strings of a choice, such as CASE or a column of a UNION, are cast to this type of another
+/// operand. Numbers are missing, because CASE and UNION convert them to strings instead.
+pub const fn is_type_of_untyped(data_type: DataType) -> bool {
+    is_point_in_time(data_type)
+        || matches!(
+            data_type,
+            DataType::Boolean | DataType::Date | DataType::Time | DataType::Bytes
+        )
+}
+
+/// Returns whether a choice between these types rounds its decimals to FLOAT, which is their common type in PostgreSQL.
+/// The result is still a DOUBLE.
+pub fn rounds_decimals_to_float(mut types: impl Iterator<Item = DataType> + Clone) -> bool {
+    types.clone().any(|own| own == DataType::Float) && types.all(|own| own != DataType::Double)
 }
 
 pub const fn is_text(data_type: DataType) -> bool {

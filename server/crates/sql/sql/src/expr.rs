@@ -25,7 +25,6 @@ pub(crate) mod arrays;
 pub(crate) mod bind_parameters;
 mod calls;
 mod casts;
-mod char_padding;
 mod choices;
 pub(crate) mod columns;
 pub(crate) mod compile;
@@ -44,6 +43,7 @@ pub(crate) mod shared_call;
 pub(crate) mod sql_type;
 mod text_forms;
 mod tsvector;
+mod untyped_operands;
 mod vector_operators;
 
 pub(crate) use compile::numeric_literal;
@@ -186,13 +186,14 @@ pub fn compile(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> 
 
 /// Works like [`compile`] for a value that other expressions read, so an interval stays one.
 pub fn compile_operand(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
-    compile::compile_root(
-        ast,
-        scope,
-        ExpressionRules::Revised,
-        Compatibility::None,
-        &[],
-    )
+    let rules = ExpressionRules::Revised;
+    let mut expr = compile::compile_root(ast, scope, rules, Compatibility::None, &[])?;
+    if let (Ty::Unknown, ColumnScope::Resolved(operands)) = (expr.root.ty, scope)
+        && let Some(expected) = choices::expected_type(ast, operands)
+    {
+        (expr.root.ty, expr.sql_type) = (expected.ty(), expected);
+    }
+    Ok(expr)
 }
 
 /// Compiles an expression that the catalog stores. It keeps the meaning that it has on older nodes, and cannot use a form

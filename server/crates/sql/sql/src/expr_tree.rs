@@ -3,7 +3,7 @@
 
 pub use kalam_functions::cast::OnFailure;
 pub use kalam_functions::decimal_arithmetic::Arithmetic;
-pub use kalam_functions::result_types::Ty;
+pub use kalam_functions::result_types::{Ty, is_type_of_untyped, rounds_decimals_to_float};
 
 pub use crate::column_restrictions::{RestrictionExtractor, equal_to_one_of};
 

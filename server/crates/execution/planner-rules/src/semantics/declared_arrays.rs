@@ -2,6 +2,7 @@
 //!
 //! Lists without a declared type, such as the result of `array_agg`, keep DataFusion's functions. DataFusion shows only
 //! operators and subscripts to an expression planner, so the other expressions are first wrapped in a marker operator.
+//! A marked choice between other values goes to [`cast_untyped`].
 
 use std::collections::HashMap;
 use std::mem::take;
@@ -19,11 +20,14 @@ use kalam_model::{ColumnType, DataType, DeclaredType};
 use kalam_segment::arrow_types::{DECLARED_METADATA, arrow_type, typed_field};
 use kalam_sql::array_operation::ArrayOperation as Op;
 use kalam_sql::ast::{self, BinaryOperator};
-use kalam_sql::{cast_type, element_type, walk};
+use kalam_sql::expr_tree::simple_call;
+use kalam_sql::functions::syntax::string_literal;
+use kalam_sql::{cast_type, element_type, parameter_index, walk};
 
 use super::functions::array_call::ArrayCall;
 use super::functions::scalar_function::sql_error;
 use super::syntax::expression_builders::{binary, take as take_expr};
+use super::untyped_casts::cast_untyped;
 use crate::common::identifiers::unqualified_name;
 use crate::common::preserve_column_names::rewrite_expressions;
 
@@ -32,6 +36,9 @@ const MARKER: &str = "may use arrays";
 
 /// The functions that convert any argument to its text.
 const FORMATTERS: [&str; 3] = ["concat", "concat_ws", "format"];
+
+/// The functions other than `coalesce` whose untyped arguments take the type of the other arguments.
+const CHOICES: [&str; 3] = ["nullif", "greatest", "least"];
 
 /// Wraps the expressions that [`DeclaredArrays`] must see. ANY must already have been rewritten to ALL.
 pub(super) fn mark_array_expressions(query: &mut ast::Query) {
@@ -49,6 +56,7 @@ pub(super) fn mark_array_expressions(query: &mut ast::Query) {
             }
             E::Function(call) => unqualified_name(&call.name).is_some_and(|name| {
                 name == "coalesce"
+                    || (CHOICES.contains(&&*name) && has_untyped_argument(call))
                     || FORMATTERS.contains(&&*name)
                     || (1..=3).any(|count| Op::of_function(&name, count).is_some())
             }),
@@ -74,7 +82,15 @@ pub(super) fn mark_array_expressions(query: &mut ast::Query) {
     }
 }
 
-fn mark(expr: &mut ast::Expr, comparison: String) {
+fn has_untyped_argument(call: &ast::Function) -> bool {
+    let is_untyped = |argument: &&ast::Expr| {
+        string_literal(argument).is_some() || parameter_index(argument).is_some()
+    };
+    simple_call(call).is_some_and(|(_, arguments)| arguments.iter().any(is_untyped))
+}
+
+/// Wraps one expression. An IN list stands for a comparison with an array of TEXT.
+pub(super) fn mark(expr: &mut ast::Expr, comparison: String) {
     let comparison = ast::Expr::value(ast::Value::SingleQuotedString(comparison));
     *expr = binary(
         take_expr(expr),
@@ -209,6 +225,15 @@ fn marked(expr: &mut Expr, comparison: &str, schema: &DFSchema) -> Result<Option
             return Ok(is_lost.then(|| ArrayCall::call(Op::Cast, &element, vec![take(expr)])));
         }
         Expr::BinaryExpr(test) => return compared(&mut test.left, &mut test.right, schema),
+        // The type makes a comparison with citext respect case.
+        Expr::InList(test) => {
+            for item in &mut test.list {
+                if let Expr::Literal(_, metadata) = item {
+                    *metadata = Some((&typed_field("", DataType::Text, true)).into());
+                }
+            }
+            return Ok(None);
+        }
         Expr::ScalarFunction(function) if FORMATTERS.contains(&function.name()) => {
             for argument in &mut function.args {
                 if let Some(text) = call(Some(Op::ToText), vec![&mut *argument], schema)? {
@@ -226,6 +251,9 @@ fn marked(expr: &mut Expr, comparison: &str, schema: &DFSchema) -> Result<Option
             }
             if let operation @ Some(_) = Op::of_function(function.name(), function.args.len()) {
                 return call(operation, function.args.iter_mut().collect(), schema);
+            }
+            if CHOICES.contains(&function.name()) {
+                return cast_untyped(function.args.iter_mut().collect(), schema).map(|()| None);
             }
             let is_choice = function.name() == "coalesce";
             function.args.iter_mut().filter(|_| is_choice).collect()
@@ -248,6 +276,9 @@ fn marked(expr: &mut Expr, comparison: &str, schema: &DFSchema) -> Result<Option
         }
         _ => return Ok(None),
     };
+    if choices.iter().all(|own| element_of(own, schema).is_none()) {
+        return cast_untyped(choices, schema).map(|()| None);
+    }
     Ok(unify(choices, schema).map(|element| ArrayCall::call(Op::Cast, &element, vec![take(expr)])))
 }
 
@@ -423,7 +454,7 @@ pub(super) fn element_of(expr: &Expr, schema: &DFSchema) -> Option<ColumnType> {
     }
 }
 
-fn element_in(field: &Field) -> Option<ColumnType> {
+pub(super) fn element_in(field: &Field) -> Option<ColumnType> {
     let is_flat =
         matches!(field.data_type(), ArrowType::List(item) if !item.data_type().is_nested());
     if !is_flat || !field.metadata().contains_key(DECLARED_METADATA) {

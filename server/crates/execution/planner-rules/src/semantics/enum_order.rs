@@ -155,6 +155,9 @@ impl Scope {
                     .iter()
                     .map(|at| inputs[0].1[*at].clone()),
             ),
+            LogicalPlan::Join(join) if citext::is_set_operation(join) => {
+                self.set_operation_types(join)
+            }
             LogicalPlan::Join(join)
                 if matches!(join.join_type, JoinType::RightSemi | JoinType::RightAnti) =>
             {

@@ -15,6 +15,7 @@ mod function_calls;
 pub(crate) mod json_values;
 mod operand;
 mod union_and_values;
+mod untyped_operands;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Distinct, Expr, Join, LogicalPlan};
 use kalam_arrow_results::{ResultConsumer, hidden_type};
 use kalam_model::HiddenType;
+use kalam_sql::expr_tree::Origin;
 
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::limits::cancellation;
@@ -33,13 +35,15 @@ use crate::semantics::declared_arrays::type_unnested_elements;
 use crate::semantics::sort_keys::{correct_sort_keys, use_length};
 use common_types::{CoercionContext, unify};
 use expressions::{ExprScope, is_condition};
-use operand::{Operand, Origin};
+use operand::Operand;
 
 /// The origin that each hidden type stands for.
-const HIDDEN_TYPES: [(HiddenType, Origin); 3] = [
+const HIDDEN_TYPES: [(HiddenType, Origin); 5] = [
     (HiddenType::Json, Origin::Json),
     (HiddenType::Instant, Origin::Instant),
     (HiddenType::Numeric, Origin::Unconstrained),
+    (HiddenType::Uuid, Origin::Uuid),
+    (HiddenType::Char, Origin::Char),
 ];
 
 /// Resolves the types of all expressions in `plan`. Also returns the hidden type of each result column.

@@ -7,6 +7,7 @@ use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Expr, ExprSchemable};
 use kalam_arrow_results::declared_type;
 use kalam_model::{DataType, ErrorCode};
+use kalam_planner_rules::without_untyped_cast;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::output::arrow_conversion::kalam_type;
 use kalam_sql::{ParameterType, ast, text_search_call};
@@ -82,6 +83,7 @@ fn collect(expr: &Expr, schema: &DFSchema, found: &mut Vec<(String, ParameterTyp
             .collect(),
         _ => return,
     };
+    let operands = Vec::from_iter(operands.into_iter().map(without_untyped_cast));
     if !operands
         .iter()
         .any(|operand| matches!(operand, Expr::Placeholder(_)))

@@ -122,7 +122,7 @@ impl Compiler<'_> {
             _ if function.common_type().is_some() => Purpose::Choice,
             _ => Purpose::ExactResult,
         };
-        let (mut arguments, holds_json) = self.operands_noting_json(arguments, purpose)?;
+        let (mut arguments, origins) = self.operands_with_origins(arguments, purpose)?;
         match function {
             Function::Concat => self.keep_boolean_words(&mut arguments, ast)?,
             Function::NullIf => self.widen_floats("nullif", &mut arguments, ast)?,
@@ -143,7 +143,7 @@ impl Compiler<'_> {
         }
         let types: Vec<Ty> = arguments.iter().map(|argument| argument.ty).collect();
         let (arguments, ty) = match (function.common_type(), function.result_type(&types)) {
-            (Some(common), _) => self.unify_choices(arguments, &holds_json, common, ast)?,
+            (Some(common), _) => self.unify_choices(arguments, &origins, common, ast)?,
             (None, Some(ty)) => (arguments, ty),
             (None, None) if function == Function::Concat => {
                 return self.shared(named("concat"), arguments, ast);
@@ -153,7 +153,7 @@ impl Compiler<'_> {
             }
             (None, None) => return Err(needs_planner(ast)),
         };
-        if holds_json.contains(&true)
+        if origins.contains(&Some(Origin::Json))
             && let ast::Expr::Function(call) = ast
             && let Some(choice) =
                 simple_call(call).and_then(|(name, _)| functions::json_choice(&name))

@@ -9,8 +9,10 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::topic::ExpressionRules;
 use sqlparser::ast::{self, UnaryOperator};
 
+use super::enums::with_text_operand;
+use super::json_operands::is_choice;
 use super::literal::{self, Sign};
-use super::origin::Origin;
+use super::origin::{Origin, result_origin};
 use super::sql_type::SqlType;
 use super::{ColumnScope, Expr, Node, OnFailure, ResolvedOperand, Ty, TypedNode, Usage};
 use crate::error::Error;
@@ -38,7 +40,7 @@ pub(super) fn compile_root(
         uses: Usage::default(),
         depth: 0,
         origin: Origin::Plain,
-        last_choice_is_json: false,
+        last_choice: Origin::Plain,
         times_without_seconds: 0,
     };
     let (root, exact) = match numeric_literal(ast) {
@@ -50,7 +52,7 @@ pub(super) fn compile_root(
                 (None, None) => return Err(needs_planner(ast)),
             };
             let number = compiler.number(value);
-            compiler.origin = Origin::Plain.of_result(&number, ast);
+            compiler.origin = result_origin(Origin::Plain, &number, ast);
             (number, exact)
         }
         None => (compiler.root(ast)?, None),
@@ -116,8 +118,8 @@ pub(super) struct Compiler<'a> {
     depth: usize,
     /// The greatest origin among the operands that were compiled so far for the current node.
     pub(super) origin: Origin,
-    /// Whether the CASE or COALESCE that was compiled last returns JSON.
-    pub(super) last_choice_is_json: bool,
+    /// The kind of strings that the CASE or COALESCE that was compiled last returns.
+    pub(super) last_choice: Origin,
     /// The number of string literals such as `2026-01-31 18:30`.
     times_without_seconds: usize,
 }
@@ -155,6 +157,10 @@ impl<'a> Compiler<'a> {
             }
             Ty::Known(DataType::Text) if self.holds_json(root, ast) => SqlType::JsonText,
             Ty::Known(DataType::Text) if self.is_tsvector(ast) => SqlType::Tsvector,
+            Ty::Known(DataType::Text) if is_choice(ast) => match self.last_choice {
+                Origin::Char => SqlType::Char,
+                origin => SqlType::Stored(DataType::Text, origin),
+            },
             Ty::Known(decimal @ DataType::Decimal { .. }) => match self.uses.declared_decimals {
                 0 => SqlType::Stored(decimal, Origin::Plain),
                 _ => SqlType::Stored(decimal, self.origin.max(Origin::Declared)),
@@ -227,7 +233,7 @@ impl<'a> Compiler<'a> {
             Some(operand) => operand.sql_type.origin(),
             None if matches!(ast, ast::Expr::Nested(_)) => self.origin,
             None if self.is_unconstrained(&compiled, ast) => Origin::Unconstrained,
-            None => self.origin.of_result(&compiled, ast),
+            None => result_origin(self.origin, &compiled, ast),
         };
         self.origin = origin.max(earlier_origin);
         let is_literal = resolved.is_some_and(|operand| operand.sql_type.is_literal_decimal());
@@ -261,7 +267,10 @@ impl<'a> Compiler<'a> {
         if let E::AnyOp { left, .. } | E::AllOp { left, .. } = ast
             && self.is_citext(left)
         {
-            return self.keyword_condition(ast);
+            return match with_text_operand(ast).filter(|_| !self.is_stored()) {
+                Some(comparison) => self.keyword_condition(&comparison),
+                None => self.keyword_condition(ast),
+            };
         }
         if let Some(compiled) = self.array_expr(ast) {
             return compiled;

@@ -5,6 +5,7 @@ use sqlparser::ast::{self, BinaryOperator};
 
 use super::compile::{Compiler, constant, fold, needs_planner, require};
 use super::operand_types::{Purpose, comparable_pair, unify_compared};
+use super::untyped_operands::type_compared;
 use super::{CaseSensitivity, Comparison, Node, Ty, TypedNode, literal};
 use crate::error::Error;
 use crate::functions::named;
@@ -151,10 +152,11 @@ impl Compiler<'_> {
     ) -> Result<Box<[TypedNode; 2]>, Error> {
         let declared_before = self.uses.declared_decimals;
         let first = self.operand(left)?;
-        let first_holds_json = self.holds_json(&first, left);
+        let first_origin = self.string_origin(&first, left);
         let mut operands = [first, self.operand(right)?];
-        let holds_json = [first_holds_json, self.holds_json(&operands[1], right)];
-        self.compare_json_by_value(&mut operands, &holds_json, &[left, right])?;
+        let origins = [first_origin, self.string_origin(&operands[1], right)];
+        type_compared(&mut operands, &origins, ast)?;
+        self.compare_json_by_value(&mut operands, &origins, &[left, right])?;
         if operands.iter().any(TypedNode::is_interval) {
             let [left, right] = operands;
             return Ok(Box::new([

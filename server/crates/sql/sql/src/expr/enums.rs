@@ -15,7 +15,7 @@ use crate::enum_names::{inline_type, qualify, stored_type, written_name};
 use crate::error::Error;
 use crate::functions::Function;
 use crate::functions::enums::{ENUM_POSITION, TO_ENUM, find_label};
-use crate::functions::syntax::without_parentheses;
+use crate::functions::syntax::{array_comparison_as_list, is_list_of_strings, without_parentheses};
 use crate::scalar_functions;
 use crate::scalar_functions::simple_call;
 use crate::type_names::element_type;
@@ -30,6 +30,21 @@ pub(super) fn enum_position(
         return Ok(fold_case(value));
     }
     call(&ENUM_POSITION, value, of, ast)
+}
+
+/// Casts the operand of a comparison with an array of TEXT to that type, so that citext respects case.
+pub(super) fn with_text_operand(ast: &ast::Expr) -> Option<ast::Expr> {
+    let mut list = array_comparison_as_list(ast).filter(is_list_of_strings)?;
+    if let ast::Expr::InList { expr, .. } = &mut list {
+        **expr = ast::Expr::Cast {
+            kind: ast::CastKind::Cast,
+            expr: expr.clone(),
+            data_type: ast::DataType::Text,
+            array: false,
+            format: None,
+        };
+    }
+    Some(list)
 }
 
 fn fold_case(value: TypedNode) -> TypedNode {

@@ -7,6 +7,7 @@ use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to};
 use super::operand_types::to_comparable;
+use super::origin::Origin;
 use super::shared_call::SharedCall;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
@@ -21,7 +22,7 @@ impl Compiler<'_> {
         let extends_json = operand.ty == Ty::Unknown && matches!(operand.node, Node::Concat(_));
         operand.ty.known() == Some(DataType::Json)
             || extends_json
-            || (self.last_choice_is_json && is_choice(ast))
+            || (self.last_choice == Origin::Json && is_choice(ast))
     }
 
     /// Compiles an operand whose meaning depends on whether it is JSON.
@@ -35,7 +36,7 @@ impl Compiler<'_> {
                     ..
                 }
         );
-        if self.last_choice_is_json
+        if self.last_choice == Origin::Json
             && is_choice(ast)
             && (is_original_choice || self.use_revised_rules())
         {
@@ -48,10 +49,10 @@ impl Compiler<'_> {
     pub(super) fn compare_json_by_value(
         &mut self,
         operands: &mut [TypedNode],
-        holds_json: &[bool],
+        origins: &[Option<Origin>],
         written: &[&ast::Expr],
     ) -> Result<(), Error> {
-        if let Some(first) = holds_json.iter().position(|is_json| *is_json)
+        if let Some(first) = origins.iter().position(|own| *own == Some(Origin::Json))
             && operands.iter().all(|operand| operand.ty.may_be_text())
             && self.use_revised_rules()
         {
@@ -66,7 +67,8 @@ impl Compiler<'_> {
     }
 }
 
-fn is_choice(ast: &ast::Expr) -> bool {
+/// Returns whether an expression returns one of its operands.
+pub(super) fn is_choice(ast: &ast::Expr) -> bool {
     match ast {
         ast::Expr::Nested(inner) => is_choice(inner),
         ast::Expr::Function(function) => simple_call(function).is_some_and(|(name, _)| {

@@ -9,6 +9,8 @@ use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal, require};
 use super::literal::{self, DecimalRecovery};
+use super::origin::Origin;
+use super::untyped_operands::type_compared;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::functions::Compatibility;
@@ -38,24 +40,24 @@ impl Compiler<'_> {
         written: &[&ast::Expr],
         purpose: Purpose,
     ) -> Result<Vec<TypedNode>, Error> {
-        Ok(self.operands_noting_json(written, purpose)?.0)
+        Ok(self.operands_with_origins(written, purpose)?.0)
     }
 
-    /// Works like [`operands`](Self::operands), and also returns for each operand whether it holds JSON.
-    pub(super) fn operands_noting_json(
+    /// Works like [`operands`](Self::operands), and also returns the [origin](Self::string_origin) of each.
+    pub(super) fn operands_with_origins(
         &mut self,
         written: &[&ast::Expr],
         purpose: Purpose,
-    ) -> Result<(Vec<TypedNode>, Vec<bool>), Error> {
+    ) -> Result<(Vec<TypedNode>, Vec<Option<Origin>>), Error> {
         let declared_before = self.uses.declared_decimals;
-        let (mut operands, mut holds_json) = (Vec::with_capacity(written.len()), Vec::new());
+        let (mut operands, mut origins) = (Vec::with_capacity(written.len()), Vec::new());
         for ast in written {
             let operand = match purpose {
                 Purpose::Comparison | Purpose::Choice => self.operand(ast)?,
                 Purpose::Text => self.printed(ast)?,
                 Purpose::ExactResult | Purpose::Division => self.expr(ast)?,
             };
-            holds_json.push(self.holds_json(&operand, ast));
+            origins.push(self.string_origin(&operand, ast));
             operands.push(operand);
         }
         if operands.iter().any(TypedNode::is_interval) {
@@ -68,16 +70,17 @@ impl Compiler<'_> {
             let converted = operands
                 .into_iter()
                 .map(|operand| self.shared(convert, vec![operand], written[0]));
-            return Ok((converted.collect::<Result<_, _>>()?, holds_json));
+            return Ok((converted.collect::<Result<_, _>>()?, origins));
         }
         if purpose == Purpose::Choice {
             self.dates_to_timestamps(&mut operands, written)?;
         }
         self.align_constants(&mut operands, written, purpose, declared_before)?;
         if purpose == Purpose::Comparison {
-            self.compare_json_by_value(&mut operands, &holds_json, written)?;
+            type_compared(&mut operands, &origins, written[0])?;
+            self.compare_json_by_value(&mut operands, &origins, written)?;
         }
-        Ok((operands, holds_json))
+        Ok((operands, origins))
     }
 
     /// Gives a bare NULL the type that PostgreSQL assumes for it. A policy or a topic source cannot have such a NULL, because older
@@ -129,7 +132,6 @@ impl Compiler<'_> {
         if purpose == Purpose::Comparison {
             self.read_compared_strings(operands, written)?;
             self.check_labels(operands, written)?;
-            self.trim_char_constants(operands, written)?;
         }
         if !operands
             .iter()

@@ -227,6 +227,13 @@ pub fn array_comparison_as_list(expr: &Expr) -> Option<Expr> {
     })
 }
 
+/// Returns whether a result of [`array_comparison_as_list`] has only string literals. In PostgreSQL, their array has the type
+/// `text[]`, whereas the items of IN take the type of its operand.
+#[must_use]
+pub fn is_list_of_strings(comparison: &Expr) -> bool {
+    matches!(comparison, Expr::InList { list, .. } if list.iter().all(|item| string_literal(item).is_some()))
+}
+
 /// Returns the elements of `ARRAY[…]`. A cast of the array, which `pg_dump` writes, is applied to each element.
 fn array_elements(array: &Expr) -> Option<Vec<Expr>> {
     match array {

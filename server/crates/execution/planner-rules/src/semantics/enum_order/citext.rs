@@ -3,15 +3,16 @@
 use std::mem::take;
 use std::sync::Arc;
 
-use datafusion::common::{Column, Result};
+use datafusion::common::tree_node::{Transformed, TreeNode as _};
+use datafusion::common::{Column, NullEquality, Result};
 use datafusion::functions_aggregate::first_last::first_value;
 use datafusion::logical_expr::{
-    Aggregate, Distinct, DistinctOn, Expr, LogicalPlan, Operator, Projection,
+    Aggregate, Distinct, DistinctOn, Expr, Join, LogicalPlan, Operator, Projection,
 };
 use kalam_sql::functions::enums::{compares_citext, is_caseless};
 
 use super::{Enum, Scope, project};
-use crate::semantics::char_padding::compared;
+use crate::common::plan_inspection::is_comparison;
 use crate::semantics::functions::array_call::ArrayCall;
 use crate::semantics::functions::scalar_function::sql_error;
 
@@ -126,6 +127,7 @@ impl Scope {
             {
                 self.group_by_lower(node)
             }
+            LogicalPlan::Join(join) if is_set_operation(&join) => self.fold_rows(join, types),
             LogicalPlan::Join(mut join) => {
                 let is_key = |side: usize, key: &Expr| {
                     let (schema, types) = &self.inputs[self.own + side];
@@ -144,6 +146,36 @@ impl Scope {
             }
             other => Ok(other),
         }
+    }
+
+    /// Returns the types of the columns of INTERSECT or EXCEPT. A literal takes the type citext, which itself yields to TEXT.
+    pub(super) fn set_operation_types(&self, join: &Join) -> Vec<Enum> {
+        let [left, right] = [self.own, self.own + 1].map(|side| &self.inputs[side].1);
+        let common = |(at, (left, right)): (usize, (&Enum, &Enum))| match (
+            is_citext(left),
+            is_citext(right),
+        ) {
+            (true, false) if !is_literal(&join.right, at) => None,
+            (false, true) if is_literal(&join.left, at) => right.clone(),
+            _ => left.clone(),
+        };
+        left.iter().zip(right).enumerate().map(common).collect()
+    }
+
+    /// Rewrites the keys of INTERSECT or EXCEPT, which are all of its columns.
+    fn fold_rows(&self, mut join: Join, types: &[Enum]) -> Result<LogicalPlan> {
+        let is_all = !matches!(*join.left, LogicalPlan::Distinct(_));
+        for (at, ((left, right), of)) in join.on.iter_mut().zip(types).enumerate() {
+            let has_citext = |side: usize| is_citext(&self.inputs[self.own + side].1[at]);
+            if is_citext(of) {
+                (*left, *right) = (lower(take(left)), lower(take(right)));
+            } else if has_citext(0) {
+                respect_case(Arc::make_mut(&mut join.left), left)?;
+            } else if has_citext(1) && is_all {
+                respect_case(Arc::make_mut(&mut join.right), right)?;
+            }
+        }
+        Ok(LogicalPlan::Join(join))
     }
 
     fn group_by_lower(&self, mut node: Aggregate) -> Result<LogicalPlan> {
@@ -176,7 +208,7 @@ impl Scope {
 
     /// Returns false for a value of the type TEXT, whose comparison with citext respects case in PostgreSQL.
     fn ignores_case(&self, value: &Expr) -> bool {
-        self.is_citext(value) || value.as_literal().is_some()
+        self.is_citext(value) || matches!(value, Expr::Literal(_, None))
     }
 
     fn lower_each(&self, values: &mut [Expr]) {
@@ -184,6 +216,61 @@ impl Scope {
             .iter_mut()
             .filter(|value| self.is_citext(value))
             .for_each(|value| *value = lower(take(value)));
+    }
+}
+
+/// Returns whether the join is an INTERSECT or an EXCEPT. A join that the user wrote never treats NULLs as equal.
+pub(super) fn is_set_operation(join: &Join) -> bool {
+    join.null_equality == NullEquality::NullEqualsNull
+}
+
+/// Returns whether a column of an operand of a set operation is a literal in its select list.
+fn is_literal(rows: &LogicalPlan, index: usize) -> bool {
+    let (expr, input) = match rows {
+        LogicalPlan::Projection(node) => (node.expr[index].clone().unalias(), &node.input),
+        LogicalPlan::Distinct(Distinct::On(node)) => (node.select_expr[index].clone(), &node.input),
+        LogicalPlan::Aggregate(_) | LogicalPlan::Unnest(_) => return false,
+        other => {
+            return matches!(other.inputs()[..], [input] if index < input.schema().fields().len() && is_literal(input, index));
+        }
+    };
+    match expr {
+        Expr::Column(column) => {
+            (input.schema().maybe_index_of_column(&column)).is_some_and(|at| is_literal(input, at))
+        }
+        other => matches!(other, Expr::Literal(_, None)),
+    }
+}
+
+/// Restores the case of `column` in the node that removes or numbers the duplicate rows of a set operation's operand.
+fn respect_case(rows: &mut LogicalPlan, column: &Expr) -> Result<()> {
+    if let LogicalPlan::Projection(numbered) = rows {
+        return respect_case(Arc::make_mut(&mut numbered.input), column);
+    }
+    let folded = lower(column.clone());
+    let restore = |part: Expr| {
+        Ok(match part == folded {
+            true => Transformed::yes(column.clone()),
+            false => Transformed::no(part),
+        })
+    };
+    *rows = take(rows)
+        .map_expressions(|key| key.transform_up(restore))?
+        .data;
+    Ok(())
+}
+
+/// Returns the operands that an expression compares with each other.
+fn compared(expr: &mut Expr) -> Vec<&mut Expr> {
+    match expr {
+        Expr::BinaryExpr(both) if is_comparison(both.op) => vec![&mut *both.left, &mut *both.right],
+        Expr::InList(test) => test.list.iter_mut().chain([&mut *test.expr]).collect(),
+        Expr::Between(test) => vec![&mut *test.expr, &mut *test.low, &mut *test.high],
+        Expr::Case(case) => {
+            let whens = case.when_then_expr.iter_mut().map(|(when, _)| &mut **when);
+            whens.chain(case.expr.as_deref_mut()).collect()
+        }
+        _ => Vec::new(),
     }
 }
 

@@ -8,9 +8,10 @@ use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::ColumnType;
 use kalam_sql::DecimalRecovery;
 use kalam_sql::decimal_arithmetic::PrecisionScale;
+use kalam_sql::expr_tree::rounds_decimals_to_float;
 
-use super::json_values;
 use super::operand::Operand;
+use super::{json_values, untyped_operands};
 use crate::common::scalar_values::decimal_scalar;
 use crate::semantics::functions::date_time::{INTERVAL, TIMESTAMP, ToInterval, time_type};
 use crate::semantics::functions::decimal_arithmetic::{decimal_type, digits_of};
@@ -32,8 +33,15 @@ pub(super) enum CoercionContext {
 
 /// Casts the operands to their common type.
 pub(super) fn unify(operands: &mut [Operand<'_>], context: CoercionContext) -> Result<()> {
-    if context == CoercionContext::Comparison {
-        json_values::compare_by_value(operands);
+    match context {
+        CoercionContext::Comparison => {
+            untyped_operands::type_compared(operands)?;
+            json_values::compare_by_value(operands);
+        }
+        CoercionContext::Choice | CoercionContext::Branches => {
+            untyped_operands::type_alternatives(operands)?;
+        }
+        CoercionContext::Arithmetic | CoercionContext::Division => {}
     }
     if any(operands, |own| *own == ArrowType::Binary) {
         strings_to_bytes(operands)?;
@@ -61,6 +69,24 @@ pub(super) fn unify(operands: &mut [Operand<'_>], context: CoercionContext) -> R
         }
     }
     Ok(())
+}
+
+/// Works like [`unify`] for operands of which one is returned without being compared in another type.
+pub(super) fn unify_alternatives(
+    operands: &mut [Operand<'_>],
+    context: CoercionContext,
+) -> Result<()> {
+    if rounds_decimals_to_float(operands.iter().map(|own| wire_type_of(own.data_type()))) {
+        for decimal in operands.iter_mut().filter(|own| own.is_decimal()) {
+            for step in [ArrowType::Float64, ArrowType::Float32, ArrowType::Float64] {
+                decimal.cast(&step);
+            }
+        }
+        if any(operands, |own| *own == ArrowType::Float64) {
+            cast_each(operands, ArrowType::is_numeric, &ArrowType::Float64);
+        }
+    }
+    unify(operands, context)
 }
 
 fn any(operands: &[Operand<'_>], matches: impl Fn(&ArrowType) -> bool) -> bool {
@@ -220,6 +246,8 @@ fn unify_times(operands: &mut [Operand<'_>], context: CoercionContext) {
                     &ColumnType::from(DataType::DateTime).column(""),
                 ) {
                     operand.replace(ScalarValue::TimestampMicrosecond(Some(micros), None));
+                    operand.cast(&target);
+                } else if context == CoercionContext::Choice {
                     operand.cast(&target);
                 }
             }

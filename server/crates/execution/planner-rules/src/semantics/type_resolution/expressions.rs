@@ -15,17 +15,19 @@ use kalam_arrow_results::wire_type_of;
 use kalam_link_core::{DataType, Value};
 use kalam_segment::arrow_types::arrow_type;
 use kalam_sql::decimal_arithmetic::{Arithmetic, fits_double};
+use kalam_sql::expr_tree::Origin;
 use kalam_sql::functions;
 use kalam_sql::functions::casts::ROUND_JSON;
 use kalam_sql::functions::is_fractional_in_postgres;
 
-use super::common_types::{CoercionContext, as_interval, unify};
-use super::operand::{Operand, Origin, TypeInfo, decimal_literal};
+use super::common_types::{CoercionContext, as_interval, unify, unify_alternatives};
+use super::operand::{Operand, TypeInfo, decimal_literal};
 use super::union_and_values::OutputColumns;
-use super::{Input, ResolvedPlan, function_calls, json_values};
+use super::{Input, ResolvedPlan, function_calls, json_values, untyped_operands};
 use crate::common::plan_inspection::is_comparison;
 use crate::limits::cancellation;
 use crate::semantics::cast_types::{INSTANT, UNCONSTRAINED_DECIMAL};
+use crate::semantics::declared_arrays::element_of;
 use crate::semantics::functions::aggregates::correct_in_groups;
 use crate::semantics::functions::array_call::ArrayCall;
 use crate::semantics::functions::decimal_arithmetic::{DecimalOperator, decimal_type, digits_of};
@@ -80,6 +82,9 @@ impl<'a> ExprScope<'a> {
         let mut typed = self.describe(&expr, &parts);
         if is_instant {
             typed = TypeInfo::new(typed.data_type, Origin::Instant);
+        }
+        if typed.data_type.is_list() {
+            typed.element = element_of(&expr, &self.schema);
         }
         Ok((expr, typed))
     }
@@ -247,6 +252,12 @@ impl<'a> ExprScope<'a> {
         {
             return TypeInfo::new(data_type, Origin::Json);
         }
+        if data_type.is_string()
+            && let Some(origin) =
+                untyped_operands::string_origin(expr, operand_origin, parts, &self.schema)
+        {
+            return TypeInfo::new(data_type, origin);
+        }
         if data_type.is_list() && json_values::is_json_list(expr, operand_origin, parts) {
             return TypeInfo::new(data_type, Origin::JsonList);
         }
@@ -284,6 +295,10 @@ impl<'a> ExprScope<'a> {
         let plan = LogicalPlan::clone(&subquery.subquery);
         let origins = vec![self.origin_of(subquery); plan.schema().fields().len()];
         let mut rows = OutputColumns::of(ResolvedPlan { plan, origins });
+        // The constants in a subquery have the type TEXT, whose trailing spaces count.
+        if value.typed.origin == Origin::Char {
+            value.typed.origin = Origin::Plain;
+        }
         unify(&mut [value, rows.operand(0)], CoercionContext::Comparison)?;
         subquery.subquery = Arc::new(rows.finish()?.plan);
         Ok(())
@@ -411,6 +426,6 @@ fn branches(case: &mut Case, parts: &mut [TypeInfo]) -> Result<Vec<TypeInfo>> {
     }
     results.extend(Operand::all(case.else_expr.as_deref_mut(), parts));
     unify(&mut compared, CoercionContext::Comparison)?;
-    unify(&mut results, CoercionContext::Branches)?;
+    unify_alternatives(&mut results, CoercionContext::Branches)?;
     Ok(results.iter().map(|result| result.typed.clone()).collect())
 }

@@ -15,12 +15,13 @@ use datafusion::logical_expr::{
 use kalam_arrow_results::{is_time_span, wire_type_of};
 use kalam_link_core::Decimal;
 use kalam_sql::decimal_arithmetic::{Arithmetic, PrecisionScale, with_exponent};
+use kalam_sql::expr_tree::Origin;
 use kalam_sql::functions::casts::{INTERVAL_TO_TEXT, NUMERIC_TO_TEXT};
 use kalam_sql::functions::to_char::FLOAT_TO_CHAR;
 use kalam_sql::functions::{self, INT_TO_HEX, INTERVAL_CHOICES, Kind, REGEXP_MATCH};
 
-use super::common_types::{CoercionContext, as_interval, cast_each, unify};
-use super::operand::{Operand, Origin, TypeInfo};
+use super::common_types::{CoercionContext, as_interval, cast_each, unify, unify_alternatives};
+use super::operand::{Operand, TypeInfo};
 use crate::common::scalar_values::decimal_scalar;
 use crate::semantics::functions::aggregates::{correct_for_intervals, correct_in_window};
 use crate::semantics::functions::date_time::{DateBin, DateTrunc, MicrosOfMinute, TIMESTAMP};
@@ -169,9 +170,10 @@ fn scalar_arguments(name: &str, args: &mut [Operand<'_>]) -> Result<()> {
         ("abs" | "round" | "to_char" | "arrow_cast" | "arrow_typeof", _) => {}
         ("concat" | "concat_ws", _) => prepare_for_concat(args),
         ("nvl2", [_, results @ ..]) => unify(results, CoercionContext::Choice)?,
-        ("nvl", both) if both.iter().any(|arg| arg.data_type().is_string()) => {}
+        ("nvl", [a, b]) if a.data_type().is_string() != b.data_type().is_string() => {}
+        ("nullif", _) => unify(args, CoercionContext::Choice)?,
         ("make_array", _) if is_declared => unify(args, CoercionContext::Choice)?,
-        _ if CHOICE_FUNCTIONS.contains(&name) => unify(args, CoercionContext::Choice)?,
+        _ if CHOICE_FUNCTIONS.contains(&name) => unify_alternatives(args, CoercionContext::Choice)?,
         ("regexp_like", [_, pattern, options @ ..]) => {
             translate_anchors(pattern);
             if !options
@@ -264,7 +266,7 @@ fn shift_arguments(mut args: Vec<Operand<'_>>) -> Result<()> {
     {
         value.cast(default.data_type());
     }
-    unify(
+    unify_alternatives(
         &mut Vec::from_iter(args.into_iter().step_by(2)),
         CoercionContext::Choice,
     )

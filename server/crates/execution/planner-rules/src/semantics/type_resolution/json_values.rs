@@ -12,10 +12,11 @@ use datafusion::logical_expr::utils::grouping_set_to_exprlist;
 use datafusion::logical_expr::{Aggregate, Distinct, Expr, LogicalPlan, Projection, ident};
 use kalam_arrow_results::wire_type;
 use kalam_link_core::DataType;
+use kalam_sql::expr_tree::Origin;
 use kalam_sql::functions::enums::ENUM_POSITION;
 use kalam_sql::functions::{JSON_ORDER_KEY, json_choice};
 
-use super::operand::{Operand, Origin, TypeInfo};
+use super::operand::{Operand, TypeInfo};
 use crate::semantics::enum_order::SELECTORS;
 use crate::semantics::functions::shared::{choices, holds_json, scalar_function};
 use crate::semantics::interval_comparison::length_of;
@@ -37,7 +38,7 @@ Ok(terms.iter().any(|term| is_order_key(&term.expr) || is_position(&term.expr)))
     found.expect("the visitor does not fail")
 }
 
-pub(super) fn is_order_key(expr: &Expr) -> bool {
+fn is_order_key(expr: &Expr) -> bool {
     matches!(expr, Expr::ScalarFunction(call) if call.name() == JSON_ORDER_KEY.name())
 }
 

@@ -3,38 +3,13 @@
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{Expr, cast, lit};
+use kalam_arrow_results::wire_type_of;
 use kalam_link_core::Decimal;
-use kalam_sql::decimal_arithmetic::{DECIMAL_SCALE_DEFAULT, to_double};
+use kalam_model::ColumnType;
+use kalam_sql::decimal_arithmetic::to_double;
+use kalam_sql::expr_tree::Origin;
 
 use crate::semantics::functions::decimal_arithmetic::decimal_of;
-
-/// The source of a number, which determines how it is rounded and returned. A value that is computed from several
-/// numbers has the greatest of their origins.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Origin {
-    /// A list of strings that hold JSON, such as `array_agg(settings)`.
-    JsonList,
-    /// A string that holds JSON. Its type may be TEXT, as for `coalesce(tags, '[]')`. Computed values do not inherit it.
-    Json,
-    /// An ordinary integer, a value that is not a number, or a float that is computed from exact numbers, such as an
-    /// average. PostgreSQL uses a decimal for such a float, so ties are rounded away from zero.
-    Plain,
-    /// An integer that is a BIGINT in PostgreSQL too. A small literal, which is a BIGINT only here, is `Plain`.
-    BigInt,
-    /// An integer from `extract` or `round`, or a sum of BIGINTs. PostgreSQL uses a decimal here, so a division keeps its
-    /// fraction.
-    Extracted,
-    /// A decimal that is computed only from literals and integers. Clients and inexact functions receive it as a
-    /// DOUBLE.
-    Literal,
-    /// A decimal or float from a column or a cast, a DOUBLE constant, or a literal with too many digits for a DOUBLE.
-    #[default]
-    Declared,
-    /// A NUMERIC without a precision, or a decimal that is computed from one. Its scale is not a part of its value.
-    Unconstrained,
-    /// A TIMESTAMP that denotes an instant, as NOW() does, or a list of them.
-    Instant,
-}
 
 /// The type and origin of an expression.
 #[derive(Clone, Debug)]
@@ -43,33 +18,28 @@ pub(super) struct TypeInfo {
     /// error later.
     pub data_type: ArrowType,
     pub origin: Origin,
+    /// The declared element type of an array.
+    pub element: Option<ColumnType>,
 }
 
 impl TypeInfo {
     /// Creates the type information of an expression whose operands have the origin `operand_origin`.
     pub fn new(data_type: ArrowType, operand_origin: Origin) -> Self {
+        let for_type = |origin: Origin| origin.for_type(wire_type_of(&data_type));
         let origin = match (&data_type, operand_origin) {
-            (ArrowType::Decimal128(..), Origin::Literal) => Origin::Literal,
-            (ArrowType::Decimal128(_, scale), Origin::Unconstrained)
-                if scale.unsigned_abs() >= DECIMAL_SCALE_DEFAULT =>
-            {
-                Origin::Unconstrained
-            }
-            (_, Origin::Unconstrained) => return Self::new(data_type, Origin::Declared),
-            (ArrowType::Decimal128(..), _) => Origin::Declared,
-            (own, Origin::Extracted) if own.is_integer() => Origin::Extracted,
-            (ArrowType::Int64 | ArrowType::UInt64, Origin::BigInt | Origin::Declared) => {
-                Origin::BigInt
-            }
-            (own, Origin::Declared) if own.is_floating() => Origin::Declared,
-            (own, Origin::Json) if own.is_string() => Origin::Json,
-            (ArrowType::List(_), Origin::JsonList) => Origin::JsonList,
-            (ArrowType::Timestamp(_, None) | ArrowType::List(_), Origin::Instant) => {
-                Origin::Instant
+            (ArrowType::Decimal128(..), Origin::Literal)
+            | (ArrowType::List(_), Origin::JsonList | Origin::Instant) => operand_origin,
+            (ArrowType::Decimal128(..), _) => for_type(operand_origin).max(Origin::Declared),
+            (own, _) if own.is_string() || own.is_primitive() && !operand_origin.is_string() => {
+                for_type(operand_origin)
             }
             _ => Origin::Plain,
         };
-        Self { data_type, origin }
+        Self {
+            data_type,
+            origin,
+            element: None,
+        }
     }
 }
 

@@ -11,13 +11,14 @@ use datafusion::datasource::{provider_as_source, source_as_provider};
 use datafusion::logical_expr::logical_plan::RecursiveQuery;
 use datafusion::logical_expr::type_coercion::binary::type_union_resolution;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Projection, Union, Values};
+use kalam_sql::expr_tree::Origin;
 
-use super::common_types::{CoercionContext, cast_each, unify};
+use super::common_types::{CoercionContext, cast_each, unify, unify_alternatives};
 use super::expressions::is_implicit_cast;
-use super::json_values::is_order_key;
-use super::operand::{Operand, Origin, TypeInfo};
+use super::operand::{Operand, TypeInfo};
 use super::{ResolvedPlan, TypeResolver};
 use crate::common::preserve_column_names::rewrite_expressions;
+use crate::semantics::declared_arrays::element_in;
 use crate::semantics::functions::decimal_to_float::without_decimals;
 
 /// The output columns of a plan, in a form in which their types can be changed.
@@ -44,7 +45,10 @@ impl OutputColumns {
         };
         let fields = plan.schema().fields().iter().zip(origins);
         let types = fields
-            .map(|(field, origin)| TypeInfo::new(field.data_type().clone(), origin))
+            .map(|(field, origin)| TypeInfo {
+                element: element_in(field),
+                ..TypeInfo::new(field.data_type().clone(), origin)
+            })
             .collect();
         Self { plan, exprs, types }
     }
@@ -60,27 +64,32 @@ impl OutputColumns {
         let Self { plan, exprs, types } = self;
         let origins = origins(&types);
         let schema = Arc::clone(plan.schema());
-        if schema
-            .fields()
-            .iter()
-            .zip(&types)
-            .all(|(field, typed)| *field.data_type() == typed.data_type)
-            && !exprs.iter().any(is_order_key)
-        {
+        // An unchanged expression keeps its alias, which may have metadata.
+        let unchanged = |at: usize, expr: &Expr| match &plan {
+            LogicalPlan::Projection(projection) => match &projection.expr[at] {
+                written @ Expr::Alias(alias) if *alias.expr == *expr => Some(written),
+                written => (written == expr).then_some(written),
+            },
+            _ => None,
+        };
+        let is_changed = |(at, expr): (usize, &Expr)| match plan {
+            LogicalPlan::Projection(_) => unchanged(at, expr).is_none(),
+            _ => !matches!(expr, Expr::Column(_)),
+        };
+        if !exprs.iter().enumerate().any(is_changed) {
             return Ok(ResolvedPlan { plan, origins });
         }
+        let named = exprs.into_iter().zip(schema.columns()).enumerate();
+        let named = Vec::from_iter(named.map(|(at, (expr, name))| match expr {
+            _ if let Some(written) = unchanged(at, &expr) => written.clone(),
+            Expr::Column(column) if column == name => Expr::Column(column),
+            other => other.alias_qualified(name.relation, name.name),
+        }));
         let input = match plan {
             LogicalPlan::Projection(projection) => projection.input,
             other => Arc::new(other),
         };
-        let named = exprs
-            .into_iter()
-            .zip(schema.columns())
-            .map(|(expr, name)| match expr {
-                Expr::Column(column) if column == name => Expr::Column(column),
-                other => other.alias_qualified(name.relation, name.name),
-            });
-        let plan = LogicalPlan::Projection(Projection::try_new(named.collect(), input)?);
+        let plan = LogicalPlan::Projection(Projection::try_new(named, input)?);
         Ok(ResolvedPlan { plan, origins })
     }
 }
@@ -107,7 +116,7 @@ impl TypeResolver {
         let mut types = Vec::new();
         for at in 0..schema.fields().len() {
             let mut column: Vec<_> = parts.iter_mut().map(|part| part.operand(at)).collect();
-            unify(&mut column, CoercionContext::Branches)?;
+            unify_alternatives(&mut column, CoercionContext::Branches)?;
             let own = column
                 .iter()
                 .map(Operand::data_type)
@@ -234,7 +243,7 @@ fn column_type(values: &[Operand<'_>], data_type: ArrowType) -> TypeInfo {
         values
             .iter()
             .map(|value| value.typed.origin)
-            .max()
+            .reduce(Origin::common)
             .unwrap_or_default(),
     )
 }
