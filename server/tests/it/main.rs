@@ -47,6 +47,7 @@ mod table_rewrites;
 mod text_generator;
 mod topics;
 mod transactions;
+mod uncompiled_queries;
 mod user_data;
 mod user_isolation;
 #[cfg(target_os = "linux")]

@@ -30,7 +30,7 @@ use crate::package_dir;
 
 pub(crate) type SqlRecord = Record<DefaultColumnType>;
 
-const ROOT: &str = "root";
+pub(crate) const ROOT: &str = "root";
 
 /// The number of tests among which the short form divides the files.
 const SHARES: usize = 10;
@@ -233,7 +233,7 @@ async fn check_on(node: TestNode, mode: Mode, share: Option<usize>) {
     }
 }
 
-fn namespace_of(path: &Path) -> String {
+pub(crate) fn namespace_of(path: &Path) -> String {
     let root = package_dir().join("tests/sql");
     let relative = path.strip_prefix(root).unwrap().with_extension("");
     format!(
@@ -337,7 +337,7 @@ impl AsyncDB for Session {
     type ColumnType = DefaultColumnType;
 
     async fn run(&mut self, sql: &str) -> Result<DBOutput<DefaultColumnType>, RecordError> {
-        self.ensure_user().await;
+        ensure_user(&self.node, &self.user).await;
         let (sql, params) = match sql.rsplit_once("-- params: ") {
             Some((sql, params)) => (sql, Some(serde_json::from_str::<Json>(params).unwrap())),
             None => (sql, None),
@@ -430,16 +430,15 @@ impl Session {
         }
         response
     }
+}
 
-    async fn ensure_user(&self) {
-        if self.user != ROOT {
-            let role = ["service", "dba"]
-                .into_iter()
-                .find(|role| self.user.starts_with(role));
-            self.node
-                .create_user(&self.user, role.unwrap_or("user"))
-                .await;
-        }
+/// Creates the user of a connection, with the role that the name starts with.
+pub(crate) async fn ensure_user(node: &TestNode, user: &str) {
+    if user != ROOT {
+        let role = ["service", "dba"]
+            .into_iter()
+            .find(|role| user.starts_with(role));
+        node.create_user(user, role.unwrap_or("user")).await;
     }
 }
 

@@ -39,7 +39,7 @@ use crate::resources::{QueryResources, ResourceUsage, RunMode, SharedResources};
 use crate::system;
 use crate::system::context::SystemContext;
 pub use execution::BatchStream;
-use planner::{Description, PlanTarget, Planner};
+use planner::{Description, PlanTarget, Planner, QualifiedColumn};
 pub use planning_task::PlanningTask;
 use planning_task::QueryInputs;
 use query_threads::QueryThreads;

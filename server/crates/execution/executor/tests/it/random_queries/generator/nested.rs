@@ -5,7 +5,7 @@ use super::{COLUMNS, Generator};
 impl Generator {
     /// Returns a query, and whether its row order is guaranteed.
     pub(super) fn nested(&mut self) -> (String, bool) {
-        match self.below(15) {
+        match self.below(19) {
             0..2 => (self.grouped(), false),
             2 => self.distinct(),
             3..6 => {
@@ -25,7 +25,10 @@ impl Generator {
             8..10 => self.join_by_range(),
             10..12 => self.derived_table(),
             12..14 => self.merged_table(),
-            _ => self.union(),
+            14 => self.union(),
+            15 => (self.mixed_union(), false),
+            16 => (self.inline_value(), false),
+            _ => (self.inline_source(), false),
         }
     }
 
@@ -45,7 +48,18 @@ impl Generator {
     }
 
     fn any_aggregate(&mut self) -> String {
-        match self.below(10) {
+        match self.below(13) {
+            10 => format!("array_agg({} ORDER BY t.id, t.room)", self.value("t")),
+            11 => format!(
+                "{}(t.id, {} ORDER BY t.id, t.room)",
+                self.pick(&["json_object_agg", "jsonb_object_agg"]),
+                self.value("t")
+            ),
+            12 => format!(
+                "{}({})",
+                self.pick(&["avg", "sum", "max"]),
+                self.pick(&["t.price", "t.small * 1.5"])
+            ),
             6 => format!(
                 "{}(t.{})",
                 self.pick(&["avg", "sum"]),
@@ -173,6 +187,58 @@ impl Generator {
             "SELECT t.{column} AS shown, room FROM t{first} UNION{quantifier} SELECT u.{column}, room FROM u{second} ORDER BY shown DESC, 2{limit}"
         );
         (sql, true)
+    }
+
+    /// Generates a UNION whose operands need a conversion.
+    fn mixed_union(&mut self) -> String {
+        let values: &[&str] = match self.below(2) {
+            0 => &["id", "n", "small", "price", "ratio", "1", "2.50", "NULL"],
+            _ => &["sent", "utc", "due", "NULL"],
+        };
+        let (first, second) = (self.pick(values), self.pick(values));
+        format!(
+            "SELECT {first} AS shown FROM t{} UNION{} SELECT {second} FROM u",
+            self.filter(&["t"]),
+            self.pick(&["", " ALL"])
+        )
+    }
+
+    /// Generates a value without a declared type, which passes through a subquery.
+    fn inline_value(&mut self) -> String {
+        let array = format!("ARRAY[{}, NULL]", self.value("t"));
+        let (inner, outer) = self.pick(&[
+            ("NULL", "v"),
+            ("small * 1.5", "v"),
+            ("small * 1.5", "round(v / 4, 2)"),
+            ("string_to_array(body, ' ')", "v[1]"),
+            ("ARRAY[small, room]", "array_append(v, id)"),
+            (&array, "v"),
+            (&array, "cardinality(v)"),
+        ]);
+        format!(
+            "SELECT id, {outer} AS shown FROM (SELECT id, {inner} AS v FROM t{}) s",
+            self.filter(&["t"])
+        )
+    }
+
+    /// Generates USING, VALUES, `generate_series` or column aliases.
+    fn inline_source(&mut self) -> String {
+        let (join, filter) = (self.pick(&["JOIN", "LEFT JOIN"]), self.filter(&["t"]));
+        let source = match self.below(4) {
+            0 => {
+                let column = self.column().0;
+                return format!(
+                    "SELECT * FROM t {join} (SELECT id AS other, {column} FROM u) s USING ({column}){filter}"
+                );
+            }
+            1 => format!("(VALUES (1), ({}))", self.pick(&["2", "2.0", "NULL"])),
+            2 => format!(
+                "generate_series({})",
+                self.pick(&["0, 2", "7, 0, -3", "1, NULL"])
+            ),
+            _ => "(SELECT small + 1 FROM u)".to_owned(),
+        };
+        format!("SELECT t.id, k FROM t {join} {source} s (k) ON k = t.room{filter}")
     }
 
     fn derived_table(&mut self) -> (String, bool) {
