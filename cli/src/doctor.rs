@@ -250,8 +250,11 @@ async fn settings(client: &Client, address: &str) -> Vec<Finding> {
     findings.extend(check_rows(client, "topics", STALLED_GROUPS, checks::topics).await);
     let backups = |rows: &[Vec<Json>]| Some(checks::backups(&settings, rows));
     findings.extend(check_rows(client, "backups", LAST_BACKUP, backups).await);
+    let sql = "SELECT metric_name, metric_value FROM system.stats";
+    if settings.has_continuous_backups() {
+        findings.extend(check_rows(client, "backup lag", sql, checks::backup_lag).await);
+    }
     if settings.has_mail() {
-        let sql = "SELECT metric_name, metric_value FROM system.stats";
         findings.extend(check_rows(client, "mail", sql, checks::mail).await);
     }
     findings

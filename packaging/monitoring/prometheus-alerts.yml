@@ -131,6 +131,14 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has no backup from the last 26 hours."
           runbook_url: https://github.invalid/owner/kalamdb/blob/main/docs/operations/runbooks/back-up.md
+      - alert: KalamDBBackupLag
+        expr: kalamdb_backup_lag_seconds > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The recent commits of {{ $labels.instance }} have not reached the backup destination."
+          runbook_url: https://github.invalid/owner/kalamdb/blob/main/docs/operations/backups.md#point-in-time-recovery
       - alert: KalamDBBackupFailed
         expr: increase(kalamdb_backup_failures_total[1h]) > 0
         labels:

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use kalam_model::Timestamp;
 use kalam_serving::config::Overrides;
 
 /// Starts a KalamDB server.
@@ -47,7 +48,14 @@ pub struct Args {
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// Restore a backup into an empty data directory, and exit.
-    Restore(BackupArgs),
+    Restore {
+        #[command(flatten)]
+        backup: BackupArgs,
+        /// Time to restore, such as '2026-01-31 18:30:00' in UTC. It needs continuous backups, whose last commit is
+        /// restored if neither a time nor a backup is given.
+        #[arg(long, value_parser = kalam_executor::restore_time)]
+        time: Option<Timestamp>,
+    },
     /// Check every file of the backups against its checksum, and exit.
     Verify(BackupArgs),
 }

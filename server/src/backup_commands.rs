@@ -1,6 +1,6 @@
 //! The commands `kalamdb-server restore` and `kalamdb-server verify`, which read backups without a running server.
 
-use kalam_backup::{Repository, Verified};
+use kalam_backup::{Repository, RestoreTarget, Verified, iso_8601};
 use kalam_model::{BucketConfig, PathTemplates, StorageDef, StorageKind, Timestamp};
 use kalam_segment::{FileOptions, StorageRegistry};
 use kalam_serving::config::Config;
@@ -15,7 +15,7 @@ use crate::error::Error;
 ///
 /// Fails if the backup cannot be read or is damaged.
 pub fn run(command: &Command, config: &Config, print: impl Fn(&str)) -> Result<(), Error> {
-    let (Command::Restore(args) | Command::Verify(args)) = command;
+    let (Command::Restore { backup: args, .. } | Command::Verify(args)) = command;
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     let runtime = runtime.enable_all().build().map_err(Error::Thread)?;
     // A bucket's requests fail once its registry is dropped.
@@ -36,7 +36,7 @@ pub fn run(command: &Command, config: &Config, print: impl Fn(&str)) -> Result<(
         }
     };
     match command {
-        Command::Restore(_) => restore(&repository, args, config, print),
+        Command::Restore { time, .. } => restore(&repository, args, *time, config, print),
         Command::Verify(_) => verify(&repository, args, print),
     }
 }
@@ -44,11 +44,18 @@ pub fn run(command: &Command, config: &Config, print: impl Fn(&str)) -> Result<(
 fn restore(
     repository: &Repository,
     args: &BackupArgs,
+    time: Option<Timestamp>,
     config: &Config,
     print: impl Fn(&str),
 ) -> Result<(), Error> {
     let data = &config.data.dir;
-    let restored = kalam_backup::restore_into_empty(repository, args.backup.as_deref(), data)?;
+    let id = args.backup.as_deref();
+    let target = match (time, id) {
+        (Some(time), _) => RestoreTarget::Time(time),
+        (None, Some(_)) => RestoreTarget::Backup,
+        (None, None) => RestoreTarget::LastCommit,
+    };
+    let restored = kalam_backup::restore_into_empty(repository, id, target, data)?;
     let backup = restored.backup;
     print(&format!(
         "restored backup {} into {}: {} files, {} bytes",
@@ -57,6 +64,10 @@ fn restore(
         backup.files,
         backup.bytes
     ));
+    if restored.time != backup.created_at {
+        let time = iso_8601(restored.time);
+        print(&format!("applied the commits up to {time}"));
+    }
     for storage in restored.dropped_storages {
         print(&format!(
             "the storage `{storage}` was not restored: its tables and segments now use the storage `local`"

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
+use kalam_backup::ScheduleWorkers;
 use kalam_connectors::Supervisor;
 use kalam_engine::{DiskMonitor, Engine, SocketMonitor, supervise};
 use kalam_executor::{Executor, ExportOptions, Limits, RingBuffer, ServerFacts, SettingRow};
@@ -51,6 +52,9 @@ const LAST_SEEN_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// How long a stopping cluster member waits for the `last_seen` times to be stored. It may be the last node that is up.
 const LAST_SEEN_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// How long a stopping server waits for its last commits to reach the backup destination.
+const SHIPPING_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// How long a stopped server waits for its aborted tasks, which keep the database open until the runtime drops them.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -64,7 +68,7 @@ pub struct Node {
     host: Option<Arc<Host>>,
     socket_monitor: Option<SocketMonitor>,
     executor: Executor,
-    backup_scheduler: Option<Worker>,
+    backup_scheduler: Option<ScheduleWorkers>,
     file_monitors: FileMonitors,
     disk_monitor: DiskMonitor,
     server: Server,
@@ -255,9 +259,9 @@ impl Node {
     }
 
     async fn stop_components(self) {
-        let scheduler = self
-            .backup_scheduler
-            .inspect(|worker| worker.signal().stop());
+        let workers = self.backup_scheduler;
+        let (scheduler, shipping) = workers.map(|own| (own.schedule, own.shipping)).unzip();
+        scheduler.iter().for_each(|worker| worker.signal().stop());
         self.connectors.stop().await;
         hand_over_leadership(&self.engine).await;
         self.engine.stop_waiting_for_messages();
@@ -275,6 +279,10 @@ impl Node {
             store_last_seen(&self.engine).await;
         }
         self.file_monitors.stop().await;
+        if let Some(shipping) = shipping.flatten() {
+            let closing = tokio::task::spawn_blocking(move || shipping.close());
+            let _ = tokio::time::timeout(SHIPPING_WAIT_MAX, closing).await;
+        }
         // Closing the engine cancels the compaction that the monitor may be waiting for.
         tokio::join!(self.disk_monitor.stop(), close(self.engine));
         self.executor.join_jobs().await;
@@ -333,12 +341,15 @@ fn exposure_of(address: SocketAddr, config: &Config) -> Exposure {
     }
 }
 
-fn start_backup_scheduler(config: &Config, executor: &Executor) -> Result<Option<Worker>, Error> {
+fn start_backup_scheduler(
+    config: &Config,
+    executor: &Executor,
+) -> Result<Option<ScheduleWorkers>, Error> {
     config
         .backup_schedule()
         .map(|schedule| schedule.start(Arc::clone(executor.backups())))
         .transpose()
-        .map_err(Error::Thread)
+        .map_err(Error::Backup)
 }
 
 async fn open_single_node(config: &Config) -> Result<Arc<Engine>, Error> {
@@ -472,6 +483,7 @@ fn server_facts(config: &Config, address: SocketAddr, started_at: Timestamp) -> 
         log: crate::logging::RECENT.clone(),
         metrics: RingBuffer::default(),
         mail: Arc::default(),
+        shipping: Arc::default(),
     }
 }
 

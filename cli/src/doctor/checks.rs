@@ -33,6 +33,10 @@ impl Settings {
         self.is_set("mail.from") || self.is_set("mail.directory")
     }
 
+    pub fn has_continuous_backups(&self) -> bool {
+        self.text("backup.continuous").as_deref() == Some("true")
+    }
+
     fn is_set(&self, name: &str) -> bool {
         self.text(name).is_some_and(|value| !value.is_empty())
     }
@@ -313,9 +317,28 @@ pub fn backups(settings: &Settings, last: &[Vec<Json>]) -> Finding {
     }
 }
 
+/// Reports the lag of continuous backups from the rows of `system.stats`. The limit is that of the alert `KalamDBBackupLag`.
+pub fn backup_lag(stats: &[Vec<Json>]) -> Option<Finding> {
+    let seconds: u64 = stat(stats, "backup_lag_seconds")?.parse().ok()?;
+    let message = format!("{seconds} s on this node");
+    Some(match stat(stats, "backup_last_error")? {
+        "" if seconds <= 60 => Finding::ok("backup lag", message),
+        "" => Finding::warn(
+            "backup lag",
+            message,
+            "check the last backup in system.jobs",
+        ),
+        error => Finding::warn("backup lag", message, format!("the error was: {error}")),
+    })
+}
+
+fn stat<'a>(stats: &'a [Vec<Json>], name: &str) -> Option<&'a str> {
+    stats.iter().find(|row| row[0] == name)?[1].as_str()
+}
+
 /// Reports the delivery of account mail from the rows of `system.stats`. An older server does not count mails.
 pub fn mail(stats: &[Vec<Json>]) -> Option<Finding> {
-    let stat = |name: &str| stats.iter().find(|row| row[0] == name)?[1].as_str();
+    let stat = |name: &str| stat(stats, name);
     let (retrying, discarded) = (stat("mails_retrying")?, stat("mails_discarded")?);
     let message = format!(
         "{} sent, {retrying} being retried and {discarded} discarded since this node started",
@@ -433,6 +456,22 @@ mod tests {
         let (sync, proxy) = (("durability", "\"sync\""), ("server.behind_proxy", "true"));
         assert_eq!(of(&[sync, host, proxy, limit]), [""; 0]);
         assert_eq!(of(&[sync, host, proxy, unlimited]), ["rate limit"]);
+    }
+
+    #[test]
+    fn a_long_or_failing_backup_lag_is_reported() {
+        for (seconds, error, status) in [
+            ("1", "", Status::Ok),
+            ("61", "", Status::Warn),
+            ("1", "unreachable", Status::Warn),
+        ] {
+            let stats = [
+                ["backup_lag_seconds", seconds],
+                ["backup_last_error", error],
+            ];
+            let stats = stats.map(|row| row.map(Json::from).to_vec());
+            assert_eq!(backup_lag(&stats).unwrap().status, status);
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod bit_flips;
 mod consistency;
 mod damage;
 mod interruptions;
+mod point_in_time;
 mod restore_in_place;
 mod retention;
 pub mod s3_server;

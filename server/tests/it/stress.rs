@@ -114,10 +114,14 @@ impl Stress {
         );
         // A single node runs every operation even in the short form.
         let is_over = |rounds| Instant::now() > end && (rounds > 0 || topology != Topology::Single);
+        let mut jobs = maintenance::OPERATIONS.to_vec();
+        if stress.database.continuous_backups.is_some() {
+            jobs.extend(maintenance::TIMED_RESTORES);
+        }
         let background = async {
             tokio::join!(
                 stress.repeat(schema_changes::OPERATIONS, 20, is_over),
-                stress.repeat(maintenance::OPERATIONS, short_or_long(200, 2_000), is_over),
+                stress.repeat(&jobs, short_or_long(200, 2_000), is_over),
                 stress.repeat(faults::of(topology), short_or_long(6_000, 40_000), is_over),
             );
             is_done.set(true);
@@ -140,7 +144,7 @@ impl Stress {
             Topology::Split if is_long() => 5,
             _ => 3,
         };
-        let database = Database::start(size).await;
+        let database = Database::start(size, topology).await;
         database.administer(SCHEMA).await.unwrap();
         let mut users = Vec::new();
         for number in 0..USERS {
@@ -197,7 +201,8 @@ impl Stress {
     }
 
     async fn perform(&self, (name, run): &Operation) {
-        let is_job = maintenance::OPERATIONS.iter().any(|(job, _)| job == name);
+        let mut jobs = (maintenance::OPERATIONS.iter()).chain(maintenance::TIMED_RESTORES);
+        let is_job = jobs.any(|(job, _)| job == name);
         let _jobs = if is_job {
             Some(self.jobs.lock().await)
         } else {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use reqwest::{Client, RequestBuilder};
 use serde_json::{Value, json};
+use tempfile::TempDir;
 use tokio::sync::Mutex;
 
 use super::{Checked, coverage};
@@ -47,17 +48,27 @@ pub struct Database {
     pub statement_kinds: RefCell<BTreeSet<String>>,
     /// The number of retries for each error code.
     pub retries: RefCell<BTreeMap<String, u64>>,
+    /// The destination of continuous backups, which a split cluster does not support.
+    pub continuous_backups: Option<TempDir>,
     client: Client,
     requests: Cell<usize>,
 }
 
 impl Database {
-    pub async fn start(size: usize) -> Self {
+    pub async fn start(size: usize, topology: Topology) -> Self {
         let peers = Vec::from_iter((0..size).map(|_| unused_address()));
-        let settings = [
+        let mut settings = vec![
             ("FAILPOINT_PAUSE_MS_MAX", "30"),
             ("KALAMDB_JWT_ACCESS_SECONDS", "86400"),
         ];
+        let continuous_backups = (topology != Topology::Split).then(|| TempDir::new().unwrap());
+        if let Some(directory) = &continuous_backups {
+            settings.push(("KALAMDB_BACKUP_CONTINUOUS", "true"));
+            settings.push((
+                "KALAMDB_BACKUP_DIRECTORY",
+                directory.path().to_str().unwrap(),
+            ));
+        }
         let mut nodes = Vec::from_iter(
             peers
                 .iter()
@@ -75,6 +86,7 @@ impl Database {
             nodes: Mutex::new(nodes),
             statement_kinds: RefCell::default(),
             retries: RefCell::default(),
+            continuous_backups,
             client: client(),
             requests: Cell::new(0),
         }

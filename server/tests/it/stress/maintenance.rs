@@ -1,10 +1,15 @@
 //! The jobs of the stress test, which run during its schema changes, and the checks at its end.
 
+use std::collections::BTreeMap;
+
+use chrono::{DateTime, TimeDelta, Utc};
 use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::sync::Mutex;
 
 use super::database::{if_successful, until};
 use super::schema_changes::{reset_prices, verify_prices};
-use super::traffic::{compare, number, parse_rows, select};
+use super::traffic::{Rows, User, compare, number, parse_rows, select};
 use super::{Checked, Operation, Stress, expect_equal, operations};
 use crate::cluster::cold_tier::files;
 
@@ -18,6 +23,9 @@ pub const OPERATIONS: &[Operation] = operations![
     consume
 ];
 
+pub const TIMED_RESTORES: &[Operation] =
+    operations![restore_user_to_time, restore_database_to_time];
+
 pub const FINAL_CHECKS: &[Operation] =
     operations![verify_users, verify_topic, verify_erasure, check_database];
 
@@ -29,16 +37,97 @@ async fn compact(stress: &Stress) -> Checked {
     stress.database.administer("STORAGE COMPACT ALL").await
 }
 
-/// Restores a backup into a separate server, which must have one user's rows and accept writes.
+/// A state of the database that can be restored, with the model of one user in that state.
+struct SavedState<'a> {
+    path: String,
+    time: Option<String>,
+    user: &'a Mutex<User>,
+    name: String,
+    tables: BTreeMap<&'static str, Rows>,
+    file: Option<u64>,
+}
+
+impl<'a> SavedState<'a> {
+    fn new(directory: &TempDir, time: Option<String>, user: &'a Mutex<User>, model: &User) -> Self {
+        Self {
+            path: directory.path().to_str().unwrap().to_owned(),
+            time,
+            user,
+            name: model.name.clone(),
+            tables: model.rows.clone(),
+            file: model.file,
+        }
+    }
+
+    async fn of_backup(stress: &'a Stress, directory: &TempDir) -> Checked<Self> {
+        let (database, user) = (
+            &stress.database,
+            stress.pick(&Vec::from_iter(&stress.users)),
+        );
+        let model = user.lock().await;
+        let sql = format!("BACKUP DATABASE TO '{}'", directory.path().display());
+        database.rows(&database.root, &sql).await?;
+        Ok(Self::new(directory, None, user, &model))
+    }
+
+    /// Chooses a random time that the commit log covers, and at which the user is not writing.
+    async fn of_time(stress: &'a Stress) -> Checked<Self> {
+        let (database, user) = (
+            &stress.database,
+            stress.pick(&Vec::from_iter(&stress.users)),
+        );
+        let (nodes, model) = (database.nodes.lock().await, user.lock().await);
+        // The leader may apply a write after a follower has acknowledged it.
+        for node in nodes.iter() {
+            let sql = "SELECT * FROM secrets";
+            until(async || if_successful(sql, node.sql_as(&database.root, sql).await)).await?;
+        }
+        let parse = |time: &Value| time.as_str()?.parse::<DateTime<Utc>>().ok();
+        let earliest = parse(&database.rows(&database.root, "SELECT now()").await?[0][0]).unwrap();
+        drop(nodes);
+        let time = until(async || {
+            let backups = database.rows(&database.root, "SHOW BACKUPS").await?;
+            let covered = backups.as_array().unwrap().iter().find_map(|row| {
+                let start = parse(&row[2])?.max(earliest);
+                let length = u64::try_from((parse(&row[12])? - start).num_microseconds()?).ok()?;
+                Some(start + TimeDelta::microseconds(stress.below(length + 1) as i64))
+            });
+            covered.ok_or_else(|| format!("no time after {earliest} is covered: {backups}"))
+        });
+        let (directory, time) = (database.continuous_backups.as_ref(), time.await?);
+        Ok(Self::new(
+            directory.unwrap(),
+            Some(time.to_rfc3339()),
+            user,
+            &model,
+        ))
+    }
+}
+
 async fn restore_database(stress: &Stress) -> Checked {
-    let (database, directory) = (&stress.database, tempfile::tempdir().unwrap());
-    let (path, user) = (directory.path().to_str().unwrap(), stress.user().await);
-    database
-        .rows(&database.root, &format!("BACKUP DATABASE TO '{path}'"))
-        .await?;
-    let (name, tables) = (user.name.clone(), user.rows.clone());
-    drop(user);
-    let copy = crate::backup::restored(&[path], &Vec::new()).await;
+    let directory = tempfile::tempdir().unwrap();
+    restore_copy(stress, SavedState::of_backup(stress, &directory).await?).await
+}
+
+async fn restore_database_to_time(stress: &Stress) -> Checked {
+    restore_copy(stress, SavedState::of_time(stress).await?).await
+}
+
+async fn restore_user(stress: &Stress) -> Checked {
+    let directory = tempfile::tempdir().unwrap();
+    restore_rows(stress, SavedState::of_backup(stress, &directory).await?).await
+}
+
+async fn restore_user_to_time(stress: &Stress) -> Checked {
+    restore_rows(stress, SavedState::of_time(stress).await?).await
+}
+
+/// Restores a state into a separate server, which must have the user's rows and accept writes.
+async fn restore_copy(stress: &Stress, saved: SavedState<'_>) -> Checked {
+    let mut source = vec![saved.path.as_str()];
+    source.extend(saved.time.iter().flat_map(|time| ["--time", time.as_str()]));
+    let copy = crate::backup::restored(&source, &Vec::new()).await;
+    let (name, tables) = (saved.name, saved.tables);
     let run = async |sql: &str| {
         Checked::Ok(if_successful(sql, copy.sql(sql).await)?["results"][0]["rows"].take())
     };
@@ -58,19 +147,8 @@ async fn restore_database(stress: &Stress) -> Checked {
     )
 }
 
-async fn restore_user(stress: &Stress) -> Checked {
-    let (database, directory) = (&stress.database, tempfile::tempdir().unwrap());
-    let (path, user) = (
-        directory.path().display(),
-        stress.pick(&Vec::from_iter(&stress.users)),
-    );
-    let (notes, file) = {
-        let user = user.lock().await;
-        database
-            .rows(&database.root, &format!("BACKUP DATABASE TO '{path}'"))
-            .await?;
-        (user.rows["notes"].clone(), user.file)
-    };
+async fn restore_rows(stress: &Stress, saved: SavedState<'_>) -> Checked {
+    let database = &stress.database;
     // The lock is fair, so each turn lets one schema change pass.
     for _ in 0..stress.below(4) {
         drop(stress.prices.lock().await);
@@ -79,18 +157,15 @@ async fn restore_user(stress: &Stress) -> Checked {
     let (prices, _nodes, mut user) = (
         stress.prices.lock().await,
         database.nodes.lock().await,
-        user.lock().await,
+        saved.user.lock().await,
     );
-    let result = database
-        .rows(
-            &database.root,
-            &format!("RESTORE USER '{}' FROM '{path}'", user.name),
-        )
-        .await?;
+    let at = String::from_iter(saved.time.map(|time| format!(" AT '{time}'")));
+    let sql = format!("RESTORE USER '{}' FROM '{}'{at}", saved.name, saved.path);
+    let result = database.rows(&database.root, &sql).await?;
     if !result[0][4].as_str().unwrap().contains("default.notes (") {
-        user.rows.insert("notes", notes);
+        user.rows.insert("notes", saved.tables["notes"].clone());
     }
-    user.file = file;
+    user.file = saved.file;
     let outcome = verify_prices(stress, &prices, "notes").await;
     if outcome.is_err() {
         reset_prices(stress, &prices, "notes").await?;

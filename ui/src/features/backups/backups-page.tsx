@@ -10,15 +10,18 @@ import {
 } from "~/components/page-elements";
 import { QueryContent } from "~/components/placeholders";
 import { useDialog } from "~/components/use-dialog";
+import { type BackupPeriod, coveredPeriods } from "~/lib/backups";
 import { bytes, formatDateTime } from "~/lib/format";
 import { useRows } from "~/lib/query-hooks";
 import { DestinationDialog, useDestination } from "./destination";
 
-type Backup = Record<"backup_id" | "status" | "created_at", string> & {
+interface Backup extends BackupPeriod {
+  backup_id: string;
+  status: string;
   scheduled: boolean | null;
   bytes: string | null;
   copied_bytes: string | null;
-};
+}
 
 const TONES: Record<string, Tone> = {
   complete: "good",
@@ -45,6 +48,7 @@ function Backups({ destination }: { destination: string }): ReactNode {
         />
       }
     >
+      {backups.data && <p className="none">{coveredPeriods(backups.data)}</p>}
       <QueryContent query={backups}>
         {(items) => (
           <List

@@ -4,13 +4,12 @@ import { Button } from "~/components/button";
 import { Dialog } from "~/components/dialog";
 import { SelectField, TextField } from "~/components/fields";
 import type { Closable } from "~/components/statement-dialog";
+import { inStorage, useScheduledDestination } from "~/lib/backups";
 import { useDraft, useForm } from "~/lib/input-drafts";
 import { useRows } from "~/lib/query-hooks";
-import { identifier, quoted } from "~/lib/sql-text";
+import { quoted } from "~/lib/sql-text";
 
 const DIRECTORY = "A directory on the server";
-
-const inStorage = (name: string): string => `STORAGE ${identifier(name)}`;
 
 /** Returns the destination that the user chose last, or else that of the schedule, and a function that changes it. */
 export function useDestination(): [
@@ -18,16 +17,7 @@ export function useDestination(): [
   (destination: string) => void,
 ] {
   const [chosen, choose] = useDraft("backups/destination", "");
-  const settings = useRows<Record<"name" | "value", string>>(
-    `SELECT name, value FROM system.settings WHERE name IN ('backup.directory', 'backup.storage') AND length(value) > 2`,
-  );
-  const [scheduled] = (settings.data ?? []).map(({ name, value }) => {
-    // The value is a TOML string, which has escapes only if it is in double quotes.
-    const text: string = value.startsWith('"')
-      ? JSON.parse(value)
-      : value.slice(1, -1);
-    return name === "backup.storage" ? inStorage(text) : quoted(text);
-  });
+  const scheduled = useScheduledDestination();
   return [chosen || scheduled, choose];
 }
 

@@ -1,16 +1,18 @@
 // The dialog that leads from a user to their rows, sessions and failed statements.
-import type { ReactNode } from "react";
+import { type ReactNode, useState } from "react";
 import { useLocation } from "wouter";
 import { Button } from "~/components/button";
 import { Dialog } from "~/components/dialog";
 import { List } from "~/components/list";
 import { QueryContent } from "~/components/placeholders";
 import type { Closable } from "~/components/statement-dialog";
+import { useScheduledDestination } from "~/lib/backups";
 import { bytes } from "~/lib/format";
 import { useReplaceDraft } from "~/lib/input-drafts";
 import { useRows } from "~/lib/query-hooks";
 import { executeAs, quoted } from "~/lib/sql-text";
 import { useUserLabels } from "~/lib/user-names";
+import { RestoreRowsDialog } from "./restore-rows-dialog";
 
 type Usage = Record<
   "used_bytes" | "hot_bytes" | "cold_bytes" | "file_bytes",
@@ -32,6 +34,11 @@ export function UserActivity({
     ),
     { isCostly: true },
   );
+  const destination = useScheduledDestination();
+  const [isRestoring, setRestoring] = useState(false);
+  if (destination && isRestoring) {
+    return <RestoreRowsDialog {...{ user, label, destination, onClose }} />;
+  }
   const link = (name: string, path: string, draft: string, value: unknown) => (
     <Button
       onClick={() => {
@@ -73,6 +80,11 @@ export function UserActivity({
             log: "Failed statements",
             search: label,
           })}
+          {destination && (
+            <Button onClick={() => setRestoring(true)}>
+              Restore to a time
+            </Button>
+          )}
         </div>
       </div>
     </Dialog>

@@ -280,6 +280,9 @@ settings! {
         interval_seconds: u64 = 86_400,
         /// The number of scheduled backups that are kept. Backups that `BACKUP DATABASE` creates are never deleted.
         keep: usize = 7,
+        /// Whether commits are also shipped to the destination every second, for
+        /// [point-in-time recovery](../operations/backups.md#point-in-time-recovery).
+        continuous: bool = false,
     }
     /// Retention periods of data that the server deletes automatically.
     retention: RetentionConfig {

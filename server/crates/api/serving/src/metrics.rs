@@ -299,6 +299,7 @@ impl Metrics {
                 "kalamdb_backup_last_success_timestamp_seconds",
                 last_ms / 1_000,
             );
+            set("kalamdb_backup_lag_seconds", backups.shipping.lag_seconds());
             counter!("kalamdb_backup_failures_total").absolute(backups.failures());
         }
         set("kalamdb_tables", engine.catalog().tables().count() as u64);
@@ -464,6 +465,10 @@ fn describe() {
     describe_gauge!(
         "kalamdb_backup_last_success_timestamp_seconds",
         "Time of this node's last backup, or 0; survives a restart"
+    );
+    describe_gauge!(
+        "kalamdb_backup_lag_seconds",
+        "Length of the recent period that a continuous backup cannot restore, or 0 if this node ships no commits"
     );
     describe_counter!("kalamdb_backup_failures_total", "Backups that failed");
     describe_counter!(

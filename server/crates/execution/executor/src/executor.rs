@@ -115,7 +115,10 @@ impl Executor {
             open_transactions: Arc::new(OpenTransactions::new(&limits, engine.store().workers())),
             request_memory: Arc::new(RequestMemory::new(&limits)),
             state: Arc::new(ExecutorState {
-                backups: Arc::new(Backups::new(Arc::clone(&engine))),
+                backups: Arc::new(Backups::new(
+                    Arc::clone(&engine),
+                    Arc::clone(&runner.facts.shipping),
+                )),
                 engine,
                 row_locks: Arc::default(),
                 new_writers: NewWriters::new(limits.writers_per_hour),

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Timestamp;
+
 /// A place that holds backups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupLocation {
@@ -28,4 +30,6 @@ pub struct BackupSource {
     pub location: BackupLocation,
     /// The id of the backup. `None` selects the newest one.
     pub id: Option<String>,
+    /// The time up to which the commits after the backup are applied.
+    pub time: Option<Timestamp>,
 }

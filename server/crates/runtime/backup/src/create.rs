@@ -13,7 +13,9 @@ use kalam_engine::Engine;
 use kalam_model::{RaftGroup, Segment, Timestamp};
 use kalam_segment::uploaded_file::UploadedFile;
 use kalam_segment::{block_on, file_names};
-use kalam_store::{Checkpoint, LastSeqs, Snapshot, Sync, cold_tier, restored_database};
+use kalam_store::{
+    CapturedCommits, Checkpoint, LastSeqs, Snapshot, SstFiles, Sync, cold_tier, restored_database,
+};
 
 use crate::data_directory::KEYS;
 use crate::error::{Error, at};
@@ -57,12 +59,12 @@ pub(crate) fn copy_files(
         id: &info.id,
         snapshot: &checkpoint.snapshot,
         previous,
-        marker: &marker,
+        marker: Some(&marker),
         transfer,
     };
     let files = in_parallel(&sources, |source| upload.copy(source))?;
     // Verifying after the copy also finds a corruption that occurs during the backup.
-    checkpoint.verify()?;
+    checkpoint.verify(sst_verification(&checkpoint, &files, &info.id))?;
     let parts = files.iter().flat_map(|file| &file.parts);
     let new_parts = Vec::from_iter(parts.filter(|part| part.file.starts_with(&info.id)));
     repository.sync_parts(&new_parts, new_directories)?;
@@ -75,10 +77,59 @@ pub(crate) fn copy_files(
     Ok(manifest)
 }
 
+/// Copies the segments and uploads that commits add, durably. The names of their parts start with `prefix`.
+pub(crate) fn copy_new_files(
+    repository: &Repository,
+    prefix: &str,
+    commits: &CapturedCommits,
+    engine: &Engine,
+) -> Result<Vec<BackupFile>, Error> {
+    let snapshot = engine.snapshot();
+    let (segments, uploads) = commits.new_files(&snapshot)?;
+    let sources = segments.into_iter().map(Source::segment);
+    let mut sources = Vec::from_iter(sources.chain(uploads.into_iter().map(Source::upload)));
+    if sources.is_empty() {
+        return Ok(Vec::new());
+    }
+    sources.sort_by(|one, other| one.name.cmp(&other.name));
+    sources.dedup_by(|one, other| one.name == other.name);
+    let new_directories = repository.create_directories()?;
+    repository.check_room(engine.store(), sources.iter().map(|one| one.bytes).sum())?;
+    let upload = Upload {
+        repository,
+        id: prefix,
+        snapshot: &snapshot,
+        previous: BTreeMap::new(),
+        marker: None,
+        transfer: &Transfer::default(),
+    };
+    let files = in_parallel(&sources, |source| upload.copy(source))?;
+    let parts = Vec::from_iter(files.iter().flat_map(|file| &file.parts));
+    repository.sync_parts(&parts, new_directories)?;
+    Ok(files)
+}
+
+/// Skips the SST files if each copy matches RocksDB's checksum. A file without one must come from an earlier backup, which
+/// has verified it.
+fn sst_verification(checkpoint: &Checkpoint, copies: &[BackupFile], id: &str) -> SstFiles {
+    let expected = checkpoint.files.iter();
+    let expected = BTreeMap::from_iter(expected.map(|file| (&file.name, file.crc32c)));
+    let mut sst_copies = copies.iter().filter(|copy| copy.name.ends_with(".sst"));
+    let is_verified = |copy: &BackupFile| match expected[&copy.name] {
+        Some(crc32c) => copy.crc32c() == crc32c,
+        None => !copy.parts.iter().any(|part| part.file.starts_with(id)),
+    };
+    if sst_copies.all(is_verified) {
+        SstFiles::Skip
+    } else {
+        SstFiles::Read
+    }
+}
+
 /// Writes the manifest atomically and durably, which completes the backup.
 pub(crate) fn commit(repository: &Repository, manifest: &Manifest) -> Result<(), Error> {
     let name = format!("{}{MANIFEST_SUFFIX}", manifest.info.id);
-    repository.write_record(&name, manifest.encode(), Sync::Yes)?;
+    repository.write_file(MANIFESTS, &name, manifest.encode(), Sync::Yes)?;
     repository.sync_directory(MANIFESTS)
 }
 
@@ -89,6 +140,29 @@ struct Source {
     bytes: u64,
     fingerprint: Option<String>,
     origin: Origin,
+}
+
+impl Source {
+    fn segment(segment: Segment) -> Self {
+        Self {
+            kind: FileKind::Segment,
+            name: file_names::file(segment.name),
+            bytes: segment.bytes,
+            // The tail contains the checksums of the rest of the file.
+            fingerprint: Some(format!("{:08x}", segment.tail_crc)),
+            origin: Origin::Segment(Box::new(segment)),
+        }
+    }
+
+    fn upload(file: UploadedFile) -> Self {
+        Self {
+            kind: FileKind::Upload,
+            name: manifest::upload_name(file.place.id),
+            bytes: file.info.size,
+            fingerprint: Some(file.info.sha256.clone()),
+            origin: Origin::Upload(Box::new(file)),
+        }
+    }
 }
 
 /// The place from which a [`Source`] is read.
@@ -115,25 +189,14 @@ fn list_sources(checkpoint: &Checkpoint, data: &Path) -> Result<Vec<Source>, Err
             origin: Origin::File(path),
         });
     }
-    for live in restored_database::live_segments(&checkpoint.snapshot)? {
-        sources.push(Source {
-            kind: FileKind::Segment,
-            name: file_names::file(live.segment.name),
-            bytes: live.segment.bytes,
-            // The tail contains the checksums of the rest of the file.
-            fingerprint: Some(format!("{:08x}", live.segment.tail_crc)),
-            origin: Origin::Segment(Box::new(live.segment)),
-        });
-    }
-    for file in restored_database::live_uploads(&checkpoint.snapshot)? {
-        sources.push(Source {
-            kind: FileKind::Upload,
-            name: manifest::upload_name(file.place.id),
-            bytes: file.info.size,
-            fingerprint: Some(file.info.sha256.clone()),
-            origin: Origin::Upload(Box::new(file)),
-        });
-    }
+    let segments = restored_database::live_segments(&checkpoint.snapshot)?;
+    sources.extend(
+        segments
+            .into_iter()
+            .map(|live| Source::segment(live.segment)),
+    );
+    let uploads = restored_database::live_uploads(&checkpoint.snapshot)?;
+    sources.extend(uploads.into_iter().map(Source::upload));
     sources.extend(checkpoint.snapshot.remote_groups().map(|group| Source {
         kind: FileKind::Group,
         name: manifest::group_name(group),
@@ -170,9 +233,10 @@ fn previous_files(
         };
         let present = BTreeSet::from_iter(repository.list(FILES)?);
         let is_same_node = previous.info.node == info.node;
+        let is_verified = previous.info.rocksdb_sequence.is_some();
         let files = previous.files.into_iter().filter(|file| {
             let is_comparable = match file.kind {
-                FileKind::Database => is_same_node,
+                FileKind::Database => is_same_node && is_verified,
                 FileKind::Segment | FileKind::Upload => true,
                 FileKind::Key | FileKind::Group => false,
             };
@@ -183,13 +247,13 @@ fn previous_files(
     Ok(BTreeMap::new())
 }
 
-/// The copying of one backup's files.
+/// The copying of the files of one backup or log file.
 struct Upload<'a> {
     repository: &'a Repository,
     id: &'a str,
     snapshot: &'a Snapshot,
     previous: BTreeMap<String, BackupFile>,
-    marker: &'a Marker<'a>,
+    marker: Option<&'a Marker<'a>>,
     transfer: &'a Transfer<'a>,
 }
 
@@ -279,7 +343,7 @@ impl Upload<'_> {
             number => format!("{}-{}.{number}", self.id, source.name),
         };
         parts.push(self.repository.write_part(file, bytes, self.transfer)?);
-        self.marker.renew()?;
+        self.marker.map_or(Ok(()), Marker::renew)?;
         self.transfer.advance(bytes.len() as u64)
     }
 }

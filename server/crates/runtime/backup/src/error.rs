@@ -33,6 +33,18 @@ pub enum Error {
         "{repository} contains backups of several databases: choose one by its id, with --backup ID or BACKUP 'id'"
     )]
     SeveralDatabases { repository: String },
+    #[error("cannot restore the state at {time}: {repository} covers {covered}")]
+    TimeNotCovered {
+        time: String,
+        repository: String,
+        covered: String,
+    },
+    #[error(
+        "`backup.continuous` does not work in a split cluster, because no node has all commits: turn the setting off"
+    )]
+    SplitCluster,
+    #[error("this node cannot confirm that it is the leader")]
+    NotLeader,
     #[error("invalid backup location `{location}`: {reason}")]
     Location {
         location: String,
@@ -78,16 +90,18 @@ impl Error {
             Self::NoDirectory { .. } | Self::NoBackup { .. } | Self::BackupNotFound { .. } => {
                 ErrorCode::NotFound
             }
-            Self::SeveralDatabases { .. } | Self::Location { .. } | Self::NotEmpty { .. } => {
-                ErrorCode::InvalidInput
-            }
+            Self::SeveralDatabases { .. }
+            | Self::TimeNotCovered { .. }
+            | Self::Location { .. }
+            | Self::NotEmpty { .. } => ErrorCode::InvalidInput,
             Self::Abandoned | Self::InUse { .. } | Self::Interrupted { .. } => {
                 ErrorCode::StorageUnavailable
             }
-            Self::NewerVersion { .. } | Self::MountPoint { .. } | Self::InMemory => {
-                ErrorCode::Unsupported
-            }
-            Self::GroupsDisagree => ErrorCode::ClusterUnavailable,
+            Self::NewerVersion { .. }
+            | Self::MountPoint { .. }
+            | Self::InMemory
+            | Self::SplitCluster => ErrorCode::Unsupported,
+            Self::GroupsDisagree | Self::NotLeader => ErrorCode::ClusterUnavailable,
             Self::Cancelled => ErrorCode::SqlExecutionError,
         }
     }

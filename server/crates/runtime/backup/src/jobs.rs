@@ -2,10 +2,12 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
+use kalam_engine::cluster::UserRows;
 use kalam_engine::{Engine, Job, JobKind, JobStatus};
 use kalam_model::{BackupLocation, BackupSource, StorageKind, TableOptions, Timestamp, UserId};
 use kalam_segment::{block_on, file_names};
@@ -17,10 +19,13 @@ use serde_json::json;
 
 use crate::error::Error;
 use crate::listing::ListedBackup;
-use crate::manifest::{BackupInfo, Manifest};
+use crate::manifest::BackupInfo;
 use crate::node_record::NodeRecord;
+use crate::prune::Retention;
 use crate::repository::Repository;
 use crate::restore::{self, OpenBackup};
+use crate::restore_point::{RestorePoint, RestoreTarget, iso_8601};
+use crate::shipping_status::ShippingStatus;
 use crate::transfer::Transfer;
 use crate::{checkpoint, create, data_directory, private_files, prune};
 
@@ -36,6 +41,8 @@ pub struct Backups {
     record: Mutex<Option<NodeRecord>>,
     /// The destination of the schedule.
     pub(crate) scheduled_destination: OnceLock<BackupLocation>,
+    pub(crate) is_continuous: AtomicBool,
+    pub shipping: Arc<ShippingStatus>,
     failures: AtomicU64,
     /// The lock that a job holds while it runs.
     turn: Mutex<()>,
@@ -52,13 +59,13 @@ pub struct BackupJob {
 /// A restore whose backup has been found, and whose job has not started.
 pub struct PreparedRestore {
     repository: Repository,
-    manifest: Manifest,
+    point: RestorePoint,
     parameters: serde_json::Value,
 }
 
 impl Backups {
     #[must_use]
-    pub fn new(engine: Arc<Engine>) -> Self {
+    pub fn new(engine: Arc<Engine>, shipping: Arc<ShippingStatus>) -> Self {
         checkpoint::serve(&engine);
         let store = engine.store();
         let data = store.directory().map(private_files::parent);
@@ -66,6 +73,8 @@ impl Backups {
             record: Mutex::new(data.and_then(|data| NodeRecord::load(data, store))),
             data: data.map(Path::to_owned),
             scheduled_destination: OnceLock::new(),
+            is_continuous: AtomicBool::new(false),
+            shipping,
             failures: AtomicU64::new(0),
             turn: Mutex::new(()),
             threads: Mutex::default(),
@@ -82,13 +91,15 @@ impl Backups {
     /// Finds the backup that a restore reads. It changes nothing, so the caller may stop waiting for it. Blocks.
     pub fn prepare_restore(&self, source: &BackupSource) -> Result<PreparedRestore, Error> {
         data_directory::check_replaceable(self.data()?)?;
-        let repository = self.source(&source.location)?;
-        let manifest = repository.choose(source.id.as_deref())?;
-        let parameters =
-            json!({"source": source.location.to_string(), "backup_id": manifest.info.id});
+        let (repository, point) = self.find(source)?;
+        let parameters = json!({
+            "source": source.location.to_string(),
+            "backup_id": point.manifest.info.id,
+            "time": iso_8601(point.time),
+        });
         Ok(PreparedRestore {
             repository,
-            manifest,
+            point,
             parameters,
         })
     }
@@ -97,19 +108,19 @@ impl Backups {
     pub fn start_restore(self: &Arc<Self>, prepared: PreparedRestore) -> Result<BackupJob, Error> {
         let PreparedRestore {
             repository,
-            manifest,
+            point,
             parameters,
         } = prepared;
         self.spawn(JobKind::Restore, parameters, move |backups, job| {
             let transfer = Transfer::of_job(job, backups.engine.store());
-            let restored = restore::stage(&repository, &manifest, backups.data()?, &transfer)?;
+            let restored = restore::stage(&repository, &point, backups.data()?, &transfer)?;
             tracing::warn!(
                 backup = restored.backup.id,
                 dropped_storages = ?restored.dropped_storages,
                 "a restore is staged, and replaces all data at the next start"
             );
             job.update(|info| {
-                (info.files, info.bytes) = (manifest.info.files, manifest.info.bytes)
+                (info.files, info.bytes) = (restored.backup.files, restored.backup.bytes)
             });
             Ok(restored.backup)
         })
@@ -123,15 +134,29 @@ impl Backups {
         user: &UserId,
         job: &Job,
     ) -> Result<OpenBackup, Error> {
-        let repository = self.source(&source.location)?;
-        let manifest = repository.choose(source.id.as_deref())?;
+        let (repository, point) = self.find(source)?;
+        job.update(|info| info.parameters["time"] = iso_8601(point.time).into());
         let transfer = Transfer::of_job(job, self.engine.store());
-        restore::open_for_user(&repository, &manifest, user, self.data()?, &transfer)
+        restore::open_for_user(&repository, &point, user, self.data()?, &transfer)
     }
 
     /// Returns the backups in a location, newest first. Blocks.
     pub fn list(&self, location: &BackupLocation) -> Result<Vec<ListedBackup>, Error> {
-        self.source(location)?.backups()
+        let repository = self.source(location)?;
+        let mut backups = repository.backups()?;
+        repository.add_log_ends(backups.iter_mut().filter_map(|backup| match backup {
+            ListedBackup::Complete(info) => Some(&mut **info),
+            ListedBackup::Incomplete { .. } | ListedBackup::Damaged { .. } => None,
+        }))?;
+        Ok(backups)
+    }
+
+    /// Fails if this node's settings do not allow a split cluster.
+    pub fn check_split(&self) -> Result<(), Error> {
+        if self.is_continuous.load(Ordering::Relaxed) {
+            return Err(Error::SplitCluster);
+        }
+        Ok(())
     }
 
     /// Returns the destination of the schedule, or else that of this node's last backup.
@@ -168,7 +193,7 @@ impl Backups {
     pub(crate) fn start_backup_job(
         self: &Arc<Self>,
         destination: BackupLocation,
-        keep: Option<usize>,
+        keep: Option<Retention>,
     ) -> Result<BackupJob, Error> {
         let parameters =
             json!({"destination": destination.to_string(), "scheduled": keep.is_some()});
@@ -189,6 +214,35 @@ impl Backups {
         }
     }
 
+    /// Returns whether this node is a single node, or believes that it leads its cluster.
+    pub(crate) fn leads(&self) -> bool {
+        self.engine.cluster().is_none_or(|cluster| {
+            let leader = cluster.leader();
+            leader.is_some_and(|leader| leader.member == cluster.member())
+        })
+    }
+
+    /// Returns whether this node leads, and has every acknowledged write. Blocks.
+    pub(crate) fn confirms_leadership(&self) -> bool {
+        self.engine.cluster().is_none_or(|cluster| {
+            let catch_up = || block_on(cluster.catch_up_with(UserRows::All, Duration::ZERO));
+            self.leads() && catch_up().is_ok() && self.leads()
+        })
+    }
+
+    /// Opens a destination, and takes the lease of a storage, so that a copy of this database cannot write to the original's.
+    pub(crate) fn writable_destination(
+        &self,
+        location: &BackupLocation,
+    ) -> Result<Repository, Error> {
+        let repository = self.destination(location)?;
+        if let BackupLocation::Storage(id) = location {
+            let probe = block_on(self.engine.cold().probe(id.clone()))?;
+            probe.error.map_or(Ok(()), Err)?;
+        }
+        Ok(repository)
+    }
+
     /// Opens the repository to which backups are written. It need not exist yet.
     pub(crate) fn destination(&self, location: &BackupLocation) -> Result<Repository, Error> {
         match location {
@@ -198,6 +252,13 @@ impl Backups {
             }
             BackupLocation::Storage(id) => self.in_storage(id),
         }
+    }
+
+    fn find(&self, source: &BackupSource) -> Result<(Repository, RestorePoint), Error> {
+        let repository = self.source(&source.location)?;
+        let target = (source.time).map_or(RestoreTarget::Backup, RestoreTarget::Time);
+        let point = repository.restore_point(source.id.as_deref(), target)?;
+        Ok((repository, point))
     }
 
     fn source(&self, location: &BackupLocation) -> Result<Repository, Error> {
@@ -234,15 +295,10 @@ impl Backups {
     fn back_up(
         &self,
         destination: &BackupLocation,
-        keep: Option<usize>,
+        keep: Option<Retention>,
         job: &Job,
     ) -> Result<BackupInfo, Error> {
-        let (repository, store) = (self.destination(destination)?, self.engine.store());
-        if let BackupLocation::Storage(id) = destination {
-            // The probe takes the lease, so a copy of this database cannot write to the original's storage.
-            let probe = block_on(self.engine.cold().probe(id.clone()))?;
-            probe.error.map_or(Ok(()), Err)?;
-        }
+        let (repository, store) = (self.writable_destination(destination)?, self.engine.store());
         let info = self.describe_new_backup(create::next_id(&repository)?, keep)?;
         job.update(|job| job.parameters["backup_id"] = info.id.as_str().into());
         let (node, transfer) = (info.node.clone(), Transfer::of_job(job, store));
@@ -253,6 +309,7 @@ impl Backups {
 
         let info = manifest.info;
         self.record_success(destination, info.created_at)?;
+        self.shipping.record_backup(info.timeline.as_deref());
         if let Some(keep) = keep {
             warn_if_failed(prune::expire(&repository, &info.owner, keep));
         }
@@ -262,7 +319,11 @@ impl Backups {
         Ok(info)
     }
 
-    fn describe_new_backup(&self, id: String, keep: Option<usize>) -> Result<BackupInfo, Error> {
+    fn describe_new_backup(
+        &self,
+        id: String,
+        keep: Option<Retention>,
+    ) -> Result<BackupInfo, Error> {
         // Root's account is created once, replicated, and never dropped.
         let root = UserId::new(kalam_engine::users::ROOT).expect("the name is valid");
         let root = USERS.get(&self.engine.snapshot(), &root)?;
@@ -273,6 +334,8 @@ impl Backups {
             node: self.node_id()?,
             server_version: env!("CARGO_PKG_VERSION").to_owned(),
             is_scheduled: keep.is_some(),
+            // A manual backup never expires, so it would keep the log for ever.
+            timeline: keep.and_then(|_| self.shipping.timeline()),
             ..BackupInfo::default()
         })
     }

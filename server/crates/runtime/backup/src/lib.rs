@@ -10,12 +10,16 @@
 //! | `user_restore` | Restores one user's rows from a backup. |
 //! | `exports` | Writes, expires and serves the files of EXPORT USER DATA. |
 //! | `schedule` | Starts backups at a fixed interval. |
+//! | `shipping` | Ships commits to the commit log. |
 //! | `jobs` | `Backups`: the backup and restore jobs of a running server. |
+//! | `shipping_status` | The progress of shipping. |
 //! | `create` | Copies a checkpoint and its segments into a repository. |
 //! | `checkpoint` | Takes a checkpoint in which the Raft groups agree on their relayed records. |
 //! | `restore` | Builds a data directory from a backup. |
 //! | `verify` | Checks the files of backups against their checksums. |
 //! | `prune` | Deletes expired backups, and the files that no backup uses. |
+//! | `restore_point` | Chooses the backup and the log files for a time. |
+//! | `commit_log` | The files that hold the commits between backups. |
 //! | `node_record` | The file in which a node keeps its id and its last backup. |
 //! | `data_directory` | The layout of a data directory, and the crash-safe swap that installs a restore. |
 //! | `listing` | Finds the backups in a repository. |
@@ -27,6 +31,7 @@
 //! | `error` | The error type of backups. |
 
 mod checkpoint;
+mod commit_log;
 mod create;
 mod data_directory;
 mod error;
@@ -39,7 +44,10 @@ mod private_files;
 mod prune;
 mod repository;
 mod restore;
+mod restore_point;
 mod schedule;
+mod shipping;
+mod shipping_status;
 mod transfer;
 mod user_data_error;
 mod user_restore;
@@ -55,7 +63,9 @@ pub use listing::ListedBackup;
 pub use manifest::BackupInfo;
 pub use repository::Repository;
 pub use restore::{Restored, restore_into_empty};
-pub use schedule::Schedule;
+pub use restore_point::{RestoreTarget, iso_8601};
+pub use schedule::{Schedule, ScheduleWorkers};
+pub use shipping_status::ShippingStatus;
 pub use user_data_error::UserDataError;
 pub use user_restore::{UserRestore, UserRestores};
 pub use verify::{Verified, verify};

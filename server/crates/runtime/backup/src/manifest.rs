@@ -45,6 +45,11 @@ pub struct BackupInfo {
     pub last_seq: SeqId,
     /// RocksDB's sequence number of the last commit. `None` if the backup was created without verifying RocksDB's files.
     pub(crate) rocksdb_sequence: Option<u64>,
+    /// The timeline of the commit log that continues this backup, if there is one.
+    pub(crate) timeline: Option<String>,
+    /// The end of that log. Only a listing sets it.
+    #[serde(skip)]
+    pub restorable_until: Option<Timestamp>,
     pub files: u64,
     pub bytes: u64,
     /// The number of files that were copied completely or in part. Earlier backups already had the others.
@@ -156,8 +161,7 @@ impl Manifest {
     /// Checks the names of the files. They become paths, so none may lead out of its directory.
     pub fn check(&self, file: &str) -> Result<(), Error> {
         let names = BTreeSet::from_iter(self.files.iter().map(|file| file.name.as_str()));
-        let parts = self.parts().map(|part| part.file.as_str());
-        let problem = if !names.iter().copied().chain(parts).all(is_plain_name) {
+        let problem = if !self.files.iter().all(BackupFile::has_plain_names) {
             "lists a file with an invalid name"
         } else if names.len() < self.files.len() {
             "lists a file twice"
@@ -178,6 +182,17 @@ impl Manifest {
 impl BackupFile {
     pub fn bytes(&self) -> u64 {
         self.parts.iter().map(|part| part.bytes).sum()
+    }
+
+    pub fn has_plain_names(&self) -> bool {
+        is_plain_name(&self.name) && self.parts.iter().all(|part| is_plain_name(&part.file))
+    }
+
+    /// Returns the checksum of the whole file.
+    pub fn crc32c(&self) -> u32 {
+        let append =
+            |start, part: &Part| crc32c::crc32c_combine(start, part.crc32c, part.bytes as usize);
+        self.parts.iter().fold(0, append)
     }
 }
 

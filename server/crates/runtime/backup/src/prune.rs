@@ -1,18 +1,19 @@
-//! Deletes expired backups, and the parts that no backup uses.
+//! Deletes expired backups, and the parts and log files that no backup uses.
 //!
 //! Several servers can write to one repository without a lock. A backup writes its [`Marker`] before it reads a manifest
 //! or writes a part, and removes the marker after it has written its own manifest. Pruning lists the parts, then the
 //! markers, then the manifests. Unless it finds a marker, it therefore sees every manifest that uses a listed part.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kalam_model::Timestamp;
 use kalam_store::Sync;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::commit_log::{INDEX_SUFFIX, LOG, LogHour, LogName};
 use crate::error::Error;
-use crate::manifest;
+use crate::manifest::{self, BackupInfo};
 use crate::private_files::UNFINISHED;
 use crate::repository::{FILES, MANIFEST_SUFFIX, MANIFESTS, MARKER_SUFFIX, Repository};
 use crate::transfer::in_parallel;
@@ -44,7 +45,7 @@ impl<'a> Marker<'a> {
             renewed_at: Timestamp::now(),
         };
         let name = format!("{id}{MARKER_SUFFIX}");
-        repository.write_record(&name, contents.encode(), Sync::No)?;
+        repository.write_file(MANIFESTS, &name, contents.encode(), Sync::No)?;
         Ok(Self {
             repository,
             name,
@@ -61,12 +62,12 @@ impl<'a> Marker<'a> {
         self.check_present()?;
         contents.renewed_at = now;
         self.repository
-            .write_record(&self.name, contents.encode(), Sync::No)
+            .write_file(MANIFESTS, &self.name, contents.encode(), Sync::No)
     }
 
     /// Fails if another node has removed the marker, and may have removed the backup's parts.
     pub fn check_present(&self) -> Result<(), Error> {
-        let stored = self.repository.read_record(&self.name)?;
+        let stored = self.repository.read_file(MANIFESTS, &self.name)?;
         stored.map(drop).ok_or(Error::Abandoned)
     }
 }
@@ -77,11 +78,21 @@ impl MarkerContents {
     }
 }
 
-/// Deletes the manifests of the owner's scheduled backups, except for the newest `keep`.
-pub(crate) fn expire(repository: &Repository, owner: &str, keep: usize) -> Result<(), Error> {
+/// The scheduled backups that are kept: the newest `count`, and all that are younger than `period_ms`.
+#[derive(Clone, Copy)]
+pub(crate) struct Retention {
+    pub count: usize,
+    pub period_ms: u64,
+}
+
+/// Deletes the manifests of the owner's scheduled backups that are not kept.
+pub(crate) fn expire(repository: &Repository, owner: &str, keep: Retention) -> Result<(), Error> {
     let mut backups = repository.complete_backups()?;
     backups.retain(|info| info.is_scheduled && info.owner == owner);
-    for expired in backups.iter().skip(keep) {
+    let now = Timestamp::now();
+    let is_old =
+        |info: &&BackupInfo| now.unix_ms().abs_diff(info.created_at.unix_ms()) >= keep.period_ms;
+    for expired in backups.iter().skip(keep.count).filter(is_old) {
         tracing::info!(backup = expired.id, "deleting an expired backup");
         repository.remove(MANIFESTS, &format!("{}{MANIFEST_SUFFIX}", expired.id))?;
     }
@@ -91,23 +102,76 @@ pub(crate) fn expire(repository: &Repository, owner: &str, keep: usize) -> Resul
 /// Deletes the parts that no manifest lists, and the markers of finished and abandoned backups. While another node is
 /// writing a backup, the parts are left to that node. `node` must have no backup running.
 pub(crate) fn remove_unused(repository: &Repository, node: &str) -> Result<(), Error> {
+    let started = Timestamp::now();
     let mut unused = BTreeSet::from_iter(repository.list(FILES)?);
-    unused.retain(|name| manifest::split_id(name).is_some());
     if remove_markers(repository, node)? > 0 {
         return Ok(());
     }
+    let mut logs = LogRetention {
+        oldest_backups: BTreeMap::new(),
+        abandoned_before: started.minus_ms(ABANDONED_MS),
+    };
     for id in repository.ids()?.with_manifest {
-        let manifest = repository.read_manifest(&id)?;
-        for part in manifest.iter().flat_map(|manifest| manifest.parts()) {
+        let Some(manifest) = repository.read_manifest(&id)? else {
+            continue;
+        };
+        for part in manifest.parts() {
             unused.remove(&part.file);
         }
+        if let Some(timeline) = manifest.info.timeline.clone() {
+            logs.oldest_backups.entry(timeline).or_insert(manifest.info);
+        }
     }
-    if !unused.is_empty() {
-        // Otherwise a crash could bring back a deleted manifest without its parts.
+    unused.retain(|name| match LogName::of_part(name) {
+        Some(log) => logs.is_unused(&log),
+        None => manifest::split_id(name).is_some(),
+    });
+    let hours = repository.log_hours()?;
+    if !unused.is_empty() || !hours.is_empty() {
+        // Otherwise a crash could bring back a deleted manifest without its files.
         repository.sync_directory(MANIFESTS)?;
     }
     let unused = Vec::from_iter(unused);
-    in_parallel(&unused, |name| repository.remove(FILES, name)).map(drop)
+    in_parallel(&unused, |name| repository.remove(FILES, name))?;
+    hours
+        .iter()
+        .try_for_each(|hour| logs.prune(repository, hour))
+}
+
+/// The rule for the log files that no restore can use.
+struct LogRetention {
+    /// The oldest backup of each timeline.
+    oldest_backups: BTreeMap<String, BackupInfo>,
+    /// A timeline without a backup may get one at any moment. It needs no earlier file, even if the clocks differ.
+    abandoned_before: Timestamp,
+}
+
+impl LogRetention {
+    fn is_unused(&self, log: &LogName) -> bool {
+        match self.oldest_backups.get(&log.timeline) {
+            Some(backup) => !log.follows(backup),
+            None => log.until < self.abandoned_before,
+        }
+    }
+
+    fn prune(&self, repository: &Repository, hour: &LogHour) -> Result<(), Error> {
+        let oldest = self.oldest_backups.get(&hour.timeline);
+        if hour.start() > oldest.map_or(self.abandoned_before, |backup| backup.created_at) {
+            return Ok(());
+        }
+        let directory = hour.directory();
+        let is_unused = |name: &String| {
+            LogName::parse(&hour.timeline, name).is_some_and(|log| self.is_unused(&log))
+        };
+        let names = repository.list(&directory)?;
+        let (unused, kept): (Vec<_>, Vec<_>) = names.into_iter().partition(is_unused);
+        in_parallel(&unused, |name| repository.remove(&directory, name))?;
+        if kept.is_empty() && hour.end() < self.abandoned_before {
+            repository.remove_directory(&directory)?;
+            repository.remove(LOG, &(hour.name() + INDEX_SUFFIX))?;
+        }
+        Ok(())
+    }
 }
 
 /// Removes the markers and unfinished manifests of the backups that are not running. Returns the number of running
@@ -116,7 +180,7 @@ fn remove_markers(repository: &Repository, node: &str) -> Result<usize, Error> {
     let mut running = 0;
     for id in repository.ids()?.with_marker {
         let name = format!("{id}{MARKER_SUFFIX}");
-        let stored = repository.read_record(&name)?;
+        let stored = repository.read_file(MANIFESTS, &name)?;
         let contents = stored.and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let is_running = contents.is_some_and(|contents: MarkerContents| {
             contents.node != node && Timestamp::now() < contents.renewed_at.plus_ms(ABANDONED_MS)

@@ -4,6 +4,7 @@
 //! manifests/<id>.json       written last, and makes the backup complete
 //! manifests/<id>.started    exists while the backup is being written
 //! files/<id>-<name>         a part of a file; later backups may share it
+//! log/                      the commits between backups
 //! ```
 
 use std::fmt;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kalam_segment::file_names::BACKUPS;
 use kalam_segment::{Storage, block_on};
-use kalam_store::Sync;
+use kalam_store::{Store, Sync};
 
 use crate::error::{Error, at};
 use crate::manifest::{Manifest, Part};
@@ -82,6 +83,30 @@ impl Repository {
         Ok(changed)
     }
 
+    /// Creates a directory durably, unless it exists.
+    pub(crate) fn create_directory(&self, directory: &str) -> Result<(), Error> {
+        match &self.0 {
+            Backend::Directory(root) => private_files::create_directory(&root.join(directory)),
+            Backend::Bucket { .. } => Ok(()),
+        }
+    }
+
+    /// Removes a directory whose files have been removed.
+    pub(crate) fn remove_directory(&self, directory: &str) -> Result<(), Error> {
+        match &self.0 {
+            Backend::Directory(root) => private_files::remove_directory(&root.join(directory)),
+            Backend::Bucket { .. } => Ok(()),
+        }
+    }
+
+    /// Fails unless `bytes` can be written without using the server's disk reserve.
+    pub(crate) fn check_room(&self, store: &Store, bytes: u64) -> Result<(), Error> {
+        match &self.0 {
+            Backend::Directory(root) => Ok(store.check_room(root, bytes)?),
+            Backend::Bucket { .. } => Ok(()),
+        }
+    }
+
     pub(crate) fn list(&self, directory: &str) -> Result<Vec<String>, Error> {
         match &self.0 {
             Backend::Directory(root) => private_files::list(&root.join(directory)),
@@ -109,25 +134,31 @@ impl Repository {
         }
     }
 
-    /// Reads a file in [`MANIFESTS`]. Returns `None` if it is missing.
-    pub(crate) fn read_record(&self, name: &str) -> Result<Option<Bytes>, Error> {
+    /// Reads a whole file. Returns `None` if it is missing.
+    pub(crate) fn read_file(&self, directory: &str, name: &str) -> Result<Option<Bytes>, Error> {
         match &self.0 {
             Backend::Directory(root) => {
-                let path = root.join(MANIFESTS).join(name);
+                let path = root.join(directory).join(name);
                 Ok(private_files::unless_missing(fs::read(&path), &path)?.map(Bytes::from))
             }
-            Backend::Bucket { storage, .. } => Ok(block_on(storage.get(&key(MANIFESTS, name)))?),
+            Backend::Bucket { storage, .. } => Ok(block_on(storage.get(&key(directory, name)))?),
         }
     }
 
-    /// Creates or replaces a file in [`MANIFESTS`] atomically.
-    pub(crate) fn write_record(&self, name: &str, bytes: Vec<u8>, sync: Sync) -> Result<(), Error> {
+    /// Creates or replaces a file atomically.
+    pub(crate) fn write_file(
+        &self,
+        directory: &str,
+        name: &str,
+        bytes: Vec<u8>,
+        sync: Sync,
+    ) -> Result<(), Error> {
         match &self.0 {
             Backend::Directory(root) => {
-                private_files::replace(&root.join(MANIFESTS).join(name), &bytes, sync)
+                private_files::replace(&root.join(directory).join(name), &bytes, sync)
             }
             Backend::Bucket { storage, .. } => {
-                Ok(block_on(storage.put(&key(MANIFESTS, name), bytes.into()))?)
+                Ok(block_on(storage.put(&key(directory, name), bytes.into()))?)
             }
         }
     }
@@ -135,7 +166,7 @@ impl Repository {
     /// Reads and checks the manifest of a backup. Returns `None` if it is missing.
     pub(crate) fn read_manifest(&self, id: &str) -> Result<Option<Manifest>, Error> {
         let decode = |bytes: Bytes| Manifest::decode(&bytes, id, &self.describe_manifest(id));
-        let stored = self.read_record(&format!("{id}{MANIFEST_SUFFIX}"))?;
+        let stored = self.read_file(MANIFESTS, &format!("{id}{MANIFEST_SUFFIX}"))?;
         stored.map(decode).transpose()
     }
 

@@ -1,29 +1,35 @@
-//! Builds a data directory from a backup. Every part is verified as it is read.
+//! Builds a data directory from a backup and the commit log that follows it. Every part is verified as it is read.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write as _;
 use std::path::Path;
 
-use kalam_model::{Scope, UserId};
+use kalam_model::{Scope, Timestamp, UserId};
 use kalam_segment::{FileOptions, file_names};
 use kalam_store::restored_database::{self, Detached};
 use kalam_store::{LastSeqs, Store, StoreOptions, Sync, raft_groups, replicated_keys};
 
 use crate::data_directory::{self, DATABASE_DIR, KEYS, STORAGE_DIR, ScratchDirectory};
 use crate::error::{Error, at};
-use crate::manifest::{self, BackupFile, BackupInfo, FileKind, Manifest};
+use crate::manifest::{self, BackupFile, BackupInfo, FileKind};
 use crate::private_files;
 use crate::repository::Repository;
+use crate::restore_point::{RestorePoint, RestoreTarget};
 use crate::transfer::{Transfer, in_parallel};
 
 /// The size of each cache of a backup's database. That database can be open next to the server's own.
 const CACHE_BYTES: usize = 16 << 20;
 
+/// The number of log files that are read concurrently, and held in memory.
+const LOGS_PER_READ: usize = 8;
+
 /// The result of a restore.
 #[derive(Debug)]
 pub struct Restored {
     pub backup: BackupInfo,
+    /// The time of the restored state.
+    pub time: Timestamp,
     /// The ids of the original's storages. Their files are now in the storage `local`.
     pub dropped_storages: Vec<String>,
 }
@@ -49,19 +55,20 @@ impl OpenBackup {
     }
 }
 
-/// Restores the backup `id`, or the newest backup, into an empty or new data directory. After a failure, the directory
-/// is as it was.
+/// Restores a target into an empty or new data directory, starting from the backup `id` if that is given. After a failure,
+/// the directory is as it was.
 pub fn restore_into_empty(
     repository: &Repository,
     id: Option<&str>,
+    target: RestoreTarget,
     data: &Path,
 ) -> Result<Restored, Error> {
-    let manifest = repository.choose(id)?;
+    let point = repository.restore_point(id, target)?;
     let is_new = !data.exists();
     private_files::create_directory(data)?;
     let _lock = data_directory::lock(data)?;
     data_directory::check_empty(data)?;
-    let restored = stage(repository, &manifest, data, &Transfer::default()).inspect_err(|_| {
+    let restored = stage(repository, &point, data, &Transfer::default()).inspect_err(|_| {
         if is_new {
             let _ = fs::remove_dir(data);
         }
@@ -73,25 +80,30 @@ pub fn restore_into_empty(
 /// Restores a backup next to the current data, which it replaces at the next start.
 pub(crate) fn stage(
     repository: &Repository,
-    manifest: &Manifest,
+    point: &RestorePoint,
     data: &Path,
     transfer: &Transfer<'_>,
 ) -> Result<Restored, Error> {
+    let manifest = &point.manifest;
     transfer.check_room(data, manifest.info.bytes)?;
     transfer.report_progress(manifest.info.bytes);
     data_directory::stage(data, |target| {
         let download = Download {
             repository,
-            manifest,
+            point,
             target,
             transfer,
         };
-        let detached = restored_database::detach(&download.database()?)?;
-        download.storage(&detached)?;
+        let store = download.database()?;
+        let logged_files = download.replay_logs(&store)?;
+        let detached = restored_database::detach(&store)?;
+        drop(store);
+        download.storage(&detached, &logged_files)?;
         download.keys()?;
         transfer.check_running()?;
         Ok(Restored {
             backup: manifest.info.clone(),
+            time: point.time,
             dropped_storages: detached.dropped_storages,
         })
     })
@@ -100,7 +112,7 @@ pub(crate) fn stage(
 /// Copies a backup's database and the files of one user into a temporary directory, and opens the copy.
 pub(crate) fn open_for_user(
     repository: &Repository,
-    manifest: &Manifest,
+    point: &RestorePoint,
     user: &UserId,
     data: &Path,
     transfer: &Transfer<'_>,
@@ -108,11 +120,12 @@ pub(crate) fn open_for_user(
     let directory = ScratchDirectory::create(data)?;
     let download = Download {
         repository,
-        manifest,
+        point,
         target: directory.path(),
         transfer,
     };
     let store = download.database()?;
+    let logged_files = download.replay_logs(&store)?;
     let (mut detached, scope) = (
         restored_database::detach(&store)?,
         Scope::User(user.clone()),
@@ -121,14 +134,14 @@ pub(crate) fn open_for_user(
     detached
         .uploads
         .retain(|upload| upload.directory.scope == scope);
-    download.storage(&detached)?;
+    download.storage(&detached, &logged_files)?;
     let store = store.with_files(FileOptions {
         local: Some(directory.path().join(STORAGE_DIR)),
         cache_bytes: CACHE_BYTES,
         ..FileOptions::default()
     });
     Ok(OpenBackup {
-        id: manifest.info.id.clone(),
+        id: point.manifest.info.id.clone(),
         store,
         _directory: directory,
     })
@@ -137,7 +150,7 @@ pub(crate) fn open_for_user(
 /// The copying of one backup into the directory `target`. Each method returns once its files are durable.
 struct Download<'a> {
     repository: &'a Repository,
-    manifest: &'a Manifest,
+    point: &'a RestorePoint,
     target: &'a Path,
     transfer: &'a Transfer<'a>,
 }
@@ -153,7 +166,7 @@ impl Download<'_> {
             block_cache_bytes: CACHE_BYTES,
             ..StoreOptions::default()
         };
-        let info = &self.manifest.info;
+        let info = &self.point.manifest.info;
         let store =
             Store::open_checkpoint_copy(&directory, info.rocksdb_sequence.unwrap_or(0), &options)?;
         self.groups(&store)?;
@@ -190,8 +203,23 @@ impl Download<'_> {
         Ok(())
     }
 
+    /// Applies the commits after the backup, and returns the files that they add. Detaching the database syncs them.
+    fn replay_logs(&self, store: &Store) -> Result<Vec<BackupFile>, Error> {
+        let after = self.point.manifest.info.rocksdb_sequence.unwrap_or(0);
+        let mut files = Vec::new();
+        for names in self.point.logs.chunks(LOGS_PER_READ) {
+            for log in in_parallel(names, |name| self.repository.read_log(name))? {
+                (self.transfer).check_room(self.target, log.commits.len() as u64)?;
+                store.replay(&log.commits, after, self.point.time)?;
+                files.extend(log.files);
+            }
+            self.transfer.check_running()?;
+        }
+        Ok(files)
+    }
+
     /// Writes the segments and the uploaded files to the storage `local`.
-    fn storage(&self, detached: &Detached) -> Result<(), Error> {
+    fn storage(&self, detached: &Detached, logged_files: &[BackupFile]) -> Result<(), Error> {
         let segments = detached.segments.iter().map(|live| &live.segment);
         let segments = segments.map(|segment| {
             (
@@ -207,7 +235,8 @@ impl Download<'_> {
         });
         let files = self
             .files_of(FileKind::Segment)
-            .chain(self.files_of(FileKind::Upload));
+            .chain(self.files_of(FileKind::Upload))
+            .chain(logged_files);
         let files = BTreeMap::from_iter(files.map(|file| (&file.name, file)));
         let local = self.target.join(STORAGE_DIR);
         let write = |(name, path): &(String, String)| {
@@ -224,7 +253,9 @@ impl Download<'_> {
         for file in self.files_of(FileKind::Key) {
             if !KEYS.contains(&file.name.as_str()) {
                 return Err(Error::Damaged {
-                    file: self.repository.describe_manifest(&self.manifest.info.id),
+                    file: self
+                        .repository
+                        .describe_manifest(&self.point.manifest.info.id),
                     problem: "lists an unknown key",
                 });
             }
@@ -234,7 +265,7 @@ impl Download<'_> {
     }
 
     fn files_of(&self, kind: FileKind) -> impl Iterator<Item = &BackupFile> {
-        let files = self.manifest.files.iter();
+        let files = self.point.manifest.files.iter();
         files.filter(move |file| file.kind == kind)
     }
 

@@ -4,16 +4,18 @@
 //! repeats nor skips a backup.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kalam_engine::JobStatus;
-use kalam_engine::cluster::UserRows;
 use kalam_model::{BackupLocation, Timestamp};
 use kalam_segment::block_on;
 use kalam_store::worker::{Signal, Worker};
 
 use crate::error::Error;
 use crate::jobs::Backups;
+use crate::prune::Retention;
+use crate::shipping;
 
 /// How often a cluster member checks whether it has become the leader.
 const LEADERSHIP_CHECK: Duration = Duration::from_secs(5);
@@ -28,25 +30,64 @@ pub struct Schedule {
     pub interval: Duration,
     /// The number of scheduled backups that are kept. It is at least 1.
     pub keep: usize,
+    /// Whether the commits between the backups are shipped too.
+    pub is_continuous: bool,
+}
+
+/// The threads of a schedule.
+pub struct ScheduleWorkers {
+    /// Once stopped, it exits when its current backup has ended.
+    pub schedule: Worker,
+    /// Once stopped, it ships the remaining commits and exits.
+    pub shipping: Option<Worker>,
 }
 
 impl Schedule {
-    /// Starts the thread that follows the schedule. Once stopped, it exits when its current backup has ended.
-    pub fn start(self, backups: Arc<Backups>) -> std::io::Result<Worker> {
+    /// Starts the threads that follow the schedule.
+    pub fn start(self, backups: Arc<Backups>) -> Result<ScheduleWorkers, Error> {
         backups
             .scheduled_destination
             .get_or_init(|| self.destination.clone());
-        let workers = backups.engine.store().workers().clone();
-        workers.spawn("schedule", Signal::default(), move |signal| {
+        (backups.is_continuous).store(self.is_continuous, Ordering::Relaxed);
+        if backups.engine.layout().is_split() {
+            backups.check_split()?;
+        }
+        let (signal, workers) = (Signal::default(), backups.engine.store().workers().clone());
+        let ship = || {
+            shipping::start(
+                Arc::clone(&backups),
+                self.destination.clone(),
+                signal.clone(),
+            )
+        };
+        let shipping = self.is_continuous.then(ship).transpose();
+        let shipping = shipping.map_err(kalam_engine::Error::Thread)?;
+        let schedule = workers.spawn("schedule", signal, move |signal| {
             follow(&backups, &self, signal)
-        })
+        });
+        let schedule = schedule.map_err(kalam_engine::Error::Thread)?;
+        Ok(ScheduleWorkers { schedule, shipping })
+    }
+
+    /// Each timeline adds a backup. A few restarts must not expire those of the last days, so they are kept by their age.
+    fn retention(&self) -> Retention {
+        let interval_ms = u64::try_from(self.interval.as_millis()).unwrap_or(u64::MAX);
+        let intervals = if self.is_continuous { self.keep } else { 0 };
+        Retention {
+            count: self.keep,
+            period_ms: interval_ms.saturating_mul(intervals as u64),
+        }
     }
 }
 
 fn follow(backups: &Arc<Backups>, schedule: &Schedule, signal: &Signal) {
     let mut pause = Duration::ZERO;
-    while signal.sleep(pause) {
-        if !is_leader(backups) {
+    while signal.wait(pause) {
+        signal.take_wake_up();
+        let awaits_timeline = schedule.is_continuous
+            && backups.shipping.timeline().is_none()
+            && !backups.engine.layout().is_split();
+        if awaits_timeline || !backups.confirms_leadership() {
             pause = LEADERSHIP_CHECK.min(schedule.interval);
             continue;
         }
@@ -62,18 +103,10 @@ fn follow(backups: &Arc<Backups>, schedule: &Schedule, signal: &Signal) {
     }
 }
 
-/// Returns whether this node leads, and has every acknowledged write.
-fn is_leader(backups: &Backups) -> bool {
-    backups.engine.cluster().is_none_or(|cluster| {
-        let leads = || {
-            let leader = cluster.leader();
-            leader.is_some_and(|leader| leader.member == cluster.member())
-        };
-        leads() && block_on(cluster.catch_up_with(UserRows::All, Duration::ZERO)).is_ok() && leads()
-    })
-}
-
 fn time_until_due(backups: &Backups, schedule: &Schedule) -> Result<Duration, Error> {
+    if backups.shipping.needs_backup() {
+        return Ok(Duration::ZERO);
+    }
     let (owner, now) = (backups.owner()?, Timestamp::now());
     let repository = backups.destination(&schedule.destination)?;
     let complete = repository.complete_backups()?;
@@ -87,7 +120,8 @@ fn time_until_due(backups: &Backups, schedule: &Schedule) -> Result<Duration, Er
 
 /// Runs one backup, and returns the time until the next one.
 fn back_up(backups: &Arc<Backups>, schedule: &Schedule) -> Duration {
-    let started = backups.start_backup_job(schedule.destination.clone(), Some(schedule.keep));
+    let started =
+        backups.start_backup_job(schedule.destination.clone(), Some(schedule.retention()));
     let began = std::time::Instant::now();
     match started.map(|started| block_on(started.job.settled()).status) {
         // A backup that an administrator has cancelled is not repeated before the next one is due.

@@ -1,9 +1,10 @@
-//! Checks every file of one backup, or of all backups in a repository, against its checksum.
+//! Checks every file of one backup, or of all backups in a repository, against its checksum. That includes the commit log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kalam_store::record_checksums;
 
+use crate::commit_log::LogName;
 use crate::error::{Error, at};
 use crate::manifest::{BackupInfo, Manifest, Part};
 use crate::repository::Repository;
@@ -37,10 +38,12 @@ pub fn verify(repository: &Repository, id: Option<&str>) -> Result<Vec<Verified>
         None => &all.with_manifest | &all.with_marker,
     };
     let (is_only_one, mut checked, mut outcomes) = (ids.len() == 1, BTreeMap::new(), Vec::new());
+    let mut checked_logs = BTreeMap::new();
     for id in ids {
-        let verified = repository
-            .require_manifest(&id)
-            .and_then(|manifest| verify_parts(repository, manifest, &mut checked));
+        let verified = repository.require_manifest(&id).and_then(|manifest| {
+            let problems = verify_commit_log(repository, &manifest.info, &mut checked_logs)?;
+            verify_parts(repository, manifest, problems, &mut checked)
+        });
         outcomes.push(match verified {
             Ok(outcome) => outcome,
             // The backup has expired or was cancelled since the listing.
@@ -59,6 +62,7 @@ pub fn verify(repository: &Repository, id: Option<&str>) -> Result<Vec<Verified>
 fn verify_parts(
     repository: &Repository,
     manifest: Manifest,
+    mut problems: Vec<String>,
     checked: &mut BTreeMap<Part, Option<String>>,
 ) -> Result<Verified, Error> {
     let unchecked = manifest.parts().filter(|part| !checked.contains_key(*part));
@@ -67,7 +71,7 @@ fn verify_parts(
         repository.read_part(part).err().map(problem_of).transpose()
     })?;
     checked.extend(unchecked.into_iter().zip(found));
-    let mut problems = Vec::from_iter(manifest.parts().filter_map(|part| checked[part].clone()));
+    problems.extend(manifest.parts().filter_map(|part| checked[part].clone()));
     if problems.is_empty() && manifest.info.rocksdb_sequence.is_none() {
         problems.extend(
             verify_logs(repository, &manifest)
@@ -84,6 +88,33 @@ fn verify_parts(
         repository.require_manifest(&id)?;
         Verified::Damaged { id, problems }
     })
+}
+
+/// Returns the problems of the log files after a backup, and of their parts. `checked` has the files that were already read.
+fn verify_commit_log(
+    repository: &Repository,
+    backup: &BackupInfo,
+    checked: &mut BTreeMap<LogName, Option<String>>,
+) -> Result<Vec<String>, Error> {
+    let logs = match repository.logs_after(backup, None) {
+        Ok(logs) => logs,
+        Err(error) => return Ok(vec![problem_of(error)?]),
+    };
+    let unchecked = logs.iter().filter(|name| !checked.contains_key(*name));
+    let unchecked = Vec::from_iter(unchecked.cloned());
+    let read = |name: &LogName| {
+        let files = repository.read_log(name)?.files;
+        let mut parts = files.iter().flat_map(|file| &file.parts);
+        parts.try_for_each(|part| repository.read_part(part).map(drop))
+    };
+    let found = in_parallel(&unchecked, |name| {
+        read(name).err().map(problem_of).transpose()
+    })?;
+    checked.extend(unchecked.into_iter().zip(found));
+    Ok(logs
+        .iter()
+        .filter_map(|name| checked[name].clone())
+        .collect())
 }
 
 /// Fails if RocksDB's logs were already corrupt when they were copied.

@@ -1,6 +1,7 @@
 //! Opens RocksDB, and defines its column families.
 
 mod checkpoint;
+pub(crate) mod commit_capture;
 mod disk_space;
 pub(crate) mod erasure;
 pub(crate) mod reclaim;
@@ -23,6 +24,8 @@ use rocksdb::{
 use serde::{Deserialize, Serialize};
 
 pub use self::checkpoint::{Checkpoint, CheckpointFile};
+use self::commit_capture::CaptureBuffer;
+pub use self::commit_capture::{CapturedCommits, CommitCapture};
 pub use self::disk_space::DiskSpace;
 use self::erasure::stale_ranges::StaleRanges;
 pub use self::reclaim::Reclaimer;
@@ -30,6 +33,7 @@ use self::reclaim::garbage::Garbage;
 use self::rocksdb_options::{
     MANIFEST_BYTES_MAX, cache, database_options, families, has_raft_family,
 };
+pub use self::verify_files::SstFiles;
 use crate::cluster_records::Identity;
 use crate::error::Error;
 use crate::key_encoding::Slice;
@@ -239,6 +243,7 @@ pub(crate) struct StoreState {
     /// Every commit holds it for reading. A checkpoint holds it for writing while it lists the files.
     pub(crate) commit_gate: RwLock<()>,
     has_checkpoint: AtomicBool,
+    capture: CaptureBuffer,
     workers: Workers,
     /// Dropped after the database, which ends the futures of [`Store::closed`].
     close_waiters: Mutex<Vec<oneshot::Sender<()>>>,
@@ -378,6 +383,7 @@ impl Store {
                 may_have_segments: AtomicBool::new(false),
                 commit_gate: RwLock::new(()),
                 has_checkpoint: AtomicBool::new(false),
+                capture: CaptureBuffer::default(),
                 workers: Workers::default(),
                 close_waiters: Mutex::default(),
             }),

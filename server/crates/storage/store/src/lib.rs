@@ -52,8 +52,8 @@ mod format_compatibility_tests;
 mod testing;
 
 pub use db::{
-    Checkpoint, CheckpointFile, DiskSpace, Entry, Family, Reader, Reclaimer, Store, StoreOptions,
-    StoreStatistics, Visit,
+    CapturedCommits, Checkpoint, CheckpointFile, CommitCapture, DiskSpace, Entry, Family, Reader,
+    Reclaimer, SstFiles, Store, StoreOptions, StoreStatistics, Visit,
 };
 pub use error::Error;
 pub use hot_tier::{Direction, KeyRange, Scan as HotScan, Tombstone};

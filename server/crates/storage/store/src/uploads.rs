@@ -19,7 +19,7 @@ use crate::snapshot::Snapshot;
 use crate::system_records::{EmptyKey, MetaKey, PrefixOf, Space};
 use crate::write_batch::Batch;
 
-const UPLOADS: Space<(SliceKey, u64), Upload> = Space::new(126, "upload");
+pub(crate) const UPLOADS: Space<(SliceKey, u64), Upload> = Space::new(126, "upload");
 /// The upload of each value, by column id and primary key.
 const ATTACHMENTS: Space<(SliceKey, u32, RowKey), UploadId> = Space::new(127, "attachment");
 /// The unattached uploads by uploader, each with the time at which it began.

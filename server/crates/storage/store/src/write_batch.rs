@@ -19,11 +19,12 @@ use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
 pub use conflicts::{ReadSet, WrittenKeys};
 pub(crate) use entries::Entries;
 
+use crate::db::commit_capture::{commit_and_capture, names_file};
 use crate::db::erasure::stale_ranges::{StaleWrites, Write};
 use crate::db::reclaim::garbage::{
     DELETED_RANGES, DeletedRanges, KeySpan, MarkerCounter, stop_counting,
 };
-use crate::db::{FORMAT_VERSION, Family, Reader, StoreState, Visit};
+use crate::db::{Entry, FORMAT_VERSION, Family, Reader, StoreState, Visit};
 use crate::error::Error;
 use crate::hot_tier::Direction;
 use crate::key_encoding::Slice;
@@ -72,6 +73,8 @@ pub struct Batch {
     unused: unused_keys::UnusedKeys,
     may_change_cached_records: bool,
     stale: StaleWrites,
+    /// The encoded records of segments and uploads, whose files a continuous backup must copy.
+    file_records: Vec<Entry>,
 }
 
 /// Writes in RocksDB's format.
@@ -127,6 +130,7 @@ impl Batch {
             unused: Default::default(),
             may_change_cached_records: false,
             stale: StaleWrites::default(),
+            file_records: Vec::new(),
         }
     }
 
@@ -352,6 +356,9 @@ impl Batch {
                     Some(value) => writes.put_cf(handle, key, value),
                     None => writes.delete_cf(handle, key),
                 }
+                if let Some(record) = entry.as_ref().filter(|_| names_file(family, key)) {
+                    self.file_records.push((key.clone(), record.clone()));
+                }
                 let write = entry.as_ref().map_or(Write::Delete, |_| Write::Put);
                 self.stale.record(family, write, key, key);
             }
@@ -370,7 +377,10 @@ impl Batch {
         }
         let has_garbage = self.record_deleted_ranges();
         let key_spans = self.take_key_spans();
+        let has_data = |family: Family| self.overlays[family as usize].has_writes();
+        let is_raft_log = self.encoded.is_none() && !Family::ALL.into_iter().any(has_data);
         let writes = self.encode(sync);
+        let file_records = std::mem::take(&mut self.file_records);
         let mut options = WriteOptions::default();
         options.set_sync(sync == Sync::Yes);
         let database = &self.inner.database;
@@ -379,13 +389,20 @@ impl Batch {
         // Read this before the write. Afterwards it could include a later commit from another thread, which is not
         // synced.
         let reached = database.latest_sequence_number() + writes.len() as u64;
-        let write = || (self.inner).track_space(|| database.write_opt(writes, &options));
         let (cache, sequence) = (&self.inner.row_cache, || database.latest_sequence_number());
-        let write = || cache.commit(self.written_keys(), &key_spans, sequence, write);
-        if self.may_change_cached_records {
-            self.inner.record_cache.change(write)?;
+        let commit = |writes: WriteBatch| {
+            let write = || (self.inner).track_space(|| database.write_opt(writes, &options));
+            let write = || cache.commit(self.written_keys(), &key_spans, sequence, write);
+            if self.may_change_cached_records {
+                self.inner.record_cache.change(write)
+            } else {
+                write()
+            }
+        };
+        if is_raft_log {
+            commit(writes)?;
         } else {
-            write()?;
+            commit_and_capture(&self.inner, writes, file_records, commit)?;
         }
         self.inner.stale_ranges.add(self.stale, sequence);
         if sync == Sync::Yes {

@@ -21,6 +21,7 @@ impl Config {
             destination,
             interval: Duration::from_secs(settings.interval_seconds),
             keep: settings.keep,
+            is_continuous: settings.continuous,
         })
     }
 
@@ -38,6 +39,16 @@ impl Config {
                 .eq_ignore_ascii_case(TableOptions::LOCAL_STORAGE),
             "backup.storage",
             "must not be `local`, which is inside the data directory",
+        )?;
+        reject_if(
+            settings.continuous && self.backup_schedule().is_none(),
+            "backup.continuous",
+            "needs backup.directory or backup.storage",
+        )?;
+        reject_if(
+            settings.continuous && self.cluster.initial_groups > 0,
+            "backup.continuous",
+            "cannot be combined with cluster.initial_groups, because no node of a split cluster has all commits",
         )?;
         if settings.directory.is_empty() {
             return Ok(());

@@ -25,7 +25,7 @@ pub(super) const JOB_COLUMNS: [(&str, DataType); 6] = [
 ];
 pub(super) const RESTORE_COLUMNS: usize = 4;
 
-pub(super) const SHOW_COLUMNS: [(&str, DataType); 12] = [
+pub(super) const SHOW_COLUMNS: [(&str, DataType); 13] = [
     ("backup_id", DataType::Text),
     ("status", DataType::Text),
     ("created_at", DataType::DateTime),
@@ -38,6 +38,7 @@ pub(super) const SHOW_COLUMNS: [(&str, DataType); 12] = [
     ("database_id", DataType::Text),
     ("server_version", DataType::Text),
     ("destination", DataType::Text),
+    ("restorable_until", DataType::DateTime),
 ];
 
 pub(crate) async fn run(
@@ -135,10 +136,10 @@ async fn show(
 }
 
 fn row(backup: &ListedBackup, location: &BackupLocation) -> Vec<Value> {
-    let (status, details) = match backup {
-        ListedBackup::Complete(info) => ("complete", details(info)),
-        ListedBackup::Incomplete { .. } => ("incomplete", Vec::new()),
-        ListedBackup::Damaged { .. } => ("damaged", Vec::new()),
+    let (status, details, until) = match backup {
+        ListedBackup::Complete(info) => ("complete", details(info), info.restorable_until),
+        ListedBackup::Incomplete { .. } => ("incomplete", Vec::new(), None),
+        ListedBackup::Damaged { .. } => ("damaged", Vec::new(), None),
     };
     let mut row = vec![
         Value::Text(backup.id().to_owned()),
@@ -146,8 +147,9 @@ fn row(backup: &ListedBackup, location: &BackupLocation) -> Vec<Value> {
         Value::DateTime(backup.created_at().0),
     ];
     row.extend(details);
-    row.resize(SHOW_COLUMNS.len() - 1, Value::Null);
+    row.resize(SHOW_COLUMNS.len() - 2, Value::Null);
     row.push(Value::Text(location.to_string()));
+    row.push(until.map_or(Value::Null, |until| Value::DateTime(until.0)));
     row
 }
 

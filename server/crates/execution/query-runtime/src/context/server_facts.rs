@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use kalam_backup::ShippingStatus;
 use kalam_model::Timestamp;
 use parking_lot::Mutex;
 
@@ -19,6 +20,7 @@ pub struct ServerFacts {
     pub log: RingBuffer<LogLine>,
     pub metrics: RingBuffer<MetricsSample>,
     pub mail: Arc<Mutex<MailStats>>,
+    pub shipping: Arc<ShippingStatus>,
 }
 
 /// The outcomes of this node's account mail since it started.

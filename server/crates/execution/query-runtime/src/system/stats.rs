@@ -24,6 +24,7 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let uptime_s = (context.now.0 - context.facts.started_at.0).max(0) / 1_000_000;
     let catalog = &context.catalog;
     let mail = context.facts.mail.lock().clone();
+    let shipping = &context.facts.shipping;
     let metrics = [
         ("server_version", context.facts.version.clone()),
         ("server_uptime_seconds", uptime_s.to_string()),
@@ -44,6 +45,8 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
         ("mails_discarded", mail.discarded.to_string()),
         ("mails_retrying", mail.retrying.to_string()),
         ("mail_last_error", mail.last_error),
+        ("backup_lag_seconds", shipping.lag_seconds().to_string()),
+        ("backup_last_error", shipping.error().unwrap_or_default()),
         ("memtable_bytes", store.memtable_bytes.to_string()),
         ("block_cache_bytes", store.block_cache_bytes.to_string()),
         ("row_cache_bytes", store.row_cache.bytes.to_string()),

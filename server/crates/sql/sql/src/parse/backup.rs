@@ -1,6 +1,7 @@
 //! Parses BACKUP DATABASE, RESTORE DATABASE and SHOW BACKUPS.
 
-use kalam_model::{BackupLocation, BackupSource};
+use kalam_functions::coerce::time::parse_date_time;
+use kalam_model::{BackupLocation, BackupSource, Timestamp};
 
 use super::cold_tier;
 use crate::error::Error;
@@ -31,11 +32,22 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<BackupStat
     }))
 }
 
-/// Parses what follows FROM in a restore: a location, and optionally `BACKUP 'id'`.
+/// Parses what follows FROM in a restore: a location, and optionally `BACKUP 'id'` and `AT 'time'`.
 pub(crate) fn source(input: &mut TokenReader<'_>) -> Result<BackupSource, Error> {
     let location = location(input)?;
     let id = input.after("BACKUP", |input| input.string("the id of a backup"))?;
-    Ok(BackupSource { location, id })
+    let time = input.after("AT", |input| restore_time(&input.string("a time")?))?;
+    Ok(BackupSource { location, id, time })
+}
+
+/// Parses the time of a restore. A time without an offset is in UTC.
+pub fn restore_time(text: &str) -> Result<Timestamp, Error> {
+    let time = parse_date_time(text.trim().trim_end_matches("UTC").trim_end());
+    time.map(|time| Timestamp(time.utc_micros())).ok_or_else(|| {
+        Error::invalid(format!(
+            "invalid time `{text}`: expected a form such as `2026-01-31 18:30:00` in UTC, or `2026-01-31T18:30:00+01:00`"
+        ))
+    })
 }
 
 fn location(input: &mut TokenReader<'_>) -> Result<BackupLocation, Error> {

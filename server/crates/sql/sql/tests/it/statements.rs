@@ -584,6 +584,7 @@ fn backup_statements_name_a_directory_or_a_storage() {
     let source = BackupSource {
         location: storage.clone(),
         id: Some("b".to_owned()),
+        time: None,
     };
     for (text, statement) in [
         (

@@ -17,7 +17,8 @@ use rocksdb::AsRawPtr as _;
 
 use super::reclaim::garbage::DELETED_RANGES;
 use super::rocksdb_options::database_options;
-use super::{Family, Store, StoreOptions, directory_error, verify_files};
+use super::verify_files::{self, SstFiles};
+use super::{Family, Store, StoreOptions, directory_error};
 use crate::error::Error;
 use crate::raft_groups;
 use crate::raft_records::RaftKey;
@@ -42,6 +43,8 @@ pub struct CheckpointFile {
     pub name: String,
     /// The length that belongs to the checkpoint. A log continues to grow.
     pub bytes: u64,
+    /// The checksum that RocksDB computed while it wrote an SST file. Files of older servers have none.
+    pub crc32c: Option<u32>,
     /// The contents of a file that RocksDB replaces, and that therefore cannot be linked. Empty for other files.
     contents: Vec<u8>,
 }
@@ -83,7 +86,7 @@ impl Store {
         sequence: u64,
         options: &StoreOptions,
     ) -> Result<Self, Error> {
-        verify_files::verify(dir, sequence)?;
+        verify_files::verify(dir, sequence, SstFiles::Read)?;
         Self::open_in(dir, options, &database_options(options))
     }
 
@@ -91,10 +94,11 @@ impl Store {
     fn live_files(&self) -> Result<Vec<CheckpointFile>, Error> {
         let mut error: *mut c_char = std::ptr::null_mut();
         // SAFETY: the database is open. Each object that RocksDB allocates is freed once, after its strings are copied.
-        // Every index is below the count, and `contents` points to `length` bytes.
+        // Every index is below the count, and `contents` points to `length` bytes. A CRC-32C has 4 bytes, big-endian.
         unsafe {
             let options = ffi::rocksdb_livefiles_storage_info_options_create();
             ffi::rocksdb_livefiles_storage_info_options_set_wal_size_for_flush(options, u64::MAX);
+            ffi::rocksdb_livefiles_storage_info_options_set_include_checksum_info(options, 1);
             let database = self.inner.database.as_raw_ptr();
             let list = ffi::rocksdb_get_livefiles_storage_info(database, options, &raw mut error);
             ffi::rocksdb_livefiles_storage_info_options_destroy(options);
@@ -112,7 +116,12 @@ impl Store {
                     index,
                     &raw mut length,
                 );
+                let method =
+                    ffi::rocksdb_livefiles_storage_info_file_checksum_func_name(list, index);
+                let checksum = ffi::rocksdb_livefiles_storage_info_file_checksum(list, index);
                 files.push(CheckpointFile {
+                    crc32c: (CStr::from_ptr(method) == c"FileChecksumCrc32c")
+                        .then(|| u32::from_be_bytes(checksum.cast::<[u8; 4]>().read())),
                     name: CStr::from_ptr(name).to_string_lossy().into_owned(),
                     bytes: ffi::rocksdb_livefiles_storage_info_size(list, index),
                     contents: std::slice::from_raw_parts(contents.cast::<u8>(), length).to_vec(),
@@ -130,12 +139,12 @@ impl Checkpoint {
         self.directory.join(&file.name)
     }
 
-    /// Fails if a file is corrupt. Reads all files, and blocks.
+    /// Fails if a file is corrupt. Blocks.
     ///
     /// The contents of the write-ahead log and the MANIFEST are still in memory. After a failure, the database replaces
     /// both, so that neither the next checkpoint nor the next start depends on them.
-    pub fn verify(&self) -> Result<(), Error> {
-        let verified = verify_files::verify(&self.directory, self.sequence);
+    pub fn verify(&self, sst_files: SstFiles) -> Result<(), Error> {
+        let verified = verify_files::verify(&self.directory, self.sequence, sst_files);
         if let Err(Error::CorruptFile { .. } | Error::CorruptFiles { .. }) = verified {
             let mut batch = self.store.batch();
             // No commit has the sequence number 0, so this changes nothing.

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
+use librocksdb_sys as ffi;
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, InfoLogger, LogLevel,
-    Options,
+    AsRawPtr as _, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, InfoLogger,
+    LogLevel, Options,
 };
 
 use super::{Database, Family, StoreOptions};
@@ -60,6 +61,13 @@ pub(super) fn database_options(options: &StoreOptions) -> Options {
     settings.set_atomic_flush(true);
     // Detect when a closed log that is still needed is missing or truncated.
     settings.set_track_and_verify_wals_in_manifest(true);
+    // With the checksum of each SST file in the MANIFEST, a backup verifies a file without reading it again.
+    // SAFETY: the options are valid, and keep their own reference to the factory.
+    unsafe {
+        let factory = ffi::rocksdb_file_checksum_gen_crc32c_factory_create();
+        ffi::rocksdb_options_set_file_checksum_gen_factory(settings.as_raw_ptr(), factory);
+        ffi::rocksdb_file_checksum_gen_factory_destroy(factory);
+    }
     // Turn off periodic statistics, so that an idle server does no work.
     settings.set_stats_dump_period_sec(0);
     settings.set_stats_persist_period_sec(0);

@@ -16,9 +16,17 @@ use crate::wal::record_checksums::{CorruptRecord, find_corrupt, is_log};
 const CACHE_BYTES: usize = 8 << 20;
 const OPEN_FILES_MAX: i32 = 32;
 
+/// The choice of whether a verification reads the SST files, which are most of a database.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum SstFiles {
+    Read,
+    /// The caller has verified them already.
+    Skip,
+}
+
 /// Fails unless every checksum of the checkpoint in `dir` matches, and its commits reach the RocksDB sequence number
-/// `sequence`. Reads all files, and changes none.
-pub(super) fn verify(dir: &Path, sequence: u64) -> Result<(), Error> {
+/// `sequence`. Changes no file.
+pub(super) fn verify(dir: &Path, sequence: u64, sst_files: SstFiles) -> Result<(), Error> {
     let to_error = |source| directory_error(dir, source);
     for entry in fs::read_dir(dir).map_err(to_error)? {
         let name = entry
@@ -39,7 +47,10 @@ pub(super) fn verify(dir: &Path, sequence: u64) -> Result<(), Error> {
         ..StoreOptions::default()
     };
     match Store::open_read_only(dir, &options) {
-        Ok(store) if store.sequence() >= sequence => verify_sst_files(&store),
+        Ok(store) if store.sequence() >= sequence => match sst_files {
+            SstFiles::Read => verify_sst_files(&store),
+            SstFiles::Skip => Ok(()),
+        },
         Ok(_) | Err(Error::MissingLog { .. }) => Err(Error::CorruptFiles {
             message: "the write-ahead log lacks acknowledged writes".to_owned(),
         }),

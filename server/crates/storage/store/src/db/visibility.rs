@@ -51,8 +51,9 @@ impl Store {
     }
 
     /// Hides all further commits from [`snapshot`](Self::snapshot) until [`unfreeze`](Self::unfreeze) is called.
-    /// Installing a Raft snapshot takes many commits, and no reader may see only some of them.
+    /// Installing a Raft snapshot takes many commits, and no reader or continuous backup may see only some of them.
     pub fn freeze(&self) {
+        self.inner.capture.interrupt();
         self.visibility_mut().frozen = Some(self.latest_snapshot());
     }
 

@@ -16,6 +16,7 @@ pub(super) async fn run(
     engine.cluster().ok_or(Error::SingleNode)?;
     engine.require(Feature::Split)?;
     crate::statements::routines::check_split(env)?;
+    env.state.backups.check_split()?;
     let split = MemberCommand::Split {
         user_groups: count as u16,
     };

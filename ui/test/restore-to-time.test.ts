@@ -1,0 +1,47 @@
+// @tier slow
+
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterAll, expect, test } from "vitest";
+import { Fixture } from "./support/fixture";
+
+const directory = mkdtempSync(join(tmpdir(), "kalam-backups-"));
+afterAll(() => rmSync(directory, { recursive: true, maxRetries: 5 }));
+
+const fixture = new Fixture(
+  `CREATE USER TABLE notes (id INT PRIMARY KEY);
+  EXECUTE AS USER 'alice' (INSERT INTO notes VALUES (1), (2))`,
+  { KALAMDB_BACKUP_DIRECTORY: directory, KALAMDB_BACKUP_CONTINUOUS: "true" },
+);
+
+/** Writes until the commit log covers `seconds` after the first backup, and returns the end of the log. */
+async function coveredTime(seconds: number): Promise<string> {
+  let end = "";
+  await expect
+    .poll(
+      async () => {
+        await fixture.root.query("CREATE NAMESPACE n; DROP NAMESPACE n");
+        const [backup = []] = await fixture.cells("SHOW BACKUPS");
+        end = String(backup[12]);
+        return Date.parse(end) - Date.parse(String(backup[2]));
+      },
+      { timeout: 60_000, interval: 200 },
+    )
+    .toBeGreaterThan(seconds * 1000);
+  return end;
+}
+
+test("restores a user's rows to a time in the shown period", async () => {
+  const time = await coveredTime(3);
+  await fixture.root.query("EXECUTE AS USER 'alice' (DELETE FROM notes)");
+  const root = await fixture.visit("/users?user=alice");
+  await root.press("Restore to a time");
+  await root.sees(/^You can restore any time from 2.* UTC\.$/);
+  await root.fill({ Time: time });
+  await root.inspect("restore-to-time");
+  await root.confirm("Restore rows", `AT '${time}'`);
+  expect(
+    await fixture.cells("SELECT id FROM all_users('notes') ORDER BY id"),
+  ).toEqual([[1], [2]]);
+});
