@@ -8,6 +8,7 @@
 //! | `KALAMDB_COMPARISON_SEED=7` | Generates other rows and statements. |
 //! | `KALAMDB_COMPARISON_TEMPLATES='^array_'` | Uses only the templates that match the regular expression. |
 
+mod common_types;
 pub mod connection;
 mod correlated;
 mod coverage;

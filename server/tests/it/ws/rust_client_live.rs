@@ -96,6 +96,49 @@ async fn live_queries_follow_duplicate_rows_and_an_added_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_live_query_orders_citext_without_case() {
+    let node = prepared(&[
+        "CREATE TABLE app.people (id INT PRIMARY KEY, name CITEXT)",
+        "INSERT INTO app.people VALUES (1, 'B'), (2, 'c')",
+    ])
+    .await;
+    let auth = Auth::jwt(node.token("root").await);
+    let client = Client::connect(node.url(), auth).await.unwrap();
+    let mut queries = Vec::new();
+    // Only the planner runs the second query.
+    for source in [
+        "app.people",
+        "app.people RIGHT JOIN (SELECT 1) AS one ON true",
+    ] {
+        let sql = format!("SELECT name FROM {source} ORDER BY name");
+        let mut live = client.live(&sql, &[]).await.unwrap();
+        wait_for(&mut live, &json!([["B"], ["c"]])).await;
+        queries.push(live);
+    }
+    node.sql_ok("root", "INSERT INTO app.people VALUES (3, 'a')")
+        .await;
+    for live in &mut queries {
+        wait_for(live, &json!([["a"], ["B"], ["c"]])).await;
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_live_query_takes_the_type_of_a_choice_from_its_parameter() {
+    let node = prepared(&[
+        "CREATE TABLE app.scores (id INT PRIMARY KEY, n INT)",
+        "INSERT INTO app.scores VALUES (1, NULL)",
+    ])
+    .await;
+    let auth = Auth::jwt(node.token("root").await);
+    let client = Client::connect(node.url(), auth).await.unwrap();
+    let sql = "SELECT coalesce(max(n), $1) AS best FROM app.scores";
+    let mut live = client.live(sql, &[json!(0.5)]).await.unwrap();
+    wait_for(&mut live, &json!([[0.5]])).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_live_query_orders_hot_and_cold_enums() {
     let node = prepared(&[
         "CREATE TYPE app.level AS ENUM ('low', 'mid', 'high')",

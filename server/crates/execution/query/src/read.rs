@@ -143,6 +143,7 @@ pub async fn describe(
     // The planner reports a missing parameter.
     if let Some(plain) = plan.query_for(env.caller)
         && highest_parameter(query) <= env.params.len()
+        && plain.keeps_types(&env.eval())
     {
         return Ok(plain.fields.clone());
     }

@@ -171,8 +171,11 @@ impl Aggregate {
             (Self::Min | Self::Max, SqlType::Enum(of)) if !of.is_citext() => {
                 return Some(argument.clone());
             }
+            (Self::Min | Self::Max, SqlType::Char) => return Some(SqlType::Char),
+            (Self::StringAgg, SqlType::Char | SqlType::Enum(_) | SqlType::Stored(D::Text, _)) => {
+                (D::Text, Origin::Plain)
+            }
             (_, SqlType::Stored(own, origin)) => (*own, *origin),
-            (_, SqlType::Char) | (Self::StringAgg, SqlType::Enum(_)) => (D::Text, Origin::Plain),
             _ => return None,
         };
         let data_type = match (self, own) {

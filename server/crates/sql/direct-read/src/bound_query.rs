@@ -74,6 +74,13 @@ impl PlainQuery {
         (self.root).bind(context, ScanBudget::SMALL / self.blocks, None)
     }
 
+    /// Returns whether the compiled types hold for these parameters. Those of `coalesce(n, $1)` hold only for an integer.
+    pub fn keeps_types(&self, context: &EvalContext<'_>) -> bool {
+        context.params.is_empty()
+            || self.check_parameters(context, ScanBudget::TINY).is_err()
+            || !self.bind(context).is_err_and(|error| error.needs_planner())
+    }
+
     /// Binds the query for any amount of work.
     pub fn bind_for_long_run<'a>(
         &'a self,

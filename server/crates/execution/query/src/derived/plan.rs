@@ -161,7 +161,9 @@ async fn describe(env: &StatementEnv<'_>, query: ast::Query) -> Result<Described
         nested: BTreeSet::new(),
         unsortable: BTreeSet::new(),
     };
-    if let Some(plain) = described.direct.query_for(env.caller) {
+    if let Some(plain) = described.direct.query_for(env.caller)
+        && plain.keeps_types(&env.eval())
+    {
         described.fields.clone_from(&plain.fields);
         let has_own_order = |field: &&Field| {
             matches!(
@@ -191,6 +193,7 @@ async fn describe(env: &StatementEnv<'_>, query: ast::Query) -> Result<Described
         // The type of a column that holds JSON may be TEXT.
         if arrow.is_nested()
             || (planned.sorts_json && arrow.is_string())
+            || matches!(planned.fields[column].declared, Some(DeclaredType::Enum(_)))
             || matches!(arrow, ArrowType::Interval(_) | ArrowType::Duration(_))
         {
             described.unsortable.insert(column);

@@ -3,12 +3,13 @@
 //! A query that only joins, filters and projects is *merged* into the block that begins with it. That block's conditions,
 //! order and limit then apply directly to the query's tables, and can use their indexes.
 
+use std::collections::BTreeSet;
 use std::mem::{replace, take};
 use std::rc::Rc;
 
 use kalam_link_core::Value;
 use kalam_model::ViewDef;
-use kalam_sql::expr_tree::{Node, constant};
+use kalam_sql::expr_tree::{Node, Origin, SqlType, constant};
 use kalam_sql::query_shape::{JoinKind, QueryParts};
 use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
 
@@ -100,12 +101,20 @@ impl<'t> Compiler<'_, 't> {
     pub(super) fn union(&mut self, body: &SetExpr) -> Option<Duplicates> {
         let (operands, duplicates) = union_operands(body)?;
         let mut columns = Vec::new();
+        // The columns in which the planner would convert a string literal to a UUID or a CHAR(n).
+        let mut special_strings = BTreeSet::new();
         for operand in &operands {
             let (parts, mut inner) = (QueryParts::of_operand(operand)?, PendingBlock::default());
             inner.block.may_scan = self.current.block.may_scan;
             inner.has_written_names = self.current.has_written_names;
             let inner = self.inner_block(inner, |this| this.query_parts(parts))?;
             let own = self.add_source_subquery(inner)?;
+            special_strings.extend((0..own.len()).filter(|index| {
+                matches!(
+                    own[*index].sql_type,
+                    SqlType::Char | SqlType::Stored(_, Origin::Uuid)
+                )
+            }));
             if columns.is_empty() {
                 columns = own;
                 continue;
@@ -119,6 +128,11 @@ impl<'t> Compiler<'_, 't> {
         for operand in &mut current.block.subqueries {
             for (index, column) in columns.iter().enumerate() {
                 let block = &mut operand.block;
+                let is_string = matches!(
+                    block.root(block.outputs[index]).node,
+                    Node::Constant(Value::Text(_))
+                );
+                (!is_string || !special_strings.contains(&index)).then_some(())?;
                 block.outputs[index] = block.cast(block.outputs[index], column.sql_type.ty())?;
             }
         }

@@ -193,6 +193,8 @@ pub fn computed_field(name: String, index: usize, sql_type: &SqlType) -> Field {
         SqlType::JsonText => Some(HiddenType::Json),
         SqlType::Stored(_, Origin::Instant) => Some(HiddenType::Instant),
         SqlType::Stored(_, Origin::Unconstrained) => Some(HiddenType::Numeric),
+        SqlType::Stored(_, Origin::Uuid) => Some(HiddenType::Uuid),
+        SqlType::Char => Some(HiddenType::Char),
         _ => None,
     };
     Field {

@@ -157,7 +157,7 @@ impl Compiler<'_, '_> {
                 sql_type.origin() == Origin::Plain
             }
             (Node::Constant(_), Ty::Known(own), _) => {
-                own == *target
+                (own == *target && !value.sql_type.origin().is_string())
                     || (*target != DataType::Text && union_type(own, *target) == Some(*target))
             }
             _ => false,

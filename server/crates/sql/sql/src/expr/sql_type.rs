@@ -137,7 +137,14 @@ impl SqlType {
         match (self, other) {
             (Self::Enum(of), _) | (_, Self::Enum(of)) if of.is_citext() && self != other => None,
             (Self::Stored(own, first), Self::Stored(other, second)) if own == other => {
-                Some(Self::Stored(*own, *first.max(second)))
+                Some(Self::Stored(*own, first.common(*second)))
+            }
+            // The planner rounds the decimal to a FLOAT.
+            (Self::Stored(DataType::Float, _), Self::Stored(own, _))
+            | (Self::Stored(own, _), Self::Stored(DataType::Float, _))
+                if is_decimal(*own) =>
+            {
+                None
             }
             // The planner reads a constant such as `1e0` as a decimal there.
             (Self::Stored(DataType::Double, _), exact @ Self::Stored(own, _))
@@ -160,8 +167,10 @@ impl SqlType {
             (Self::Null, other) | (other, Self::Null) => Some(other.clone()),
             (labels @ Self::Enum(_), Self::Stored(DataType::Text, _))
             | (Self::Stored(DataType::Text, _), labels @ Self::Enum(_)) => Some(labels.clone()),
-            (Self::Char, text @ Self::Stored(DataType::Text, _))
-            | (text @ Self::Stored(DataType::Text, _), Self::Char) => Some(text.clone()),
+            (Self::Char, Self::Stored(DataType::Text, _))
+            | (Self::Stored(DataType::Text, _), Self::Char) => {
+                Some(Self::Stored(DataType::Text, Origin::Plain))
+            }
             _ => (self == other).then(|| self.clone()),
         }
     }
