@@ -1,6 +1,6 @@
 //! Maps Arrow types to the KalamDB types that clients see.
 
-use arrow::datatypes::{DataType as ArrowType, Field as ArrowField};
+use arrow::datatypes::{DataType as ArrowType, Field as ArrowField, Fields};
 use kalam_link_core::DataType;
 use kalam_model::{ColumnType, DeclaredType, HiddenType};
 use kalam_segment::arrow_types::{DECLARED_METADATA, TYPE_METADATA, UNCONSTRAINED_METADATA};
@@ -51,14 +51,26 @@ pub fn declared_type(field: &ArrowField) -> Option<DeclaredType> {
             })
         }
         (_, ArrowType::Interval(_) | ArrowType::Duration(_)) => Some(DeclaredType::Interval),
+        (_, ArrowType::Struct(values)) if is_record(values) => {
+            let types = values.iter().map(|value| ColumnType {
+                declared: declared_type(value),
+                ..wire_type(value).into()
+            });
+            Some(DeclaredType::Record(types.collect()))
+        }
         (named, _) => named.filter(|named| match named {
-            DeclaredType::Array(_) => false,
+            DeclaredType::Array(_) | DeclaredType::Record(_) => false,
             DeclaredType::Jsonb | DeclaredType::Vector => wire_type(field) == DataType::Json,
             DeclaredType::Precision(_) => field.data_type().is_temporal(),
             DeclaredType::WideDecimal { .. } => field.data_type().is_decimal(),
             _ => wire_type(field) == DataType::Text,
         }),
     }
+}
+
+/// Returns whether a struct has the names that DataFusion gives the values of `ROW(…)`.
+fn is_record(values: &Fields) -> bool {
+    (values.iter().enumerate()).all(|(index, value)| *value.name() == format!("c{index}"))
 }
 
 /// Returns the type that clients see for an Arrow type without metadata.

@@ -13,7 +13,7 @@ use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::routine::ValueType;
 use kalam_model::{ColumnType, DeclaredType, Field, HiddenType, TableDef};
 use kalam_query_runtime::Error;
-use kalam_sql::array_operation::literal_of;
+use kalam_sql::array_operation::{literal_of, record_literal};
 use kalam_sql::{EvalContext, bytea, unconstrained_decimal};
 
 use crate::conditions::error;
@@ -227,18 +227,9 @@ impl Datum {
             Self::Scalar(value) => return Ok(value),
             Self::Record(_, values) => values,
         };
-        let field = |value: &Value| {
-            let text = text_of(value)?;
-            let is_plain = value.is_null()
-                || !(text.is_empty() || text.contains(['(', ')', ',', '"', '\\', ' ', '\n']));
-            Ok(if is_plain {
-                text
-            } else {
-                format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\"\""))
-            })
-        };
+        let field = |value: &Value| (!value.is_null()).then(|| text_of(value)).transpose();
         let fields: Result<Vec<_>, Error> = values.iter().map(field).collect();
-        Ok(Value::Text(format!("({})", fields?.join(","))))
+        Ok(Value::Text(record_literal(fields?)))
     }
 
     /// Returns the fields of a record with the types of `columns`, or `None` for NULL.

@@ -33,6 +33,9 @@ pub enum ConstraintRule {
         sql: String,
         /// The columns that the condition reads, ordered by id.
         columns: Vec<ColumnId>,
+        /// Whether the condition has the results of cluster level 20, which differ from those of older servers.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_corrected: bool,
     },
     ForeignKey(ForeignKey),
 }

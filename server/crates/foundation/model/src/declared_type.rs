@@ -29,6 +29,8 @@ pub enum DeclaredType {
     },
     /// TEXT in ISO 8601. Only a result can have this type.
     Interval,
+    /// A JSON object with the values of `ROW(…)`, which have these types. Only a result can have this type.
+    Record(Arc<[ColumnType]>),
     /// A name that only the catalog and SHOW CREATE distinguish from the stored type, because migration tools compare it.
     Synonym(TypeSynonym),
     /// CHAR(n), which is TEXT that never ends with a space. It needs storage format 18.
@@ -226,6 +228,7 @@ impl ColumnType {
             default: None,
             max_chars: self.max_chars,
             declared: self.declared.clone(),
+            is_corrected: false,
             initial: Value::Null,
             comment: None,
         }
@@ -258,6 +261,7 @@ impl fmt::Display for ColumnType {
             (Some(DeclaredType::Vector), _) => f.write_str("VECTOR"),
             (Some(DeclaredType::Precision(digits)), _) => write!(f, "{}({digits})", self.data_type),
             (Some(DeclaredType::Interval), _) => f.write_str("INTERVAL"),
+            (Some(DeclaredType::Record(_)), _) => write!(f, "{}", self.data_type),
             (Some(DeclaredType::Synonym(synonym)), chars) if f.alternate() => match synonym {
                 TypeSynonym::Varchar => f.write_str("VARCHAR"),
                 TypeSynonym::Char => write!(f, "CHAR({})", chars.unwrap_or(1)),

@@ -86,6 +86,8 @@ features! {
         MemberSettings 19 1 "`cluster.zone` and `cluster.replicas`"
         TableRewrites 20 22 "table rewrites"
         PgcryptoFunctions 20 22 "`digest` and `gen_random_bytes` in stored expressions"
+        CorrectedExpressions 20 22 "corrected results in new defaults, CHECK constraints, generated columns and `to_tsvector` indexes"
+        SettingsInViews 20 22 "`current_setting` in views"
     }
     Internal {
         ColdTier 1 2 "segments and storages"

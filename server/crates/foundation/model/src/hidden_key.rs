@@ -31,6 +31,7 @@ impl TableDef {
             default: Some("SNOWFLAKE_ID()".to_owned()),
             max_chars: None,
             declared: None,
+            is_corrected: false,
             initial: Value::Null,
             comment: None,
         });

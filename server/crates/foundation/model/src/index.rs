@@ -181,7 +181,7 @@ impl IndexDef {
     /// Returns whether this is a full-text index whose entries queries cannot use, because an older analyzer computes them.
     #[must_use]
     pub fn is_outdated(&self) -> bool {
-        self.method.analyzer().is_some() && self.analyzer_version != AnalyzerVersion::CURRENT
+        (self.method.analyzer()).is_some_and(|own| self.analyzer_version < own.latest_version())
     }
 
     /// Returns the definition for a build that starts over.

@@ -301,6 +301,9 @@ pub struct ColumnDef {
     pub nullable: bool,
     /// The SQL text of the default, evaluated for each inserted row that omits the column.
     pub default: Option<String>,
+    /// Whether the default or the generation has the results of cluster level 20, which differ from those of older servers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_corrected: bool,
     /// The maximum length in characters, for VARCHAR(n) and CHAR(n).
     pub max_chars: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

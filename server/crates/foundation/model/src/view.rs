@@ -33,6 +33,9 @@ pub struct ViewDef {
 pub struct WrittenQuery {
     pub sql: String,
     pub calls: BTreeSet<TableId>,
+    /// Whether the view calls `current_setting`, which needs cluster level 20 and storage format 22.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reads_settings: bool,
 }
 
 impl ViewDef {

@@ -9,7 +9,7 @@ use rust_stemmers::{Algorithm, Stemmer};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::lexemes::{self, Configuration};
+use crate::lexemes::{self, Configuration, Dictionary};
 use crate::tokenizer::{Accents, Tokens, normalize};
 
 /// The last character of a term that is a word as it was written. No stem has it, so only prefix queries find such a term.
@@ -17,17 +17,19 @@ const UNSTEMMED_SUFFIX: char = '!';
 
 /// A revision of the text analysis of all languages. An index stores it, because `apply` must keep its output
 /// until every member of a cluster knows the next one. Queries always use the current version.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum AnalyzerVersion {
     /// Stems a word only after removing its accents.
     #[default]
     V1,
     /// Also stems a word with its accents, and knows all emoji. In a query, it stems prefixes and ignores clitics.
     V2,
+    /// Changes only the lexemes of `to_tsvector`: a word keeps its combining marks, and an underscore can end a host name.
+    V3,
 }
 
 impl AnalyzerVersion {
-    pub const CURRENT: Self = Self::V2;
+    pub const CURRENT: Self = Self::V3;
 
     #[must_use]
     pub const fn is_first(&self) -> bool {
@@ -118,19 +120,31 @@ impl Analyzer {
         self as usize >= LANGUAGES.len()
     }
 
+    /// Returns the last version that has changed the analyzer's terms. An index with that version needs no rebuild.
+    #[must_use]
+    pub const fn latest_version(self) -> AnalyzerVersion {
+        match self {
+            Self::SimpleLexemes | Self::EnglishLexemes => AnalyzerVersion::V3,
+            _ => AnalyzerVersion::V2,
+        }
+    }
+
     /// Returns `None` for a language.
-    fn lexemes(self, text: &str) -> Option<Vec<String>> {
-        let configuration = match self {
-            Self::SimpleLexemes => Configuration::Simple,
-            Self::EnglishLexemes => Configuration::English,
+    fn lexemes(self, text: &str, version: AnalyzerVersion) -> Option<Vec<String>> {
+        let dictionary = match self {
+            Self::SimpleLexemes => Dictionary::Simple,
+            Self::EnglishLexemes => Dictionary::English,
             _ => return self.is_lexemes().then(|| lexemes::of_vector(text)),
         };
         Some(
-            configuration
-                .lexemes(text)
-                .into_iter()
-                .map(|(lexeme, _)| lexeme)
-                .collect(),
+            Configuration {
+                dictionary,
+                version,
+            }
+            .lexemes(text)
+            .into_iter()
+            .map(|(lexeme, _)| lexeme)
+            .collect(),
         )
     }
 
@@ -138,7 +152,7 @@ impl Analyzer {
     /// "meeting".
     #[must_use]
     pub fn analyze(self, text: &str, version: AnalyzerVersion) -> AnalyzedText {
-        if let Some(lexemes) = self.lexemes(text) {
+        if let Some(lexemes) = self.lexemes(text, version) {
             return AnalyzedText {
                 length: lexemes.len(),
                 frequencies: lexemes

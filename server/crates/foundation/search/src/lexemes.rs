@@ -5,7 +5,9 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 use rust_stemmers::{Algorithm, Stemmer};
+use unicode_general_category::{GeneralCategory, get_general_category};
 
+use crate::analyzer::AnalyzerVersion;
 use crate::error::Error;
 
 /// Later tokens share this position.
@@ -19,13 +21,18 @@ const STOP_WORDS: &str = "i me my myself we our ours ourselves you your yours yo
     during before after above below to from up down in out on off over under again further then once here there when where why how all \
     any both each few more most other some such no nor not only own same so than too very s t can will just don should now";
 
-/// The tokens that contain punctuation, in the order of their precedence. Group 1 is ignored, and groups 2 and 3 are the parts of a URL.
-static COMPOUND: LazyLock<Regex> = LazyLock::new(|| {
-    let host = r"[a-z0-9]+(?:[._-][a-z0-9]+)*\.[a-z]{2,}\b";
+/// Returns the expression for the tokens that contain punctuation, in the order of their precedence. The group `markup` is
+/// ignored, `path` is the end of a URL, and `stop` is an underscore that ends a host name without being a part of it.
+fn compound(host_end: &str) -> Regex {
+    let name = r"[a-z0-9]+(?:[._-][a-z0-9]+)*";
+    let host = format!(r"{name}\.[a-z]{{2,}}");
     let forms = [
-        r"(</?[a-z][a-z0-9:_.-]*(?:\s[^<>]*)?/?>|&#?[a-z0-9]+;|[a-z]+://)",
-        &format!(r"[a-z0-9]+(?:[._-][a-z0-9]+)*@{host}"),
-        &format!(r"({host}(?::\d+)?)(/[!#-;=?-\[\]_a-z~]+)?"),
+        r"(?<markup></?[a-z][a-z0-9:_.-]*(?:\s[^<>]*)?/?>|&#?[a-z0-9]+;|[a-z]+://)",
+        &format!(
+            r"{name}@{host}(?:\b{})",
+            host_end.replace("stop", "mail_stop")
+        ),
+        &format!(r"{host}(?:\b(?::\d+)?(?<path>/[!#-;=?-\[\]_a-z~]+)?{host_end})"),
         r"\d+(?:\.\d+){2,}",
         r"[+-]?\d+(?:(?:\.\d+)?e[+-]?\d+|\.\d+)|[+-]\d+",
         r"[a-z0-9]*(?:/[a-z0-9_][a-z0-9_-]*(?:\.[a-z0-9_][a-z0-9_-]*)*)+",
@@ -36,18 +43,30 @@ static COMPOUND: LazyLock<Regex> = LazyLock::new(|| {
         forms.join("|").replace("[^<>]", "(?u:[^<>])")
     ))
     .expect("the pattern is valid")
-});
+}
+
+static COMPOUND: LazyLock<Regex> = LazyLock::new(|| compound("|(?<stop>_)"));
+static COMPOUND_BEFORE_V3: LazyLock<Regex> = LazyLock::new(|| compound(""));
 
 /// A text search configuration.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Configuration {
+pub struct Configuration {
+    pub dictionary: Dictionary,
+    pub version: AnalyzerVersion,
+}
+
+/// The rules that turn a word into a lexeme.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Dictionary {
     Simple,
+    #[default]
     English,
 }
 
-impl FromStr for Configuration {
+impl FromStr for Dictionary {
     type Err = Error;
 
+    /// Parses the name of a configuration.
     fn from_str(name: &str) -> Result<Self, Error> {
         match name.to_ascii_lowercase().trim_start_matches("pg_catalog.") {
             "simple" => Ok(Self::Simple),
@@ -70,7 +89,10 @@ impl Configuration {
             }
             position = POSITION_MAX.min(position + 1);
             let lower = token.to_lowercase();
-            if self == Self::Simple || !is_word || token.contains(|c: char| c.is_ascii_digit()) {
+            if self.dictionary == Dictionary::Simple
+                || !is_word
+                || token.contains(|c: char| c.is_ascii_digit())
+            {
                 lexemes.push((lower, position));
             } else if !STOPS.contains(lower.as_str()) {
                 lexemes.push((stemmer.stem(&lower).into_owned(), position));
@@ -78,28 +100,34 @@ impl Configuration {
         };
         let mut rest = text;
         while let Some(first) = rest.chars().next() {
-            rest = &rest[read_token(rest, &mut add).max(first.len_utf8())..];
+            rest = &rest[read_token(rest, self.version, &mut add).max(first.len_utf8())..];
         }
         lexemes
     }
 }
 
 /// Passes the tokens at the start of `text` to `add`, and returns their length.
-fn read_token(text: &str, add: &mut impl FnMut(&str, bool)) -> usize {
+fn read_token(text: &str, version: AnalyzerVersion, add: &mut impl FnMut(&str, bool)) -> usize {
+    let (compound, word_length): (_, fn(&str) -> usize) = match version {
+        AnalyzerVersion::V1 | AnalyzerVersion::V2 => (&COMPOUND_BEFORE_V3, letters_length),
+        AnalyzerVersion::V3 => (&COMPOUND, marked_word_length),
+    };
     let mut end = word_length(text);
     let may_be_compound = text[end..].starts_with(['<', '&', ':', '@', '.', '/', '+', '-', '_'])
         || text.starts_with(|c: char| c.is_ascii_digit());
     // The limit keeps a text without spaces from being searched to its end for each token.
     let window = || &text[..text.floor_char_boundary(TOKEN_BYTES_MAX)];
-    if may_be_compound && let Some(found) = COMPOUND.captures(window()) {
-        if found.get(1).is_none() {
-            add(&found[0], false);
+    if may_be_compound && let Some(found) = compound.captures(window()) {
+        let stop = found.name("stop").or_else(|| found.name("mail_stop"));
+        let token = &text[..stop.map_or(found[0].len(), |stop| stop.start())];
+        if found.name("markup").is_none() {
+            add(token, false);
         }
-        if let Some(path) = found.get(3) {
-            add(&found[2], false);
+        if let Some(path) = found.name("path") {
+            add(&token[..path.start()], false);
             add(path.as_str(), false);
         }
-        return found[0].len();
+        return token.len();
     }
     let has_letter = |word: &str| word.contains(char::is_alphabetic);
     let is_word = has_letter(&text[..end]);
@@ -118,7 +146,19 @@ fn read_token(text: &str, add: &mut impl FnMut(&str, bool)) -> usize {
     end
 }
 
-fn word_length(text: &str) -> usize {
+/// Returns the length of the letters and digits of any script at the start of `text`, with their combining marks.
+fn marked_word_length(text: &str) -> usize {
+    use GeneralCategory::{DecimalNumber, EnclosingMark, NonspacingMark, SpacingMark};
+    let is_in_word = |at: usize, c: char| match get_general_category(c) {
+        DecimalNumber => true,
+        NonspacingMark | SpacingMark | EnclosingMark if at > 0 => true,
+        _ => c.is_alphabetic(),
+    };
+    let end = text.char_indices().find(|(at, c)| !is_in_word(*at, *c));
+    end.map_or(text.len(), |(at, _)| at)
+}
+
+fn letters_length(text: &str) -> usize {
     text.find(|c: char| !c.is_alphabetic() && !c.is_ascii_digit())
         .unwrap_or(text.len())
 }
@@ -157,6 +197,32 @@ pub(crate) fn to_term(mut lexeme: String) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
+    #[test]
+    fn i2_each_version_keeps_its_lexemes() {
+        let text = "हिन्दी orders.total_price a.bc:80/d";
+        for (version, expected) in [
+            (
+                AnalyzerVersion::V2,
+                "हिन दी orders.total_price a.bc:80/d a.bc:80 /d",
+            ),
+            (
+                AnalyzerVersion::V3,
+                "हिन्दी orders.total price a.bc:80/d a.bc:80 /d",
+            ),
+        ] {
+            let dictionary = Dictionary::Simple;
+            let lexemes = Configuration {
+                dictionary,
+                version,
+            }
+            .lexemes(text);
+            let words = Vec::from_iter(lexemes.into_iter().map(|(lexeme, _)| lexeme));
+            assert_eq!(words.join(" "), expected);
+        }
+    }
+
     /// Tokens depend on the standard library's character tables. New tables need a new `AnalyzerVersion`.
     #[test]
     fn i2_the_unicode_version_of_lexemes_is_frozen() {

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kalam_model::{
-    AnalyzerVersion, ApplyResult, Command, ErrorCode, IndexDef, IndexEntry, IndexNumber,
-    IndexState, MetaCommand, RaftGroup, Rejection, Scope, TableId, Timestamp,
+    Analyzer, ApplyResult, Command, ErrorCode, IndexDef, IndexEntry, IndexNumber, IndexState,
+    MetaCommand, RaftGroup, Rejection, Scope, TableId, Timestamp,
 };
 use kalam_state::{Error, NodeState, Proposer};
 use kalam_store::Store;
@@ -173,12 +173,13 @@ impl IndexWorker {
 
     /// Marks the outdated full-text indexes for a rebuild, once every member of the cluster has the current analyzer.
     fn upgrade_analyzer(&self, suspended: &mut Suspended) -> Result<(), Error> {
-        let version = supported_analyzer(&self.store.snapshot())?;
-        if version != AnalyzerVersion::CURRENT {
-            return Ok(());
-        }
+        let supported = supported_analyzer(&self.store.snapshot())?;
         for table in self.state.catalog().tables() {
             for index in table.indexes.iter().filter(|index| index.is_outdated()) {
+                let latest = index.method.analyzer().map(Analyzer::latest_version);
+                let Some(version) = latest.filter(|latest| *latest <= supported) else {
+                    continue;
+                };
                 tracing::info!(index = index.name, table = %table.def.id, "rebuilding a full-text index");
                 let (table, index) = (index.table, index.number);
                 suspended.remove(&index);

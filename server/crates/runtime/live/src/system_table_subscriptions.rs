@@ -240,6 +240,7 @@ fn definition(number: TableNumber, table: &LiveSystemTable) -> Result<TableDef, 
                 default: None,
                 max_chars: None,
                 declared: None,
+                is_corrected: false,
                 initial: Value::Null,
                 comment: None,
             })

@@ -45,6 +45,7 @@ fn column(id: u16, name: &str) -> ColumnDef {
         default: None,
         max_chars: None,
         declared: None,
+        is_corrected: false,
         initial: Value::Null,
         comment: None,
     }

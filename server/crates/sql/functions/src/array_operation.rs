@@ -396,6 +396,20 @@ pub fn literal_of(element: &Value) -> Result<String, Error> {
     })
 }
 
+/// Formats a record, such as `(1,"a b")`, from the text of its values.
+pub fn record_literal(values: impl IntoIterator<Item = Option<impl AsRef<str>>>) -> String {
+    let is_special = |own: char| own.is_ascii_whitespace() || "(),\"\\".contains(own);
+    let quoted = values
+        .into_iter()
+        .map(|value| match value.as_ref().map(AsRef::as_ref) {
+            Some(text) if text.is_empty() || text.contains(is_special) => {
+                format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\"\""))
+            }
+            other => other.unwrap_or_default().to_owned(),
+        });
+    format!("({})", Vec::from_iter(quoted).join(","))
+}
+
 fn join<'a>(
     items: impl Iterator<Item = &'a Value>,
     delimiter: &str,

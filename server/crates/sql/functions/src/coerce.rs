@@ -108,7 +108,7 @@ pub fn without_padding(mut value: Value) -> Value {
 }
 
 /// Rounds to a number of fractional digits. As in PostgreSQL, a tie is rounded away from the start of the year 2000.
-fn round_timestamp(mut value: Value, digits: u8) -> Result<Value, Error> {
+pub(crate) fn round_timestamp(mut value: Value, digits: u8) -> Result<Value, Error> {
     const YEAR_2000_MICROS: i64 = 10_957 * DAY_MICROS;
     if let Value::Timestamp(micros) | Value::DateTime(micros) = &mut value {
         let unit = 10_i64.pow(6 - u32::from(digits));

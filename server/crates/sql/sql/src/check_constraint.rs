@@ -10,7 +10,8 @@ use kalam_model::{ConstraintRule, TableDef};
 use sqlparser::ast::{self, Ident};
 
 use crate::error::Error;
-use crate::expr::{ColumnScope, Node, compile_constraint};
+use crate::expr::{ColumnScope, Expr, Node, compile_definition};
+use crate::functions::Compatibility;
 use crate::parse::{canonical, parse_expr};
 use crate::predicate::Predicate;
 use crate::token_reader::{fold, quoted};
@@ -25,8 +26,7 @@ impl CheckCondition {
     pub fn define(condition: &ast::Expr, table: &TableDef) -> Result<ConstraintRule, Error> {
         // Older nodes cannot evaluate a row comparison, so the stored text compares its values.
         let condition = &row_comparison::expanded(condition).map_err(explain)?;
-        let scope = ColumnScope::Table { table, alias: None };
-        let compiled = compile_constraint(condition, &scope).map_err(explain)?;
+        let compiled = compile_check(condition, table, false).map_err(explain)?;
         let (mut columns, mut reads_seq) = (BTreeSet::new(), false);
         compiled.root.visit(&mut |node| match node {
             Node::Column(position) => columns.extend([table.columns[*position].id]),
@@ -38,16 +38,17 @@ impl CheckCondition {
         }
         // Without qualifiers, the text stays valid when the table is renamed.
         let sql = rewrite_columns(condition.clone(), |_| None);
-        Self::compile(&sql, table)?;
+        Self::compile(&sql, table, false)?;
         Ok(ConstraintRule::Check {
             sql,
             columns: Vec::from_iter(columns),
+            is_corrected: false,
         })
     }
 
-    pub fn compile(sql: &str, table: &TableDef) -> Result<Self, Error> {
+    pub fn compile(sql: &str, table: &TableDef, is_corrected: bool) -> Result<Self, Error> {
         let ast = parse_expr(sql)?;
-        let compiled = compile_constraint(&ast, &ColumnScope::Table { table, alias: None });
+        let compiled = compile_check(&ast, table, is_corrected);
         let predicate = compiled.and_then(|compiled| {
             Predicate::bind_for_all_users(compiled, &ast, ExpressionRules::Revised)
         });
@@ -67,6 +68,15 @@ impl CheckCondition {
     pub fn allows(&self, row: &[Value]) -> Result<bool, Error> {
         Ok(self.0.truth(row, SeqId::ZERO)? != Some(false))
     }
+}
+
+pub(crate) fn compile_check(
+    condition: &ast::Expr,
+    table: &TableDef,
+    is_corrected: bool,
+) -> Result<Expr, Error> {
+    let scope = ColumnScope::Table { table, alias: None };
+    compile_definition(condition, &scope, Compatibility::Results, is_corrected)
 }
 
 /// Replaces the error about the planner, which a CHECK constraint cannot fall back to.

@@ -1,16 +1,16 @@
 //! Compiles column defaults and the expressions of generated columns, which the catalog stores as SQL text.
 
-use kalam_model::ColumnDef;
-use kalam_model::TableDef;
+use kalam_model::{ColumnDef, DataType, TableDef};
 use sqlparser::ast;
 use std::ops::ControlFlow;
 
 use crate::check_constraint::rewrite_columns;
 use crate::error::Error;
 use crate::expr::Node;
-use crate::expr::{ColumnScope, Expr, compile_constraint};
+use crate::expr::{ColumnScope, Expr, compile_definition};
+use crate::functions::Compatibility;
 use crate::parse::call::{is_plain, routine_name};
-use crate::scalar_functions::Function;
+use crate::scalar_functions::{Function, simple_call};
 use crate::statement::TableRef;
 use crate::walk;
 
@@ -18,6 +18,13 @@ use crate::walk;
 ///
 /// Returns `None` for a serial or a generated column, and for a default that [calls routines](default_calls).
 pub fn compile_default(column: &ColumnDef) -> Result<Option<Expr>, Error> {
+    compile_default_as(column, column.is_corrected)
+}
+
+pub(crate) fn compile_default_as(
+    column: &ColumnDef,
+    is_corrected: bool,
+) -> Result<Option<Expr>, Error> {
     let Some(text) = column
         .default
         .as_ref()
@@ -25,15 +32,57 @@ pub fn compile_default(column: &ColumnDef) -> Result<Option<Expr>, Error> {
     else {
         return Ok(None);
     };
-    let default = crate::parse_expr(text)?;
+    let mut default = crate::parse_expr(text)?;
     if !calls_in(&default).is_empty() {
         return Ok(None);
     }
-    compile_constraint(
-        &default,
-        &ColumnScope::TypesOf(std::slice::from_ref(column)),
-    )
-    .map(Some)
+    if is_corrected && matches!(column.data_type, DataType::Text | DataType::Json) {
+        add_time_zones(&mut default);
+    }
+    let scope = ColumnScope::TypesOf(std::slice::from_ref(column));
+    let compiled = compile_definition(&default, &scope, Compatibility::Results, is_corrected)?;
+    assigned(compiled, column, is_corrected).map(Some)
+}
+
+/// Casts the current time to TIMESTAMPTZ, so that its text has a time zone.
+fn add_time_zones(default: &mut ast::Expr) {
+    let _ = walk::expressions_mut(default, |expr| {
+        if let ast::Expr::Function(call) = &*expr
+            && simple_call(call).is_some_and(|(name, _)| {
+                name == "clock_timestamp" || Function::find(&name) == Some(Function::Now)
+            })
+        {
+            *expr = ast::Expr::Cast {
+                kind: ast::CastKind::Cast,
+                expr: Box::new(expr.clone()),
+                data_type: ast::DataType::Datetime(None),
+                array: false,
+                format: None,
+            };
+        }
+        ControlFlow::<()>::Continue(())
+    });
+}
+
+fn assigned(compiled: Expr, column: &ColumnDef, is_corrected: bool) -> Result<Expr, Error> {
+    match is_corrected {
+        true => compiled.assigned_to(column),
+        false => Ok(compiled),
+    }
+}
+
+pub(crate) fn compile_generation(
+    sql: &str,
+    column: &ColumnDef,
+    table: &TableDef,
+    is_corrected: bool,
+) -> Result<Expr, Error> {
+    let (ast, scope) = (
+        crate::parse_expr(sql)?,
+        ColumnScope::Table { table, alias: None },
+    );
+    let compiled = compile_definition(&ast, &scope, Compatibility::Generated, is_corrected)?;
+    assigned(compiled, column, is_corrected)
 }
 
 /// Returns the names in a column's default that are not built-in functions. Such a default is evaluated as a routine's body is.
@@ -87,10 +136,7 @@ pub fn compile_generated(table: &TableDef) -> Result<Vec<(usize, Expr)>, Error> 
         let Some(sql) = column.generation() else {
             continue;
         };
-        match crate::compile(
-            &crate::parse_expr(sql)?,
-            &ColumnScope::Table { table, alias: None },
-        ) {
+        match compile_generation(sql, column, table, column.is_corrected) {
             Ok(expr) if !expr.root.contains(&is_variable) => generated.push((position, expr)),
             Ok(_) | Err(Error::NeedsPlanner(_)) => {
                 return Err(Error::unsupported_with_hint(
@@ -106,7 +152,7 @@ pub fn compile_generated(table: &TableDef) -> Result<Vec<(usize, Expr)>, Error> 
 
 #[cfg(test)]
 mod tests {
-    use kalam_link_core::{DataType, Value};
+    use kalam_link_core::Value;
 
     use super::*;
     use crate::expr::RowValues;

@@ -207,16 +207,21 @@ pub fn compile_stored(
         .with_interval_as_text(ast)
 }
 
-/// Works like [`compile_stored`] for a default or a CHECK constraint, which only the node that runs the statement evaluates.
-pub(crate) fn compile_constraint(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
-    compile::compile_root(
-        ast,
-        scope,
-        ExpressionRules::Revised,
-        Compatibility::Results,
-        &[],
-    )?
-    .with_interval_as_text(ast)
+/// Compiles a default, a CHECK constraint or a generated column, which only the node that runs the statement evaluates. It
+/// keeps the results of `original`, unless its definition is corrected.
+pub(crate) fn compile_definition(
+    ast: &ast::Expr,
+    scope: &ColumnScope<'_>,
+    original: Compatibility,
+    is_corrected: bool,
+) -> Result<Expr, Error> {
+    let compatibility = if is_corrected {
+        Compatibility::None
+    } else {
+        original
+    };
+    compile::compile_root(ast, scope, ExpressionRules::Revised, compatibility, &[])?
+        .with_interval_as_text(ast)
 }
 
 impl Expr {

@@ -331,7 +331,8 @@ fn unique(
     }
     if let Some(sql) = &declared.predicate {
         let hint = "test columns with IS [NOT] NULL, or against constants with =, <> and [NOT] IN, and combine the tests with AND";
-        let predicate = compiled(sql).filter(|_| CheckCondition::compile(sql, table).is_ok());
+        let predicate =
+            compiled(sql).filter(|_| CheckCondition::compile(sql, table, false).is_ok());
         let found = predicate.and_then(|predicate| conditions(&predicate, false, table));
         declared.conditions = found.ok_or_else(|| unsupported(sql, hint))?;
     }

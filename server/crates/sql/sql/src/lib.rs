@@ -8,6 +8,7 @@ mod check_constraint;
 mod column_defaults;
 pub mod column_names;
 mod column_restrictions;
+mod corrections;
 pub mod cte_scopes;
 pub mod enum_names;
 mod eval;
@@ -48,6 +49,7 @@ pub mod walk;
 pub use array_params::{ExpandedSql, code_pieces, expand_array_params};
 pub use check_constraint::CheckCondition;
 pub use column_defaults::{compile_default, compile_generated, default_calls, generation_text};
+pub use corrections::{check_is_corrected, default_is_corrected, generation_is_corrected};
 pub use decimal_arithmetic::unconstrained_decimal;
 pub use error::{Error, local_time_hint};
 pub use expr::conversion::compile_conversion;
@@ -62,7 +64,9 @@ pub use stored_features::{
 pub use index_mapping::{ConflictTarget, declared_index, map_index};
 pub use kalam_functions::array_literal::parse_array_literal;
 pub use kalam_functions::cast::timestamp_in_text;
-pub use kalam_functions::coerce::assignment_cast::{coerce_literal, coerce_written};
+pub use kalam_functions::coerce::assignment_cast::{
+    coerce_literal, coerce_written, with_text_form,
+};
 pub use kalam_functions::coerce::time::{with_microseconds, with_seconds, without_time};
 pub use kalam_functions::coerce::{check_json, coerce};
 pub use kalam_functions::json_operators::{

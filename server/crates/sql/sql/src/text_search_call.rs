@@ -110,6 +110,7 @@ pub fn with_score_column(table: &TableDef) -> TableDef {
         default: None,
         max_chars: None,
         declared: None,
+        is_corrected: false,
         initial: Value::Null,
         comment: None,
     });

@@ -34,9 +34,12 @@ use crate::write_batch::Batch;
 /// Returns the newest analyzer version that every member of the cluster can apply.
 pub fn supported_analyzer(reader: &impl Reader) -> Result<AnalyzerVersion, Error> {
     Ok(
-        match cluster_records::supports(reader, Feature::RevisedAnalyzer)? {
-            false => AnalyzerVersion::V1,
-            true => AnalyzerVersion::V2,
+        if cluster_records::supports(reader, Feature::CorrectedExpressions)? {
+            AnalyzerVersion::V3
+        } else if cluster_records::supports(reader, Feature::RevisedAnalyzer)? {
+            AnalyzerVersion::V2
+        } else {
+            AnalyzerVersion::V1
         },
     )
 }

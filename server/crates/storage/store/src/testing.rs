@@ -190,6 +190,7 @@ pub(crate) fn column(id: u32, name: &str, data_type: DataType) -> ColumnDef {
         default: None,
         max_chars: None,
         declared: None,
+        is_corrected: false,
         initial: Value::Null,
         comment: None,
     }

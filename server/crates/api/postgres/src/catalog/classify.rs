@@ -12,6 +12,7 @@ use sqlparser::ast::{Expr, Query, TableFactor, Visitor};
 use crate::catalog::relations::system_relations::{self, INFORMATION_SCHEMA, PG_CATALOG};
 use crate::catalog::{Result, compile, functions, identifiers, parse};
 use crate::protocol::Error;
+use crate::protocol::rewrite::SERVER_CONSTANTS;
 
 const OID_ALIAS_TYPES: &[&str] = &["regclass", "regtype", "regnamespace", "regproc"];
 
@@ -41,7 +42,12 @@ fn needs_executor(query: &Query, sql: &str, ordinary: &str) -> bool {
     let is_missing = |expr: &Expr| match expr {
         Expr::Function(call) => {
             let name = identifiers::parts(&call.name).pop().unwrap_or_default();
-            // The executor's `version()`, for example, has another result.
+            // A name with a dot is one of the application's settings, which the executor knows.
+            let is_custom_setting =
+                name == "current_setting" && call.args.to_string().contains('.');
+            if is_custom_setting || SERVER_CONSTANTS.iter().any(|(own, _)| *own == name) {
+                return false;
+            }
             !is_built_in(&name)
                 || name.starts_with("pg_")
                 || (functions::needs_catalog(&name) && name != "current_schema")

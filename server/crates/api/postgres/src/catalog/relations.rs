@@ -22,7 +22,7 @@ use crate::catalog::{Schema, Table, View};
 use crate::protocol::Type;
 use system_relations::{PG_CATALOG, SystemRelation};
 
-pub(crate) const DATABASE: &str = "kalamdb";
+pub(crate) use crate::protocol::rewrite::DATABASE;
 
 // `system_views.sql` uses these oids too.
 pub(crate) const DATABASE_OID: Oid = 5;

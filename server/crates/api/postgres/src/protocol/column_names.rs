@@ -4,10 +4,10 @@
 use std::sync::OnceLock;
 
 use kalam_model::{Field, check_identifier};
-use kalam_sql::ast::{DataType, Expr, SelectItem};
+use kalam_sql::ast::{self, DataType, Expr, SelectItem, SetExpr};
 use kalam_sql::cast_type;
 use kalam_sql::column_names::{postgres_name, select_list};
-use kalam_sql::parse::call::{parse_unchecked_query, routine_name};
+use kalam_sql::parse::call::{CallForm, parse_unchecked, parse_unchecked_query, routine_name};
 use kalam_sql::statement::Statement;
 
 use crate::protocol::rows::ResultStyle;
@@ -58,6 +58,9 @@ impl ColumnNames {
 fn items_of(statement: &Statement) -> Vec<SelectItem> {
     match statement.without_execute_as() {
         Statement::Select(query) => select_list(&query.body).to_vec(),
+        Statement::Call(call) if call.form == CallForm::Write => {
+            parse_unchecked(&call.text).map_or(Vec::new(), |write| returned_items(&write))
+        }
         Statement::Call(call) => match parse_unchecked_query(&call.text)
             .as_ref()
             .map(|query| select_list(&query.body))
@@ -73,6 +76,24 @@ fn items_of(statement: &Statement) -> Vec<SelectItem> {
         Statement::CteWrites(writes) => writes.parts.last().map_or(Vec::new(), items_of),
         other => other.returning().to_vec(),
     }
+}
+
+fn returned_items(write: &ast::Statement) -> Vec<SelectItem> {
+    let returning = match write {
+        ast::Statement::Insert(insert) => &insert.returning,
+        ast::Statement::Update(update) => &update.returning,
+        ast::Statement::Delete(delete) => &delete.returning,
+        ast::Statement::Query(query) => {
+            return match &*query.body {
+                SetExpr::Insert(write) | SetExpr::Update(write) | SetExpr::Delete(write) => {
+                    returned_items(write)
+                }
+                other => select_list(other).to_vec(),
+            };
+        }
+        _ => &None,
+    };
+    returning.clone().unwrap_or_default()
 }
 
 fn type_name(written: &DataType) -> Option<String> {

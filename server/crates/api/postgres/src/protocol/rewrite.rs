@@ -12,6 +12,15 @@ use kalam_sql::parse::call::is_definition;
 use crate::protocol::command::is_any;
 use crate::protocol::{Oid, Type};
 
+/// Clients take the first number for the version of PostgreSQL.
+pub(crate) const VERSION: &str =
+    concat!("PostgreSQL 15.0 (KalamDB ", env!("CARGO_PKG_VERSION"), ")");
+pub(crate) const DATABASE: &str = "kalamdb";
+
+/// The functions whose result is the same on every connection.
+pub(crate) const SERVER_CONSTANTS: [(&str, &str); 2] =
+    [("version", VERSION), ("current_database", DATABASE)];
+
 /// The pieces of a statement other than whitespace and comments, with a position among them.
 #[derive(Clone, Copy)]
 struct Cursor<'a> {
@@ -33,7 +42,7 @@ impl Cursor<'_> {
     }
 }
 
-/// Applies PostgreSQL's meaning of `FLOAT`, `IDENTITY`, `now()` and `pg_catalog.function()`.
+/// Applies PostgreSQL's meaning of `FLOAT`, `IDENTITY`, `now()`, `version()` and `pg_catalog.function()`.
 pub(crate) fn postgres_syntax(sql: &str) -> String {
     replace(&float_in_body(sql), &|cursor| {
         if let Some(replacement) = float(cursor) {
@@ -54,8 +63,7 @@ pub(crate) fn postgres_syntax(sql: &str) -> String {
         {
             return Some((2, String::new()));
         }
-
-        now(cursor)
+        now(cursor).or_else(|| server_constant(cursor))
     })
 }
 
@@ -136,8 +144,22 @@ fn now(cursor: Cursor<'_>) -> Option<(usize, String)> {
         _ => return None,
     };
     let call = cursor.code[cursor.at..][..pieces].concat();
-    (!is_any(cursor.code[0], &["CREATE", "ALTER"]))
+    (!is_any(cursor.code[0], &["CREATE", "ALTER"]) || creates(cursor.code, &["VIEW"]))
         .then(|| (pieces, format!("CAST({call} AS TIMESTAMPTZ)")))
+}
+
+/// Replaces `version()` or `current_database()` in a query with its value. The subquery keeps the name of the column.
+fn server_constant(cursor: Cursor<'_>) -> Option<(usize, String)> {
+    let [name, "(", ")", ..] = cursor.code[cursor.at..] else {
+        return None;
+    };
+    let (name, value) = SERVER_CONSTANTS
+        .iter()
+        .find(|(own, _)| is_any(name, &[own]))?;
+    let is_other = cursor.is(-1, &["FROM", "JOIN"])
+        || (cursor.is(-1, &["."]) && !cursor.is(-2, &["pg_catalog"]));
+    (is_any(cursor.code[0], &["SELECT", "WITH"]) && !is_other)
+        .then(|| (3, format!("(SELECT {} AS {name})", quote::literal(value))))
 }
 
 /// Returns whether the word is a type, and not a name.
@@ -175,8 +197,12 @@ fn is_type(cursor: Cursor<'_>) -> bool {
 }
 
 fn defines_routine(code: &[&str]) -> bool {
+    creates(code, &["FUNCTION", "PROCEDURE"])
+}
+
+fn creates(code: &[&str], objects: &[&str]) -> bool {
     let mut words = code.iter().filter(|word| !is_any(word, &["OR", "REPLACE"]));
-    matches!((words.next(), words.next()), (Some(first), Some(second)) if is_any(first, &["CREATE"]) && is_any(second, &["FUNCTION", "PROCEDURE"]))
+    matches!((words.next(), words.next()), (Some(first), Some(second)) if is_any(first, &["CREATE"]) && is_any(second, objects))
 }
 
 /// Applies [`float`] to the body of a routine or a DO block.

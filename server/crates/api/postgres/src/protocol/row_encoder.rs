@@ -143,7 +143,12 @@ fn is_plain_text(field: &Field) -> bool {
 fn has_own_syntax(field: &Field) -> bool {
     matches!(
         field.declared,
-        Some(DeclaredType::Array(_) | DeclaredType::Interval | DeclaredType::Vector)
+        Some(
+            DeclaredType::Array(_)
+                | DeclaredType::Interval
+                | DeclaredType::Vector
+                | DeclaredType::Record(_)
+        )
     )
 }
 

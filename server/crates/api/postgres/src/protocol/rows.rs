@@ -1,12 +1,13 @@
 //! Converts the JSON rows of the executor to DataRow messages.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::{BufMut, BytesMut};
 use kalam_model::{ColumnType, DataType, DeclaredType, Field, Value};
-use kalam_sql::array_operation::text_of;
+use kalam_sql::array_operation::{record_literal, text_of};
 use kalam_sql::functions::Interval;
 use postgres_types::{Kind, Type};
 use serde_json::value::RawValue;
@@ -191,8 +192,25 @@ fn declared_text<'a>(
             Interval::parse(&text)?.postgres_text().into()
         }
         DeclaredType::Vector => vector_text(&text).into(),
+        DeclaredType::Record(types) => record_text(&text, types, style)?.into(),
         _ => text,
     })
+}
+
+/// Converts a JSON object with the keys `c0`, `c1` and so on.
+fn record_text(json: &str, types: &[ColumnType], style: ResultStyle) -> Option<String> {
+    let cells: HashMap<&str, &RawValue> = serde_json::from_str(json).ok()?;
+    let mut values = Vec::with_capacity(types.len());
+    for (index, own) in types.iter().enumerate() {
+        let cell = cells.get(format!("c{index}").as_str())?.get();
+        let text = || to_text(cell, cell.contains('\\'), own.data_type);
+        values.push(match &own.declared {
+            _ if cell == "null" => None,
+            Some(declared) => Some(declared_text(text()?, declared, style)?),
+            None => Some(text()?),
+        });
+    }
+    Some(record_literal(values))
 }
 
 /// Appends a JSON array in the text format. Returns the lengths of its dimensions, or `None` if it is not rectangular.

@@ -79,7 +79,8 @@ pub(crate) fn pg_type(data_type: DataType) -> Type {
     }
 }
 
-/// Returns the type of a column or a result. An enum is sent as text, which every driver can read without a catalog query.
+/// Returns the type of a column or a result. An enum or a record is sent as text, which every driver can read without a
+/// catalog query.
 pub(crate) fn column_type(data_type: DataType, declared: Option<&DeclaredType>) -> Type {
     match declared {
         Some(DeclaredType::Array(element)) => {
@@ -88,6 +89,7 @@ pub(crate) fn column_type(data_type: DataType, declared: Option<&DeclaredType>) 
         Some(DeclaredType::Jsonb) => Type::JSONB,
         Some(DeclaredType::Vector) => VECTOR.clone(),
         Some(DeclaredType::Interval) => Type::INTERVAL,
+        Some(DeclaredType::Record(_)) => Type::TEXT,
         _ => pg_type(data_type),
     }
 }

@@ -1,4 +1,4 @@
-//! Runs CALL, DO, and a SELECT that calls stored functions. The submodules interpret bodies and fire triggers.
+//! Runs CALL, DO, and a query or a write that calls stored functions. The submodules interpret bodies and fire triggers.
 
 mod calls;
 pub(crate) mod column_defaults;
@@ -15,7 +15,7 @@ pub(crate) mod triggers;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
-use kalam_link_core::Role;
+use kalam_link_core::{Role, quote};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::idempotency::RequestKey;
 use kalam_query::request::routine_context::WritingCalls;
@@ -38,7 +38,7 @@ pub(crate) use definition_checks::{
     check_definition, check_new_version, check_split, check_trigger,
 };
 pub(crate) use host::RunStatement;
-use host::{Host, Writes};
+use host::{ClientWrite, Host, Writes};
 use interpreter::Interpreter;
 pub(crate) use reach::Reach;
 
@@ -100,8 +100,15 @@ pub(crate) async fn evaluate(
     host.reports_missed_rows = env.caller.role.is_admin()
         && env.caller.actor.is_none()
         && (compiled.access.per_user_tables(&env.catalog()).next()).is_some();
+    host.client_write = (call.form == CallForm::Write).then_some(ClientWrite {
+        bytes: env.meta.bytes,
+        result: None,
+    });
     let rows = run_program(env, &compiled.program, &mut host).await?;
-    let mut result = PendingResult::from_result(encode(env, &rows)?);
+    let mut result = match host.client_write.and_then(|write| write.result) {
+        Some(written) => written,
+        None => PendingResult::from_result(encode(env, &rows)?),
+    };
     result.notices = host.notices;
     Ok(result)
 }
@@ -214,9 +221,14 @@ async fn explain_unknown(env: &StatementEnv<'_>, call: &Call, name: String) -> E
         .iter()
         .find(|id| *id.name == *similar.as_deref().unwrap_or(own_name))
         .map(ToString::to_string);
-    if suggestion.is_none() && call.form == CallForm::Select && name == own_name {
+    let text = match call.form {
+        CallForm::Select => Some(call.text.clone()),
+        CallForm::Write => Some(format!("SELECT {}()", quote::identifier(&name))),
+        CallForm::Call | CallForm::Do => None,
+    };
+    if let Some(text) = text.filter(|_| suggestion.is_none() && name == own_name) {
         let planning = async {
-            let query = kalam_sql::parse_query(&call.text)?;
+            let query = kalam_sql::parse_query(&text)?;
             env.state
                 .runner
                 .logical_fields(env.caller, &query, &env.context())

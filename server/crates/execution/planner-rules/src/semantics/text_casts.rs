@@ -1,4 +1,4 @@
-//! Casts of floats and arrays to strings, in PostgreSQL's notation. Arrow writes `1.0` for 1, and `[a, b]` for `{a,b}`.
+//! Casts of floats, arrays and rows to strings, in PostgreSQL's notation. Arrow writes `1.0` for 1, and `[a, b]` for `{a,b}`.
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::datatypes::DataType as ArrowType;
@@ -9,7 +9,7 @@ use kalam_arrow_results::{wire_type, wire_type_of};
 use kalam_link_core::{DataType, Value};
 use kalam_segment::arrow_types::arrow_type;
 use kalam_segment::arrow_values::value_reader;
-use kalam_sql::array_operation::{literal_of, text_of};
+use kalam_sql::array_operation::{literal_of, record_literal, text_of};
 
 use super::functions::scalar_function::{
     Kernel, as_strings, collect_strings, sql_error, strict_cast,
@@ -24,7 +24,8 @@ pub(super) fn cast_as_call(expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
     };
     // DataFusion also casts a list to a string on its way to JSON, which has no metadata or another type.
     let is_written = !field.metadata().is_empty() && wire_type(field) == DataType::Text;
-    let differs = |own: ArrowType| own.is_floating() || (is_written && is_array(&own));
+    let differs =
+        |own: ArrowType| own.is_floating() || (is_written && (is_array(&own) || is_row(&own)));
     if !field.data_type().is_string() || !input.get_type(schema).is_ok_and(differs) {
         return Transformed::no(expr);
     }
@@ -34,6 +35,11 @@ pub(super) fn cast_as_call(expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
 /// Returns whether a type is a list of values that a column can store, or a list of such lists.
 fn is_array(own: &ArrowType) -> bool {
     matches!(own, ArrowType::List(item) if is_array(item.data_type()) || is_element(item.data_type()))
+}
+
+fn is_row(own: &ArrowType) -> bool {
+    let has_text = |own: &ArrowType| is_element(own) || is_array(own) || is_row(own);
+    matches!(own, ArrowType::Struct(values) if values.iter().all(|value| has_text(value.data_type())))
 }
 
 fn is_element(own: &ArrowType) -> bool {
@@ -70,6 +76,22 @@ fn format(
             Ok(format!("{{{}}}", items.join(",")))
         };
         return collect_strings(lists.iter().map(|list| list.map(literal)), "CAST");
+    }
+    if let Some(rows) = column.as_struct_opt() {
+        let values = rows
+            .columns()
+            .iter()
+            .map(|values| as_strings(&format(values, text_of)?));
+        let values = values.collect::<Result<Vec<_>>>()?;
+        let literal = |row| {
+            record_literal(
+                values
+                    .iter()
+                    .map(|own| own.is_valid(row).then(|| own.value(row))),
+            )
+        };
+        let literals = (0..rows.len()).map(|row| rows.is_valid(row).then(|| Ok(literal(row))));
+        return collect_strings(literals, "CAST");
     }
     let data_type = wire_type_of(column.data_type());
     let column = strict_cast(column, &arrow_type(data_type))?;

@@ -57,6 +57,7 @@ fn keyed(data_type: DataType) -> TableDef {
         default: None,
         max_chars: None,
         declared: None,
+        is_corrected: false,
         initial: Value::Null,
         comment: None,
     });

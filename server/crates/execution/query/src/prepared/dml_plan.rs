@@ -121,7 +121,8 @@ pub fn insert(statement: &statement::Insert, table: &Arc<Table>) -> Result<Table
                 }
                 let compile = |(cell, target): (&Cell, &usize)| {
                     check_writable(&def.columns[*target], cell)?;
-                    source(cell, &ColumnScope::TypesOf(&def.columns))
+                    source(cell, &ColumnScope::TypesOf(&def.columns))?
+                        .assigned_to(&def.columns[*target])
                 };
                 row.iter().zip(&targets).map(compile).collect()
             };
@@ -194,6 +195,15 @@ pub fn column(name: &str, table: &Table) -> Result<usize, Error> {
                     .map(|column| column.name.clone()),
             ),
         })
+}
+
+impl ValueSource {
+    fn assigned_to(self, column: &ColumnDef) -> Result<Self, Error> {
+        match self {
+            Self::Expr(expr) => Ok(Self::Expr(expr.assigned_to(column)?)),
+            other => Ok(other),
+        }
+    }
 }
 
 fn source(cell: &Cell, scope: &ColumnScope<'_>) -> Result<ValueSource, Error> {
@@ -334,7 +344,8 @@ fn assignments(
                 return Err(Error::duplicate_column(&assignment.column));
             }
             check_writable(&table.def.columns[index], &assignment.value)?;
-            Ok((index, compile(&assignment.value)?))
+            let source = compile(&assignment.value)?;
+            Ok((index, source.assigned_to(&table.def.columns[index])?))
         })
         .collect()
 }

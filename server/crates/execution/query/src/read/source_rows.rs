@@ -20,15 +20,6 @@ use crate::request::statement_env::StatementEnv;
 /// The number of rows from which other tasks may run before a batch is processed.
 const YIELD_ROWS_MIN: usize = 1_024;
 
-/// Runs a query that has exactly one row, and returns that row.
-pub async fn single_row(env: &StatementEnv<'_>, query: &ast::Query) -> Result<Vec<Value>, Error> {
-    let (mut rows, mut row) = (SourceRows::open(env, query).await?, None);
-    while let Some(mut batch) = rows.next_batch(env).await? {
-        row = batch.pop().or(row);
-    }
-    row.ok_or_else(|| Error::internal("a query for one row returned none"))
-}
-
 /// The remaining rows of a direct read or a planned query.
 pub enum SourceRows {
     Direct {
@@ -100,6 +91,15 @@ impl SourceRows {
             Self::Direct { rows, .. } => Ok(rows.take()),
             Self::Planned(rows) => rows.next_batch(env).await,
         }
+    }
+
+    /// Returns the row of a query that has exactly one.
+    pub async fn single_row(&mut self, env: &StatementEnv<'_>) -> Result<Vec<Value>, Error> {
+        let mut row = None;
+        while let Some(mut batch) = self.next_batch(env).await? {
+            row = batch.pop().or(row);
+        }
+        row.ok_or_else(|| Error::internal("a query for one row returned none"))
     }
 
     pub fn fields(&self) -> &[Field] {

@@ -85,7 +85,19 @@ impl Journal {
         };
         let params = env.params.get(..parameters).unwrap_or(env.params);
         let ids = env.ids.take_drawn();
+        // Entries share the connection's settings until they change.
+        let new_settings = (env.caller.settings.iter()).filter(|own| {
+            let previous = entries
+                .last()
+                .and_then(|last| last.caller.settings.as_ref());
+            previous.is_none_or(|previous| !Arc::ptr_eq(previous, own))
+        });
+        let settings_bytes: usize = new_settings
+            .flat_map(|own| own.iter())
+            .map(|(name, value)| 2 * size_of::<String>() + name.len() + value.len())
+            .sum();
         self.bytes += size_of::<JournalEntry>()
+            + settings_bytes
             + env.input_bytes()
             + params.iter().map(json_bytes).sum::<usize>()
             + ids.memory_bytes();

@@ -6,11 +6,13 @@ use kalam_query_runtime::Error;
 use super::cursor::Cursor;
 use crate::fragment::{Claim, Source};
 
+pub(super) const CURRENT_SETTING: &str = "current_setting";
+
 /// Reads the rest of `auth.email()`, `auth.role()`, `auth.jwt() ->> 'claim'` or `current_setting('name')`.
 pub(super) fn read(function: &[String], cursor: &mut Cursor<'_>) -> Result<Option<Source>, Error> {
     let start = cursor.at;
     let claim = match function {
-        [only] if only == "current_setting" => {
+        [only] if only == CURRENT_SETTING => {
             return setting(cursor).map(Some).ok_or_else(unsupported_setting);
         }
         [auth, name] if auth == "auth" && name == "jwt" && cursor.eat("( )") => {

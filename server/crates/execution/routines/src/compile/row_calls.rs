@@ -5,13 +5,12 @@
 //! f(a, b => 1)  becomes  CAST(routine_result('SELECT app.f($1, b => $2)', routine_arguments_to_json(a, 1)) AS INT)
 //! ```
 
-use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use kalam_engine::Catalog;
 use kalam_link_core::{DataType, quote};
 use kalam_model::routine::{ReturnType, ValueType};
-use kalam_model::{Namespace, TableId};
+use kalam_model::{Namespace, TableId, WrittenQuery};
 use kalam_query_runtime::Error;
 use kalam_sql::ast::{
     self, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, Query, SelectItem, TableFactor,
@@ -24,6 +23,7 @@ use kalam_sql::parse::call::{is_plain, parse_unchecked_query};
 use kalam_sql::routine_results::LOOKUP;
 use kalam_sql::{PublicSchema, canonical, fold, walk};
 
+use super::caller_properties::{self, CURRENT_SETTING};
 use super::column_scopes::parts_of;
 use super::cursor::Cursor;
 use super::holes::{CALLS_MAX, calls_volatile_function};
@@ -33,21 +33,54 @@ use crate::fragment::{SELECT, declared_operand, typed_operand};
 use crate::program::{Destination, Instruction, Program, ResultShape};
 use crate::values::Column;
 
-/// Replaces the calls in the query of a view, and returns the functions. A name that no function has is kept.
+/// Replaces the calls in the query of a view, and returns the written query if it has any. A name that no function has is kept.
 pub fn bind_view_calls(
     catalog: &Catalog,
     namespace: &Namespace,
     query: &mut Query,
-) -> Result<BTreeSet<TableId>, Error> {
+) -> Result<Option<WrittenQuery>, Error> {
+    let sql = kalam_sql::canonical_query(query);
     let mut compiler = Compiler::new(catalog, Origin::Client, namespace, "");
     compiler.program.public = PublicSchema::Literal;
     compiler.bind_row_calls(query)?;
-    if !compiler.program.uses.calls.is_empty()
-        && calls_volatile_function(&Cursor::new(&query.to_string()))
-    {
+    let (calls, reads_settings) = (compiler.program.uses.calls, bind_settings(query)?);
+    if calls.is_empty() && !reads_settings {
+        return Ok(None);
+    }
+    if calls_volatile_function(&Cursor::new(&query.to_string())) {
         return Err(volatile_query());
     }
-    Ok(compiler.program.uses.calls)
+    Ok(Some(WrittenQuery {
+        sql,
+        calls,
+        reads_settings,
+    }))
+}
+
+/// Replaces each call of `current_setting` with a lookup, because a stored query has no holes. Returns whether there is one.
+fn bind_settings(query: &mut Query) -> Result<bool, Error> {
+    let mut is_found = false;
+    let mut bind = |expr: &mut Expr| -> Result<(), Error> {
+        let Expr::Function(call) = &*expr else {
+            return Ok(());
+        };
+        let name = parts_of(&call.name);
+        if name != [CURRENT_SETTING] {
+            return Ok(());
+        }
+        let text = format!("{SELECT}{}", canonical(expr));
+        let mut arguments = Cursor::new(&text);
+        arguments.at = 2;
+        caller_properties::read(&name, &mut arguments)?;
+        let (call, values) = (quote::literal(&text), routine_arguments::NAME);
+        *expr = kalam_sql::parse_expr(&format!("{LOOKUP}({call}, {values}())"))?;
+        is_found = true;
+        Ok(())
+    };
+    let outcome = walk::expressions_mut(query, |expr| {
+        bind(expr).map_or_else(ControlFlow::Break, ControlFlow::Continue)
+    });
+    outcome.break_value().map_or(Ok(is_found), Err)
 }
 
 /// Compiles the first argument of a lookup. The program's variables from `FIRST_ARGUMENT` on are the call's parameters.
@@ -96,9 +129,10 @@ impl CallBinder<'_, '_> {
         let parts = compiler.is_routine(name).then(|| parts_of(name));
         let Some(id) = parts
             .filter(|parts| {
-                !["email", "role", "jwt"]
-                    .iter()
-                    .any(|name| *parts == ["auth", name])
+                *parts != [CURRENT_SETTING]
+                    && !["email", "role", "jwt"]
+                        .iter()
+                        .any(|name| *parts == ["auth", name])
             })
             .and_then(|parts| compiler.object_id(&parts))
         else {

@@ -2,7 +2,8 @@
 
 use super::Feature;
 use crate::{
-    Analyzer, ColumnDef, DataType, IndexDef, IndexOrigin, Policy, TableDef, check_identifier,
+    Analyzer, AnalyzerVersion, ColumnDef, ConstraintRule, DataType, IndexDef, IndexOrigin, Policy,
+    TableDef, check_identifier,
 };
 
 impl TableDef {
@@ -17,7 +18,20 @@ impl TableDef {
         let has_general_key =
             keys().any(|key| key.deferral.is_some() || !key.unique_columns.is_empty());
         let has_uuid_owner = owner.is_some_and(|own| own.data_type == DataType::Uuid);
+        let has_corrected_check = (self.constraints.iter()).any(|own| {
+            matches!(
+                own.rule,
+                ConstraintRule::Check {
+                    is_corrected: true,
+                    ..
+                }
+            )
+        });
         Feature::used([
+            (
+                has_corrected_check || has_column(|own| own.is_corrected),
+                F::CorrectedExpressions,
+            ),
             (self.has_serial_column(), F::SerialColumns),
             (!self.constraints.is_empty(), F::Constraints),
             (
@@ -74,6 +88,10 @@ impl IndexDef {
             (self.declared.is_some(), Feature::DeclaredIndexes),
             (!self.method.is_btree(), Feature::SearchIndexes),
             (!self.analyzer_version.is_first(), Feature::RevisedAnalyzer),
+            (
+                self.analyzer_version == AnalyzerVersion::V3,
+                Feature::CorrectedExpressions,
+            ),
             (!self.included.is_empty(), Feature::IncludedColumns),
             (
                 self.origin == IndexOrigin::OwnerColumn,

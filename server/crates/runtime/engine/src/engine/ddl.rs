@@ -285,8 +285,11 @@ impl Engine {
     }
 
     pub async fn put_view(&self, view: ViewDef, replace: bool) -> Result<(), Error> {
-        if view.written.is_some() {
+        if let Some(written) = &view.written {
             self.require(Feature::CallsPerRow)?;
+            if written.reads_settings {
+                self.require(Feature::SettingsInViews)?;
+            }
         }
         let namespace = view.id.namespace.clone();
         match self.meta(MetaCommand::PutView { view, replace }).await? {

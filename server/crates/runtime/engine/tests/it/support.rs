@@ -47,6 +47,7 @@ pub fn table_def(name: &str, kind: TableKind) -> TableDef {
         default: None,
         max_chars: None,
         declared: None,
+        is_corrected: false,
         initial: Value::Null,
         comment: None,
     };
@@ -88,6 +89,7 @@ pub fn altered(def: &TableDef, column: &str) -> TableDef {
         default: None,
         max_chars: None,
         declared: None,
+        is_corrected: false,
         initial: Value::Int(5),
         comment: None,
     });

@@ -41,7 +41,9 @@ impl IndexWorker {
         );
         if let Some(layouts) = cold_tier::layouts(&snapshot, table)? {
             let mut indexes = INDEX_COPIES.under(&snapshot, &(group.data(), table))?;
-            indexes.retain(|index| index.method.analyzer().is_some() && !index.is_outdated());
+            indexes.retain(|index| {
+                index.method.analyzer().is_some() && !index.analyzer_version.is_first()
+            });
             let parameters =
                 table_job_parameters(&layouts.current().id, json!({"work": "deferred"}));
             let job = self.jobs.add(JobKind::Index, parameters)?;

@@ -224,8 +224,11 @@ impl Applier {
         if !view.bindings.is_empty() {
             batch.use_feature(Feature::BoundViews)?;
         }
-        if view.written.is_some() {
+        if let Some(written) = &view.written {
             batch.use_feature(Feature::CallsPerRow)?;
+            if written.reads_settings {
+                batch.use_feature(Feature::SettingsInViews)?;
+            }
         }
         system_records::VIEWS.put(batch, &view.id, &view);
         self.change_catalog().put_view(view);

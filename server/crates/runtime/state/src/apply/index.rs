@@ -77,7 +77,10 @@ impl Applier {
             .filter(|def| def.method.analyzer().is_some() && def.analyzer_version != version)
             .ok_or(Rejection::Stale)?;
         def.analyzer_version = version;
-        batch.use_feature(Feature::RevisedAnalyzer)?;
+        batch.use_feature(match version {
+            AnalyzerVersion::V1 | AnalyzerVersion::V2 => Feature::RevisedAnalyzer,
+            AnalyzerVersion::V3 => Feature::CorrectedExpressions,
+        })?;
         system_records::INDEXES.put(batch, &(table, index), &def.unbuilt());
         self.effects.has_index_work = true;
         self.publish_indexes(batch, table)

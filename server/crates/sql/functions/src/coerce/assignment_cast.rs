@@ -3,15 +3,17 @@
 //! Defaults do not get them, because every node of a cluster must be able to evaluate a stored default.
 
 use kalam_link_core::{DataType, Decimal, Value};
-use kalam_model::ColumnDef;
+use kalam_model::{ColumnDef, DeclaredType};
 
 use super::coerce;
 use super::time::{DAY_MICROS, parse_date_time, parse_time};
-use crate::bytea;
+use crate::array_operation::literal_of;
 use crate::cast::{to_boolean, to_text};
 use crate::decimal_arithmetic::{PrecisionScale, from_float, round};
 use crate::error::Error;
+use crate::library::Interval;
 use crate::result_types::is_integer;
+use crate::{array, bytea};
 
 /// Like [`coerce`], for a value that INSERT or UPDATE has computed for `column`. A number is rounded to the column's scale.
 pub fn coerce_written(value: Value, column: &ColumnDef) -> Result<Value, Error> {
@@ -22,6 +24,45 @@ pub fn coerce_written(value: Value, column: &ColumnDef) -> Result<Value, Error> 
 /// Like [`coerce_written`], for a literal, which is never rounded.
 pub fn coerce_literal(value: Value, column: &ColumnDef) -> Result<Value, Error> {
     coerce(cast(&value, column.data_type).unwrap_or(value), column)
+}
+
+/// Gives an array or an interval in a query's result PostgreSQL's notation, if `column` is a string. `declared` is the value's
+/// type, which its stored form does not show.
+#[inline]
+pub fn with_text_form(
+    value: Value,
+    declared: Option<&DeclaredType>,
+    column: &ColumnDef,
+) -> Result<Value, Error> {
+    match declared {
+        Some(declared) if column.data_type == DataType::Text => text_form(value, declared),
+        _ => Ok(value),
+    }
+}
+
+fn text_form(value: Value, declared: &DeclaredType) -> Result<Value, Error> {
+    Ok(match (&value, declared) {
+        (Value::Text(iso), DeclaredType::Interval) => {
+            Value::Text(Interval::parse(iso).ok_or(Error::Overflow)?.postgres_text())
+        }
+        (Value::Json(json), DeclaredType::Array(element)) => {
+            let literal = |item: Value| match &element.declared {
+                Some(inner @ DeclaredType::Array(_)) if !item.is_null() => {
+                    to_text(&text_form(item, inner)?)
+                }
+                Some(inner) => literal_of(&text_form(item, inner)?),
+                None => literal_of(&item),
+            };
+            let items = array::decode(json, element.data_type)?
+                .into_iter()
+                .map(literal);
+            Value::Text(format!(
+                "{{{}}}",
+                items.collect::<Result<Vec<_>, _>>()?.join(",")
+            ))
+        }
+        _ => value,
+    })
 }
 
 /// Returns a number with the scale of `target`. [`coerce`] checks its range.

@@ -17,6 +17,7 @@ fn column(name: &str, data_type: DataType) -> ColumnDef {
         default: None,
         max_chars: None,
         declared: None,
+        is_corrected: false,
         initial: Value::Null,
         comment: None,
     }

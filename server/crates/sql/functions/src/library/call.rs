@@ -42,9 +42,11 @@ impl<'a> Resources<'a> {
 /// The behaviour of older releases that an expression must keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compatibility {
-    /// A statement, which has every correction.
+    /// A statement, or a definition with the flag `is_corrected`, which has every correction.
     None,
-    /// A default or a CHECK constraint, which may accept more values.
+    /// Any other generated column, which has the corrections up to cluster level 18.
+    Generated,
+    /// Any other default or CHECK constraint, which may accept more values.
     Results,
     /// A policy or a topic source, which must fail for the same rows on every node (I2).
     ResultsAndErrors,
@@ -53,7 +55,13 @@ pub enum Compatibility {
 impl Compatibility {
     #[must_use]
     pub const fn keeps_results(self) -> bool {
-        !matches!(self, Self::None)
+        matches!(self, Self::Results | Self::ResultsAndErrors)
+    }
+
+    /// Returns whether the corrections of cluster level 20 apply.
+    #[must_use]
+    pub const fn is_corrected(self) -> bool {
+        matches!(self, Self::None)
     }
 
     #[must_use]
@@ -95,6 +103,10 @@ pub(super) struct Call<'a> {
 impl<'a> Call<'a> {
     pub const fn keeps_results(&self) -> bool {
         self.resources.compatibility.keeps_results()
+    }
+
+    pub const fn is_corrected(&self) -> bool {
+        self.resources.compatibility.is_corrected()
     }
 
     pub const fn keeps_errors(&self) -> bool {

@@ -4,11 +4,12 @@ use std::borrow::Cow;
 
 use kalam_link_core::{DataType, Decimal, Value};
 
-use super::Kind::{Any, Bytes, Text, Timestamp};
+use super::Kind::{Any, Bytes, Integer, Text, Timestamp};
 use super::signature::{BYTES, DATE, INTERVAL, LIKE_FIRST, Returns, TEXT};
 use super::{Argument, Call, Datum, Function, Interval, Type};
 use crate::bytea;
 use crate::cast::{OnFailure, cast, invalid, to_text, to_text_with_point};
+use crate::coerce::round_timestamp;
 use crate::coerce::time::{DAY_MICROS, parse_date_time};
 use crate::decimal_arithmetic::{
     DECIMAL_SCALE_DEFAULT, PrecisionScale, round, unconstrained_decimal, with_exponent,
@@ -19,6 +20,12 @@ use crate::error::Error;
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("bytea", &[Bytes], BYTES, to_bytea).revised(),
     Function::new("date", &[Timestamp], DATE, to_date).revised(),
+    Function::new(
+        "round_timestamp",
+        &[Timestamp, Integer],
+        LIKE_FIRST,
+        to_precision,
+    ),
 ];
 
 /// A cast to DECIMAL without a precision, whose scale depends on a parameter.
@@ -120,6 +127,21 @@ fn to_date<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
         _ => call.timestamp(0)?,
     };
     Ok(Datum::Date(micros.div_euclid(DAY_MICROS) as i32))
+}
+
+/// Computes the last step of a cast to TIMESTAMP(p).
+fn to_precision<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
+    let digits = u8::try_from(call.integer(1)?)
+        .ok()
+        .filter(|digits| *digits <= 6);
+    let digits =
+        digits.ok_or_else(|| Error::argument("a timestamp has 0 to 6 fractional digits"))?;
+    let time = call.arguments[0].clone().into_value(Type::Unknown)?;
+    match round_timestamp(time, digits)? {
+        Value::Timestamp(micros) => Ok(Datum::Timestamp(micros)),
+        Value::DateTime(micros) => Ok(Datum::DateTime(micros)),
+        _ => Err(call.unsupported()),
+    }
 }
 
 fn decimal_type(arguments: &[Argument<'_>]) -> Option<Type> {

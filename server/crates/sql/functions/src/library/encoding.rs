@@ -16,6 +16,9 @@ use crate::error::Error;
 /// The time that hashing takes per byte, relative to scanning the byte.
 const HASH_COST: usize = 4;
 
+/// The bytes that a line of 76 base64 characters encodes.
+const LINE_BYTES: usize = 57;
+
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("md5", &[Bytes], TEXT, |call| {
         let digest = md5::Md5::digest(hashed(call)?);
@@ -82,15 +85,27 @@ fn encode<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     call.check_size(match encoding {
         "hex" => bytes.len() * 2,
         "escape" => bytes.len() * 4,
+        "base64" if call.is_corrected() => bytes.len().div_ceil(3) * 4 + bytes.len() / LINE_BYTES,
         _ => bytes.len().div_ceil(3) * 4,
     })?;
     Ok(Datum::text(match encoding {
         "hex" => hex(bytes),
+        "base64" if call.is_corrected() => base64_lines(bytes),
         "base64" => STANDARD_NO_PAD.encode(bytes),
         "base64pad" => STANDARD.encode(bytes),
         "escape" if !call.keeps_errors() => bytes.iter().copied().map(escaped).collect(),
         other => return Err(unknown_encoding(other)),
     }))
+}
+
+/// Encodes bytes as PostgreSQL does: with padding, and with a line break after each full line.
+fn base64_lines(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for line in bytes.chunks(LINE_BYTES) {
+        STANDARD.encode_string(line, &mut text);
+        text.extend((line.len() == LINE_BYTES).then_some('\n'));
+    }
+    text
 }
 
 fn escaped(byte: u8) -> String {

@@ -19,6 +19,7 @@ use super::{Datum, Function, PatternCache, Resources, Type, named};
 use crate::error::Error;
 use crate::json_operators::replace_unpaired_surrogates;
 use crate::scan_budget::ScanBudget;
+pub(super) use document::for_each_string;
 use document::{Layout, Nulls, rewritten};
 
 /// The result type of a function that takes keys and values in turn.

@@ -9,14 +9,15 @@ use self::passage::Passage;
 use self::query::Query;
 use self::vector::Vector;
 use super::call::Call;
+use super::json::for_each_string;
 use super::signature::Kind::{Integer, Text};
 use super::signature::{BOOLEAN, INT, Returns, TEXT, Type};
 use super::text_search::ANALYSIS_COST;
 use super::{Body, Datum, Function};
 use crate::error::Error;
 use kalam_model::AllowedValues;
-use kalam_search::lexemes::Configuration;
-use kalam_search::{Analyzer, TextQuery};
+use kalam_search::lexemes::{Configuration, Dictionary};
+use kalam_search::{Analyzer, AnalyzerVersion, TextQuery};
 
 pub const TO_VECTOR: &str = "to_tsvector";
 /// The function behind `@@`.
@@ -39,11 +40,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         Ok(text(&vector(call, 0)?))
     })
     .since_level_17(),
-    with_configuration(TO_VECTOR, |call| {
-        analyze(call, |configuration, text| {
-            Ok(Vector::of(configuration, text).to_string())
-        })
-    }),
+    with_configuration(TO_VECTOR, to_vector),
     with_configuration("to_tsquery", |call| {
         analyze(call, |configuration, text| {
             Ok(Query::with_operators(configuration, text)?.to_string())
@@ -115,11 +112,11 @@ pub fn is_function(name: &str) -> bool {
 pub fn analyzer(configuration: Option<&str>) -> Option<Analyzer> {
     Some(
         match configuration
-            .map_or(Ok(Configuration::English), str::parse)
+            .map_or(Ok(Dictionary::default()), str::parse)
             .ok()?
         {
-            Configuration::Simple => Analyzer::SimpleLexemes,
-            Configuration::English => Analyzer::EnglishLexemes,
+            Dictionary::Simple => Analyzer::SimpleLexemes,
+            Dictionary::English => Analyzer::EnglishLexemes,
         },
     )
 }
@@ -150,16 +147,49 @@ const fn with_configuration(name: &'static str, body: Body) -> Function {
 }
 
 /// Reads the arguments `([configuration,] text)`.
+fn configured_text<'a>(call: &Call<'a>) -> Result<(Configuration, &'a str), Error> {
+    let (dictionary, input) = match call.optional(1, Call::text)? {
+        Some(input) => (call.text(0)?.parse()?, input),
+        None => (Dictionary::default(), call.text(0)?),
+    };
+    call.spend(input.len().saturating_mul(ANALYSIS_COST))?;
+    let version = match call.is_corrected() {
+        true => AnalyzerVersion::V3,
+        false => AnalyzerVersion::V2,
+    };
+    Ok((
+        Configuration {
+            dictionary,
+            version,
+        },
+        input,
+    ))
+}
+
 fn analyze<'a>(
     call: &Call<'a>,
     convert: fn(Configuration, &str) -> Result<String, Error>,
 ) -> Result<Datum<'a>, Error> {
-    let (configuration, input) = match call.optional(1, Call::text)? {
-        Some(input) => (call.text(0)?.parse()?, input),
-        None => (Configuration::English, call.text(0)?),
-    };
-    call.spend(input.len().saturating_mul(ANALYSIS_COST))?;
+    let (configuration, input) = configured_text(call)?;
     Ok(Datum::Text(convert(configuration, input)?.into()))
+}
+
+fn to_vector<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
+    let (configuration, input) = configured_text(call)?;
+    let last = call.arguments.len() - 1;
+    let mut vector = Vector::default();
+    if call.is_corrected() && matches!(call.arguments[last], Datum::Json(_)) {
+        // An unused position between two strings keeps a phrase from matching across them.
+        let mut offset = 0;
+        for_each_string(call, &call.json(last)?, |string| {
+            if let Some(end) = vector.add_text(configuration, string, offset) {
+                offset = end + 1;
+            }
+        })?;
+    } else {
+        vector.add_text(configuration, input, 0);
+    }
+    Ok(text(&vector))
 }
 
 fn combine<'a>(call: &Call<'a>, operator: fn(Query, Query) -> Query) -> Result<Datum<'a>, Error> {
@@ -200,7 +230,16 @@ mod tests {
 
     #[test]
     fn work_that_grows_with_both_operands_exhausts_the_budget() {
-        let document = Vector::of(Configuration::Simple, &"cat dog ".repeat(250)).to_string();
+        let (dictionary, version) = (Dictionary::Simple, AnalyzerVersion::CURRENT);
+        let mut document = Vector::default();
+        document.add_text(
+            Configuration {
+                dictionary,
+                version,
+            },
+            &"cat dog ".repeat(250),
+            0,
+        );
         for (function, part, budget) in [
             ("ts_rank_cd", "cat & dog", 4 << 20),
             ("ts_rank_cd", "cat <-> dog", 4 << 20),

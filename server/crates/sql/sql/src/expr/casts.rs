@@ -52,12 +52,18 @@ impl Compiler<'_> {
                 None => self.expr(inner),
             };
         }
-        // An older node could not evaluate a stored cast to CHAR.
+        // An older node could not evaluate a stored cast to CHAR or TIMESTAMP(p).
         let is_char = matches!(
             data_type,
             ast::DataType::Char(_) | ast::DataType::Character(_)
         );
-        if rewritten_call(ast).is_some() && !(is_char && self.is_stored()) {
+        let is_rounded = matches!(
+            data_type,
+            ast::DataType::Timestamp(..) | ast::DataType::Datetime(_)
+        );
+        let is_newer =
+            (is_char && self.is_stored()) || (is_rounded && !self.compatibility.is_corrected());
+        if rewritten_call(ast).is_some() && !is_newer {
             self.use_level_17(ast)?;
             return self.special_call(ast);
         }

@@ -30,7 +30,7 @@ pub struct SharedCall {
     pub function: &'static Function,
     pub arguments: Vec<TypedNode>,
     pub(super) rules: ExpressionRules,
-    pub(super) compatibility: Compatibility,
+    pub(crate) compatibility: Compatibility,
     result: Type,
     /// Shared by all copies of the call, so that binding parameters does not compile a pattern again.
     patterns: Arc<PatternCache>,

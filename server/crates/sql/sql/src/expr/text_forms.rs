@@ -5,13 +5,29 @@
 
 use kalam_functions::library::casts::{FLOAT_WITH_POINT, INTERVAL_TO_TEXT, NUMERIC_TO_TEXT};
 use kalam_link_core::{DataType, Value};
+use kalam_model::ColumnDef;
 use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to, constant};
 use super::origin::Origin;
 use super::shared_call::SharedCall;
-use super::{OnFailure, Ty, TypedNode};
+use super::sql_type::SqlType;
+use super::{Expr, OnFailure, Ty, TypedNode};
 use crate::Error;
+
+impl Expr {
+    /// Gives an array or an interval PostgreSQL's notation, if it is assigned to a string column.
+    pub fn assigned_to(mut self, column: &ColumnDef) -> Result<Self, Error> {
+        if column.data_type == DataType::Text {
+            self.root = match self.sql_type {
+                SqlType::Interval => SharedCall::new(&INTERVAL_TO_TEXT)
+                    .with_arguments(vec![self.root], &ast::Expr::value(ast::Value::Null))?,
+                _ => super::arrays::array_as_text(self.root),
+            };
+        }
+        Ok(self)
+    }
+}
 
 impl Compiler<'_> {
     /// Compiles an operand that is about to become a string.

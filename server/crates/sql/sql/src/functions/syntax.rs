@@ -33,6 +33,24 @@ pub fn rewritten_call(expr: &Expr) -> Option<PlainCall<'_>> {
             ..
         } if is_string(pattern) => Some(("substring_match", borrowed([&**expr, &**pattern]))),
         Expr::Cast {
+            kind,
+            expr,
+            data_type,
+            ..
+        } if let Some((exact, digits)) = without_precision(data_type) => {
+            Some(rounded_cast(kind.clone(), Expr::clone(expr), exact, digits))
+        }
+        Expr::TypedString(typed)
+            if let Some((exact, digits)) = without_precision(&typed.data_type) =>
+        {
+            Some(rounded_cast(
+                ast::CastKind::Cast,
+                Expr::Value(typed.value.clone()),
+                exact,
+                digits,
+            ))
+        }
+        Expr::Cast {
             expr, data_type, ..
         } => {
             use ast::{CharacterLength as Length, DataType as T};
@@ -67,6 +85,38 @@ pub fn rewritten_call(expr: &Expr) -> Option<PlainCall<'_>> {
         },
         _ => None,
     }
+}
+
+/// Splits TIMESTAMP(p) into TIMESTAMP and its number of fractional digits, if the type rounds.
+const fn without_precision(written: &ast::DataType) -> Option<(ast::DataType, u64)> {
+    match *written {
+        ast::DataType::Timestamp(Some(digits @ 0..6), zone) => {
+            Some((ast::DataType::Timestamp(None, zone), digits))
+        }
+        ast::DataType::Datetime(Some(digits @ 0..6)) => {
+            Some((ast::DataType::Datetime(None), digits))
+        }
+        _ => None,
+    }
+}
+
+fn rounded_cast(
+    kind: ast::CastKind,
+    input: Expr,
+    data_type: ast::DataType,
+    digits: u64,
+) -> PlainCall<'static> {
+    let cast = Expr::Cast {
+        kind,
+        expr: Box::new(input),
+        data_type,
+        array: false,
+        format: None,
+    };
+    (
+        "round_timestamp",
+        vec![Cow::Owned(cast), Cow::Owned(number(&digits.to_string()))],
+    )
 }
 
 /// Casts each number in `array_to_string(ARRAY[1, 2.50], …)` to TEXT, because a common element type would lose their scales.

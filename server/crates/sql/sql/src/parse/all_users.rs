@@ -68,11 +68,14 @@ pub(super) fn execute_for(input: &mut TokenReader<'_>) -> Result<Statement, Erro
         Some("INSERT" | "UPDATE" | "DELETE" | "WITH") => super::statement(input)?,
         _ => return Err(not_a_write()),
     };
-    if matches!(
-        inner.as_write(),
-        None | Some(Write::Ctes(_) | Write::Call(_))
-    ) {
-        return Err(not_a_write());
+    match inner.as_write() {
+        None | Some(Write::Ctes(_)) => return Err(not_a_write()),
+        Some(Write::Call(_)) => {
+            return Err(Error::unsupported(
+                "a stored function in EXECUTE FOR ALL USERS",
+            ));
+        }
+        Some(_) => {}
     }
     if !inner.returning().is_empty() {
         return Err(Error::unsupported_with_hint(

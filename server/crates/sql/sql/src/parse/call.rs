@@ -1,12 +1,14 @@
-//! Recognizes the statements that run routines: CALL, DO, and a SELECT that calls a stored function. `kalam-routines`
+//! Recognizes the statements that run routines: CALL, DO, and a query or a write that calls a stored function.
+//! `kalam-routines`
 //! compiles their text, because that needs the catalog.
 
+use std::fmt::Display;
 use std::ops::ControlFlow;
 
 use kalam_model::{RoutineDef, TableId};
 use sqlparser::ast::{self, Expr, ObjectName, Query, TableFactor, Visitor};
 
-use super::{canonical, canonical_query};
+use super::{RoundTripFixer, canonical, canonical_query};
 use crate::error::Error;
 use crate::parser_dialect::KalamDialect;
 use crate::query_allowlist::folded_parts;
@@ -40,6 +42,8 @@ pub enum CallForm {
     Call,
     Select,
     Do,
+    /// INSERT, UPDATE or DELETE, also inside WITH.
+    Write,
 }
 
 /// Parses a query or a write without the allow-list, so that its variables and calls can be found. The tree must not be executed.
@@ -180,6 +184,18 @@ pub(super) fn of_query(query: &Query, overriding: &[TableRef]) -> Option<Stateme
     walk::visit(query, &mut CallFinder { overriding })
         .is_break()
         .then(|| Statement::Call(Call::select(query)))
+}
+
+/// Returns a write as a [`Call`] if it calls a routine. A built-in function takes precedence over a routine with its name.
+pub(super) fn of_write<T: ast::Visit + ast::VisitMut + Display>(
+    write: &mut T,
+) -> Option<Statement> {
+    walk::visit(&*write, &mut CallFinder { overriding: &[] }).break_value()?;
+    let _ = walk::visit_mut(write, &mut RoundTripFixer);
+    Some(Statement::Call(Call {
+        form: CallForm::Write,
+        text: write.to_string(),
+    }))
 }
 
 /// A visitor that stops at the first call of a routine.

@@ -43,6 +43,11 @@ pub(crate) fn write<'a>(
     let mut write = input.map_parser_error(parsed)?;
     read_returning_after_limit(input, &mut write)?;
     input.alias.tree(&mut write);
+    if input.summary.has_parenthesis
+        && let Some(call) = super::call::of_write(&mut write)
+    {
+        return Ok(call);
+    }
     convert(None, write)
 }
 
@@ -59,6 +64,10 @@ pub(crate) fn with(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
             return Ok(call);
         }
         input.locking_clause = super::transaction::take_locking_clauses(&mut query)?;
+        return convert_query(query);
+    }
+    if let Some(call) = super::call::of_write(&mut *query) {
+        return Ok(call);
     }
     if has_cte_writes(&query)
         && let Some(with) = query.with.take()

@@ -6,11 +6,9 @@ use crate::catalog::relations::system_relations::PG_CATALOG;
 use crate::catalog::value::Value;
 use crate::catalog::{LockKey, LockRequest, Result, cast, reject_if};
 use crate::protocol::error::sqlstate;
+use crate::protocol::rewrite::VERSION;
 use crate::protocol::settings::Scope;
 use crate::protocol::{Error, Type};
-
-/// Clients take the first number for the version of PostgreSQL.
-const VERSION: &str = concat!("PostgreSQL 15.0 (KalamDB ", env!("CARGO_PKG_VERSION"), ")");
 
 /// The functions that the ordinary executor also has.
 pub(super) const SHARED_FUNCTIONS: &[Definition] = &[

@@ -31,6 +31,7 @@ pub(crate) fn define(
         default: None,
         max_chars: new.max_chars,
         declared: new.declared.clone(),
+        is_corrected: false,
         initial: Value::Null,
         comment: None,
     };
@@ -97,7 +98,7 @@ pub(crate) fn set_default(
         ControlFlow::<()>::Continue(())
     });
     let default = &default;
-    column.default = Some(kalam_sql::canonical(default));
+    store_default(env, column, kalam_sql::canonical(default));
     if column.is_serial() && column.serial_max().is_none() {
         let reason = "a serial column must be SMALLINT, INT or BIGINT";
         return Err(Error::definition(&column.name, reason));
@@ -110,11 +111,18 @@ pub(crate) fn set_default(
         ));
     }
     if let Err(error) = default_value(env, column) {
-        column.default = Some(with_assignment_cast(env, column, default).ok_or(error)?);
+        let with_cast = with_assignment_cast(env, column, default).ok_or(error)?;
+        store_default(env, column, with_cast);
         default_value(env, column)?;
     }
     kalam_sql::compile_default(column)?;
     Ok(())
+}
+
+fn store_default(env: &StatementEnv<'_>, column: &mut ColumnDef, sql: String) {
+    column.default = Some(sql);
+    column.is_corrected = env.state.engine.supports(Feature::CorrectedExpressions)
+        && kalam_sql::default_is_corrected(column);
 }
 
 /// Checks the generated columns of `new` and its defaults that call routines, unless they are the same as in `old`. Also
@@ -157,6 +165,12 @@ pub(super) fn check_expressions(
         new.columns[at].set_generation(&sql);
     }
     for (position, _) in kalam_sql::compile_generated(new)? {
+        let column = &new.columns[position];
+        if old.is_none_or(|old| old.def.column(column.id).is_none()) {
+            new.columns[position].is_corrected =
+                env.state.engine.supports(Feature::CorrectedExpressions)
+                    && kalam_sql::generation_is_corrected(column, new);
+        }
         if new.owner_position() == Some(position)
             || new.columns[position].data_type == DataType::File
         {

@@ -126,7 +126,7 @@ async fn derive_columns(
         }
         let declared = field.declared.clone().filter(|own| match own {
             DeclaredType::Array(_) => reads_type(env, query, own),
-            _ => *own != DeclaredType::Char,
+            _ => !matches!(own, DeclaredType::Char | DeclaredType::Record(_)),
         });
         let is_numeric = field.hidden == Some(HiddenType::Numeric)
             && field.data_type == kalam_sql::unconstrained_decimal(None, None);

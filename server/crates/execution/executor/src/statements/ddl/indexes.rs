@@ -55,8 +55,9 @@ async fn create(env: &StatementEnv<'_>, statement: &CreateIndex) -> Result<State
     for _ in 0..ATTEMPTS_MAX {
         let table = tables::target_table(env, &statement.table)?;
         let mut index = definition(&table, &mapped(&table, statement)?, env.now)?;
-        if index.method.analyzer().is_some() {
-            index.analyzer_version = supported_analyzer(&env.state.engine.store().snapshot())?;
+        if let Some(analyzer) = index.method.analyzer() {
+            let supported = supported_analyzer(&env.state.engine.store().snapshot())?;
+            index.analyzer_version = supported.min(analyzer.latest_version());
         }
         let catalog = env.state.engine.catalog();
         let namespace = &table.def.id.namespace;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kalam_engine::Catalog;
 use kalam_link_core::diagnostics::Severity;
 use kalam_model::routine::{ResultRow, ReturnType, ValueType};
-use kalam_model::{Action, Policy, PrivilegeChange, Role, RoutineDef, TableId};
+use kalam_model::{Action, EnumType, Policy, PrivilegeChange, Role, RoutineDef, TableId};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::names::table_lookup;
@@ -145,9 +145,12 @@ fn create(
     let id = table_lookup::new_table_id(&builder.catalog, &env.namespace, &new.name)?;
     let row_of = |name| match enum_types::find(env, &builder.catalog, name) {
         Ok(own) => Ok(ResultRow::Scalar(ValueType::Enum(own.id.clone()))),
-        Err(_) => {
-            tables::target_table(env, name).map(|table| ResultRow::Table(table.def.id.clone()))
-        }
+        Err(_) => match tables::target_table(env, name) {
+            Err(_) if name.name == EnumType::CITEXT => Ok(ResultRow::Scalar(ValueType::Enum(
+                EnumType::citext().id.clone(),
+            ))),
+            found => found.map(|table| ResultRow::Table(table.def.id.clone())),
+        },
     };
     let mut def = RoutineDef {
         id: id.clone(),

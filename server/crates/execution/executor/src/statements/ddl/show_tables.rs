@@ -4,7 +4,7 @@ use kalam_engine::Table;
 use kalam_link_core::quote;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{ColumnDef, Field, TableDef, TableId, Timestamp};
-use kalam_query::read::source_rows::single_row;
+use kalam_query::read::source_rows::SourceRows;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::names::{table_lookup, visibility};
 use kalam_query_runtime::output::result::StatementResult;
@@ -239,7 +239,7 @@ pub(crate) async fn stats(
         quote::qualified(id.namespace.as_str(), &id.name)
     );
     let query = kalam_sql::parse_query(&query)?;
-    let counted = single_row(env, &query).await?;
+    let counted = SourceRows::open(env, &query).await?.single_row(env).await?;
     let mut row = vec![
         text(&id.namespace),
         text(&id.name),

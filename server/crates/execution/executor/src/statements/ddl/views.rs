@@ -7,7 +7,7 @@ mod wildcard_expansion;
 use std::collections::BTreeSet;
 
 use kalam_model::object_name::check_new_identifier;
-use kalam_model::{Action, TableId, ViewDef, WrittenQuery};
+use kalam_model::{Action, TableId, ViewDef};
 use kalam_query::read::{self, Planning};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -55,7 +55,7 @@ pub(crate) async fn create(
         return Err(Error::definition(&id, "a view cannot have parameters"));
     }
     let mut bound = statement.query.clone();
-    let calls = kalam_routines::compile::bind_view_calls(&catalog, &id.namespace, &mut bound)?;
+    let written = kalam_routines::compile::bind_view_calls(&catalog, &id.namespace, &mut bound)?;
     let mut query = kalam_sql::parse_query(&kalam_sql::canonical_query(&bound))?;
     let needs_expansion = |query: &Query| {
         let named = visibility::named_relations(query, &id.namespace);
@@ -79,10 +79,7 @@ pub(crate) async fn create(
         id,
         columns: statement.columns.clone(),
         query: text,
-        written: (!calls.is_empty()).then(|| WrittenQuery {
-            sql: kalam_sql::canonical_query(&statement.query),
-            calls,
-        }),
+        written,
         owner: env.caller.user.clone(),
         created_at: env.now,
     };

@@ -9,7 +9,7 @@ use kalam_model::{ColumnDef, Mutation, PolicyPurpose, Row, TriggerEvent};
 use kalam_query::prepared::dml_plan::check_not_generated;
 use kalam_query::prepared::dml_plan::{Conflict, Insert, ValueSource};
 use kalam_query::prepared::on_conflict::ConflictDetector;
-use kalam_query::read::source_rows::{SourceRows, single_row};
+use kalam_query::read::source_rows::SourceRows;
 use kalam_query::request::input_rows::InputRows;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::constraint_checks::check_row;
@@ -20,9 +20,9 @@ use kalam_query::write_set::policy_checks::{
 use kalam_query::write_set::{FoundRow, SliceId, WriteBudget, WriteSet, key_of};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::output::arrow_conversion::coerce_computed;
-use kalam_sql::RowValues;
 use kalam_sql::ast;
 use kalam_sql::statement::{self, Cell, InsertSource};
+use kalam_sql::{RowValues, with_text_form};
 
 use super::assignments::{ComputedValues, apply_assignments, fire_update, update_triggers};
 use super::owner_column::OwnerColumn;
@@ -460,10 +460,13 @@ async fn evaluate_deferred(
                 Cell::Default => None,
             });
         let query = select_from(list.with, numbered(exprs).collect(), Vec::new())?;
-        let values = single_row(env, &query).await?;
-        for (cell, value) in chunk.iter().zip(values) {
+        let mut found = SourceRows::open(env, &query).await?;
+        let values = found.single_row(env).await?;
+        for ((cell, value), field) in chunk.iter().zip(values).zip(found.fields()) {
             let column_index = plan.targets[cell.position];
-            let value = coerce_computed(value, &table.def.columns[column_index])
+            let column = &table.def.columns[column_index];
+            let value = with_text_form(value, field.declared.as_ref(), column)
+                .and_then(|value| coerce_computed(value, column))
                 .map_err(|source| value_error(source, cell.row))?;
             budget.add(value.heap_bytes())?;
             rows[cell.row].0[column_index] = value;
@@ -497,6 +500,8 @@ async fn from_query(
         for mut source in batch {
             let row = with_defaults(env, table, plan, rows.len(), width, |position, column| {
                 let value = std::mem::replace(&mut source[position], Value::Null);
+                let declared = found.fields()[position].declared.as_ref();
+                let value = with_text_form(value, declared, column)?;
                 check_rounded(&value, column, &rounded)?;
                 match value {
                     Value::Decimal(_) | Value::Double(_) if selects_literal(query, position) => {

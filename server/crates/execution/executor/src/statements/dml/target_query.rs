@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_link_core::quote;
 use kalam_link_core::{SeqId, Value};
-use kalam_model::{Row, TableKind};
+use kalam_model::{ColumnDef, Row, TableKind};
 use kalam_query::prepared::row_projection::{RowProjection, SEQ};
 use kalam_query::prepared::target_cache::{TargetCache, TargetKey};
 use kalam_query::read::source_rows::SourceRows;
@@ -132,6 +132,16 @@ impl TargetRows<'_> {
             return Ok(None);
         };
         (returning.compile(&self.source.fields()[self.joined_start()..])).map(Some)
+    }
+
+    /// Gives the extra values of a row the notation that their columns need.
+    pub fn convert_extra(&self, row: &mut ScannedRow, targets: &[&ColumnDef]) -> Result<(), Error> {
+        let fields = &self.source.fields()[1 + self.columns.len()..];
+        for ((value, field), column) in row.extra.iter_mut().zip(fields).zip(targets) {
+            let computed = std::mem::replace(value, Value::Null);
+            *value = kalam_sql::with_text_form(computed, field.declared.as_ref(), column)?;
+        }
+        Ok(())
     }
 
     /// Returns the position of the first joined column in the query's result.

@@ -208,19 +208,22 @@ async fn changes_by_scan(
     let (alias, sources) = (statement.alias.as_deref(), &statement.sources);
     let returning =
         JoinedReturning::resolve(env, &table.def, alias, sources, &statement.returning).await?;
-    let planned = plan
+    let (targets, planned): (Vec<_>, Vec<_>) = (plan
         .assignments
         .iter()
-        .zip(&statement.assignments)
-        .filter_map(
-            |((_, source), assignment)| match (source, &assignment.value) {
-                (ValueSource::Planned, Cell::Expr(expr)) => Some(expr.clone()),
-                (ValueSource::Expr(_), Cell::Expr(expr)) if extra == ScanComputes::All => {
-                    Some(expr.clone())
-                }
-                _ => None,
-            },
-        );
+        .zip(&statement.assignments))
+    .filter_map(|((index, source), assignment)| {
+        let is_scanned = match source {
+            ValueSource::Planned => true,
+            ValueSource::Expr(_) => extra == ScanComputes::All,
+            ValueSource::Default => false,
+        };
+        match &assignment.value {
+            Cell::Expr(expr) if is_scanned => Some((&table.def.columns[*index], expr.clone())),
+            _ => None,
+        }
+    })
+    .unzip();
     let scan = TargetQuery {
         table,
         alias,
@@ -229,7 +232,7 @@ async fn changes_by_scan(
         limit: RowLimit::bind(env, statement.limit.as_ref())?,
         required,
         needed: NeededColumns::Rows,
-        extra: planned.collect(),
+        extra: planned,
         returning: returning.as_ref(),
         cache: &plan.target,
     };
@@ -237,10 +240,11 @@ async fn changes_by_scan(
     let returning = rows.joined_returning()?;
     let (mut changes, mut budget) = (Vec::new(), write_set.budget());
     while let Some(batch) = rows.next_batch(env).await? {
-        for scanned in batch {
+        for mut scanned in batch {
             if plan.uses_seq && is_provisional(scanned.seq) {
                 return Err(Error::pending_seq());
             }
+            rows.convert_extra(&mut scanned, &targets)?;
             let values = RowValues::new(&scanned.row.0, scanned.seq);
             let planned = match extra {
                 ScanComputes::PlannedOnly => ComputedValues::PlannedOnly(&scanned.extra),

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use kalam_engine::cluster::BoxFuture;
+use kalam_link_core::BytesEncoding;
 use kalam_link_core::diagnostics::{Notice, Severity};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::read::source_rows::SourceRows;
@@ -55,7 +56,15 @@ pub(super) struct Host<'t> {
     pub redacts_errors: bool,
     /// Whether the next statement that misses other users' rows adds the notice about them.
     pub reports_missed_rows: bool,
+    /// Set if the program is a client's write, whose result is returned as it is.
+    pub client_write: Option<ClientWrite>,
     last_yield: Instant,
+}
+
+/// The result of a client's INSERT, UPDATE or DELETE, and the encoding that the client has requested for it.
+pub(super) struct ClientWrite {
+    pub bytes: BytesEncoding,
+    pub result: Option<PendingResult>,
 }
 
 impl<'t> Host<'t> {
@@ -65,6 +74,7 @@ impl<'t> Host<'t> {
             notices: Vec::new(),
             redacts_errors: false,
             reports_missed_rows: false,
+            client_write: None,
             last_yield: Instant::now(),
         }
     }
@@ -124,6 +134,13 @@ impl<'t> Host<'t> {
         {
             log.track_everything();
         }
+        let client_write = self
+            .client_write
+            .as_mut()
+            .filter(|_| env.caller.routine.is_none());
+        if let Some(write) = &client_write {
+            env.meta.bytes = write.bytes;
+        }
         let mut result = match (&prepared.parsed.statement, &mut self.writes) {
             (Statement::Select(query), _) => return select(&env, prepared, query, wanted).await,
             (_, Writes::Transaction(transaction)) => {
@@ -143,7 +160,14 @@ impl<'t> Host<'t> {
         std::mem::take(&mut result.notices)
             .into_iter()
             .for_each(|notice| add_notice(&mut self.notices, notice));
-        result.returned_values()
+        let Some(write) = client_write else {
+            return result.returned_values();
+        };
+        let count = write.result.insert(result).row_count;
+        Ok(Rows {
+            count,
+            ..Rows::default()
+        })
     }
 }
 

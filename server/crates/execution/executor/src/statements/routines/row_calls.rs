@@ -9,7 +9,7 @@ use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_routines::compile;
-use kalam_routines::fragment::{CallSite, Fragment, RoutineCall, parameter};
+use kalam_routines::fragment::{CallSite, Fragment, RoutineCall, Source, parameter};
 use kalam_routines::frame::Frame;
 use kalam_routines::program::{FIRST_ARGUMENT, Program};
 use kalam_routines::values::{Datum, Rows};
@@ -85,7 +85,9 @@ impl Interpreter<'_, '_> {
         {
             return Err(handwritten_lookup());
         }
-        self.check_can_run_once(query, call_of(&program)?)?;
+        if setting_of(&program).is_none() {
+            self.check_can_run_once(query, call_of(&program)?)?;
+        }
         Ok(program)
     }
 
@@ -95,10 +97,15 @@ impl Interpreter<'_, '_> {
         program: &Program,
         arguments: &str,
     ) -> Result<Option<String>, Error> {
-        let (call, mut caller) = (
-            call_of(program)?,
-            Interpreter::new(self.env, Frame::new(program), self.host),
-        );
+        let mut caller = Interpreter::new(self.env, Frame::new(program), self.host);
+        if let Some(setting) = setting_of(program) {
+            return caller
+                .inputs(setting)?
+                .values
+                .pop()
+                .map_or(Ok(None), text_of);
+        }
+        let call = call_of(program)?;
         caller.depth = self.depth;
         for (slot, value) in caller.frame.slots[FIRST_ARGUMENT..]
             .iter_mut()
@@ -117,6 +124,13 @@ impl Interpreter<'_, '_> {
 
 fn call_of(program: &Program) -> Result<&RoutineCall, Error> {
     (program.client_statement().and_then(Fragment::only_call)).ok_or_else(handwritten_lookup)
+}
+
+/// Returns the statement of a lookup that reads a setting. Only its input is evaluated.
+fn setting_of(program: &Program) -> Option<&Fragment> {
+    program.client_statement().filter(|statement| {
+        matches!(&statement.holes[..], [only] if matches!(only.source, Source::Setting { .. } | Source::Claim(_)))
+    })
 }
 
 fn handwritten_lookup() -> Error {

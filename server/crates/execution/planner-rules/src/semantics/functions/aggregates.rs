@@ -1,6 +1,6 @@
 //! Corrects the aggregates whose results in DataFusion differ from PostgreSQL's.
 //!
-//! DataFusion's accumulators for GROUP BY are never used here. That alone corrects `corr`, whose formula for groups
+//! DataFusion's accumulators for GROUP BY are used only for variances. Avoiding them corrects `corr`, whose formula for groups
 //! loses all precision on large values that are close together, such as timestamps.
 
 mod distinct_rows;
@@ -29,7 +29,10 @@ use sliding_frame::SlidingFrame;
 
 /// Wraps `function` if every call of it needs a correction, and returns any other function unchanged.
 pub(super) fn corrected(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
-    if function.name() == "percentile_cont" || takes_pairs(function.name()) {
+    if function.name() == "percentile_cont"
+        || takes_pairs(function.name())
+        || is_population_spread(function.name())
+    {
         return wrapped(function);
     }
     function
@@ -77,7 +80,11 @@ fn wrapped(inner: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
 }
 
 fn lacks_distinct(name: &str) -> bool {
-    takes_pairs(name) || name.starts_with("stddev")
+    takes_pairs(name) || name.starts_with("stddev") || is_population_spread(name)
+}
+
+fn is_population_spread(name: &str) -> bool {
+    matches!(name, "var_pop" | "stddev_pop")
 }
 
 fn takes_pairs(name: &str) -> bool {
@@ -129,19 +136,30 @@ impl AggregateUDFImpl for CorrectedAggregate {
             "percentile_cont" if !args.expr_fields[0].data_type().is_null() => {
                 Ok(Box::new(Percentile::new(&args)?))
             }
-            "regr_r2" => Ok(Box::new(RSquared(self.inner.accumulator(args)?))),
+            "regr_r2" => Ok(Box::new(SpecialCase(
+                self.inner.accumulator(args)?,
+                horizontal_line,
+            ))),
+            name if is_population_spread(name) => Ok(Box::new(SpecialCase(
+                self.inner.accumulator(args)?,
+                undefined_spread,
+            ))),
             _ => self.inner.accumulator(args),
         }
     }
 
     fn groups_accumulator_supported(&self, args: AccumulatorArgs<'_>) -> bool {
-        matches!(self.name(), "min" | "max") && args.return_type().is_floating()
+        (matches!(self.name(), "min" | "max") && args.return_type().is_floating())
+            || (is_population_spread(self.name()) && !args.is_distinct)
     }
 
     fn create_groups_accumulator(
         &self,
         args: AccumulatorArgs<'_>,
     ) -> Result<Box<dyn GroupsAccumulator>> {
+        if is_population_spread(self.name()) {
+            return self.inner.create_groups_accumulator(args);
+        }
         let wanted = if self.name() == "min" {
             Ordering::Less
         } else {
@@ -170,18 +188,28 @@ impl AggregateUDFImpl for CorrectedAggregate {
     }
 }
 
-/// The accumulator of `regr_r2`. A horizontal line is a perfect fit, for which DataFusion returns NULL.
-#[derive(Debug)]
-struct RSquared(Box<dyn Accumulator>);
+/// The result of `regr_r2` for a horizontal line. It is a perfect fit, for which DataFusion returns NULL.
+fn horizontal_line(state: &[ScalarValue]) -> Option<f64> {
+    let zero = ScalarValue::from(0.0_f64);
+    matches!(state, [_, _, _, x_squares, y_squares, _] if *x_squares != zero && *y_squares == zero)
+        .then_some(1.0)
+}
 
-impl Accumulator for RSquared {
+/// The variance of values that are not all finite. DataFusion returns 0 for a single such value.
+fn undefined_spread(state: &[ScalarValue]) -> Option<f64> {
+    matches!(state, [_, _, ScalarValue::Float64(Some(squares))] if squares.is_nan())
+        .then_some(f64::NAN)
+}
+
+/// An accumulator, with a function that replaces its result for some states.
+#[derive(Debug)]
+struct SpecialCase(Box<dyn Accumulator>, fn(&[ScalarValue]) -> Option<f64>);
+
+impl Accumulator for SpecialCase {
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        let zero = ScalarValue::from(0.0_f64);
-        match &self.0.state()?[..] {
-            [_, _, _, x_squares, y_squares, _] if *x_squares != zero && *y_squares == zero => {
-                Ok(1.0_f64.into())
-            }
-            _ => self.0.evaluate(),
+        match (self.1)(&self.0.state()?) {
+            Some(result) => Ok(result.into()),
+            None => self.0.evaluate(),
         }
     }
 

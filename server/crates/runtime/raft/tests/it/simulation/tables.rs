@@ -92,6 +92,7 @@ pub fn definition(name: &str, kind: TableKind) -> TableDef {
         default: None,
         max_chars: None,
         declared: None,
+        is_corrected: false,
         initial: Value::Null,
         comment: None,
     };

@@ -178,6 +178,20 @@ fn string_length(json: &str) -> usize {
     json.len() + 1
 }
 
+/// Visits the string values of a document, without its keys.
+pub(in crate::library) fn for_each_string(
+    call: &Call<'_>,
+    json: &str,
+    mut visit: impl FnMut(&str),
+) -> Result<(), Error> {
+    walk(call, json, |step, _| {
+        if let Step::Value(Level::String(text)) = step {
+            visit(text);
+        }
+        Ok(())
+    })
+}
+
 /// A step of [`walk`].
 pub(super) enum Step<'s, 'j> {
     /// A scalar or the start of a container. The visitor may reorder or remove a container's items.

@@ -21,12 +21,20 @@ pub(super) type Occurrence = (u16, usize);
 pub(super) struct Vector(BTreeMap<String, Vec<Occurrence>>);
 
 impl Vector {
-    pub fn of(configuration: Configuration, text: &str) -> Self {
-        let mut vector = Self::default();
+    /// Adds the lexemes of a text that starts after `offset`. Returns the position of its last lexeme.
+    pub fn add_text(
+        &mut self,
+        configuration: Configuration,
+        text: &str,
+        offset: u16,
+    ) -> Option<u16> {
+        let mut last = None;
         for (lexeme, position) in configuration.lexemes(text) {
-            vector.add(lexeme, (position, 0));
+            let position = POSITION_MAX.min(position + offset);
+            self.add(lexeme, (position, 0));
+            last = Some(position);
         }
-        vector
+        last
     }
 
     /// Parses the output format.

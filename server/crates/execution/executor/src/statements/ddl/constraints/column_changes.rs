@@ -36,7 +36,12 @@ pub(crate) fn follow_column_changes(table: &Table, new: &mut TableDef) -> Result
     let old = &table.def;
     let mut constraints = new.constraints.clone();
     for constraint in &mut constraints {
-        let ConstraintRule::Check { sql, columns } = &mut constraint.rule else {
+        let ConstraintRule::Check {
+            sql,
+            columns,
+            is_corrected,
+        } = &mut constraint.rule
+        else {
             continue;
         };
         // The FLOAT 0.1 is greater than the DOUBLE 0.1.
@@ -45,7 +50,9 @@ pub(crate) fn follow_column_changes(table: &Table, new: &mut TableDef) -> Result
             types == [Some(DataType::Float), Some(DataType::Double)]
         };
         *sql = CheckCondition::follow_renames(sql, old, new)?;
-        if columns.iter().any(becomes_double) || CheckCondition::compile(sql, new).is_err() {
+        if columns.iter().any(becomes_double)
+            || CheckCondition::compile(sql, new, *is_corrected).is_err()
+        {
             return Err(needed_by(table, &constraint.name));
         }
     }

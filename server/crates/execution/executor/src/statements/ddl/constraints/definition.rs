@@ -25,7 +25,20 @@ pub(super) fn rule(
     new: &NewRule,
 ) -> Result<ConstraintRule, Error> {
     match new {
-        NewRule::Check(condition) => Ok(CheckCondition::define(condition, &table.def)?),
+        NewRule::Check(condition) => {
+            let mut rule = CheckCondition::define(condition, &table.def)?;
+            if let ConstraintRule::Check {
+                sql, is_corrected, ..
+            } = &mut rule
+            {
+                *is_corrected = env
+                    .state
+                    .engine
+                    .supports(kalam_model::Feature::CorrectedExpressions)
+                    && kalam_sql::check_is_corrected(sql, &table.def);
+            }
+            Ok(rule)
+        }
         NewRule::ForeignKey(key) => {
             let id = table_lookup::table_id(&env.namespace, &key.parent);
             if id.as_ref() == Some(&table.def.id) {
