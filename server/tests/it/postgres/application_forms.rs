@@ -13,12 +13,13 @@ use crate::harness::{TestNode, assert_no_violations};
 use crate::text_generator::SeededRng;
 use crate::ws::test_client;
 
-const SCRIPTS: [&str; 5] = [
+const SCRIPTS: [&str; 6] = [
     "unique_references",
     "computed_columns",
     "citext",
     "dynamic_sql",
     "small_forms",
+    "calls_in_writes",
 ];
 const WORDS: [&str; 6] = ["a", "A", "b", "B", "Ab", "aB"];
 

@@ -10,7 +10,11 @@ use crate::text_generator::SeededRng;
 const WORDS: [&str; 12] = [
     "cat", "Cats", "rat", "rats", "running", "runs", "the", "of", "fat", "fatter", "quickly", "dog",
 ];
-const TOKENS: [&str; 24] = [
+const TOKENS: [&str; 28] = [
+    "orders.total_price",
+    "public.orders.total_price",
+    "ada@example.com_old",
+    "हिन्दी",
     "well-known",
     "state-of-the-art",
     "gpt-4",

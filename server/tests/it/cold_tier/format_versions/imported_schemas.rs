@@ -26,7 +26,7 @@ async fn i11_each_feature_of_format_21_upgrades_the_database() {
         ("CREATE TABLE u (n INT UNIQUE, m INT REFERENCES u (n))", 21),
         (
             "CREATE INDEX ON t USING gin (to_tsvector('simple', name))",
-            21,
+            22,
         ),
         (
             "CREATE FUNCTION f() RETURNS TEXT LANGUAGE sql AS 'SELECT 1::text'; ALTER TABLE t ALTER name SET DEFAULT f()",

@@ -7,10 +7,12 @@ CREATE FUNCTION find(wanted citext) RETURNS bigint LANGUAGE sql AS 'SELECT count
 CREATE FUNCTION find_text(wanted text) RETURNS bigint LANGUAGE sql AS 'SELECT count(*) FROM people WHERE tag = wanted'
 CREATE FUNCTION note_change() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN IF NEW.tag IS DISTINCT FROM OLD.tag THEN NEW.note := OLD.tag; END IF; RETURN NEW; END $$
 CREATE TRIGGER note_change BEFORE UPDATE ON people FOR EACH ROW EXECUTE FUNCTION note_change()
+CREATE FUNCTION shout(word text) RETURNS citext LANGUAGE sql AS 'SELECT upper(word)'
 -- rejected
 INSERT INTO people (id, email) VALUES (1, 'Bad')
 INSERT INTO people (id, email) VALUES (1, 'Al'), (2, 'aL')
 -- random
+SELECT shout('{w}'), shout('{w}') = '{w}'
 INSERT INTO people VALUES ({n}, '{w}', '{w}', '{w}')
 INSERT INTO people VALUES (1{n}, '{w}@x', '{w}') ON CONFLICT (email) DO UPDATE SET tag = excluded.tag RETURNING id, tag = '{w}'
 INSERT INTO visits VALUES ({n}, '{w}')

@@ -3,6 +3,7 @@
 mod check_database;
 mod cold_lookups;
 mod concurrent_writes;
+mod corrected_expressions;
 mod covering_indexes;
 mod ddl;
 mod extended_functions;
