@@ -27,8 +27,14 @@ pub const EXTENSIONS: [(&str, &str, &str); 6] = [
 ];
 
 /// The functions that a call can qualify with any schema, because an extension can be created anywhere.
-pub(crate) const FUNCTIONS: [&str; 4] =
-    ["digest", "gen_random_bytes", "gen_random_uuid", "unaccent"];
+pub(crate) const FUNCTIONS: [&str; 6] = [
+    "cosine_distance",
+    "digest",
+    "gen_random_bytes",
+    "gen_random_uuid",
+    "inner_product",
+    "unaccent",
+];
 
 /// The schema in which Supabase creates extensions. Its scripts assume that the schema exists.
 pub const SUPABASE_SCHEMA: &str = "extensions";

@@ -237,8 +237,12 @@ pub(crate) fn default(input: &mut TokenReader<'_>) -> Result<Expr, Error> {
     let mut expr = input.expr()?;
     // A dump qualifies these functions with the schema of their extension.
     if matches!(expr, Expr::Function(_))
-        && let Some("uuid_generate_v4()" | "gen_random_uuid()") =
-            expr.to_string().to_lowercase().rsplit('.').next()
+        && let Some("uuid_generate_v4()" | "gen_random_uuid()") = expr
+            .to_string()
+            .to_lowercase()
+            .replace('"', "")
+            .rsplit('.')
+            .next()
     {
         expr = function("gen_random_uuid");
     }
