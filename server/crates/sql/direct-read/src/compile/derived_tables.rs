@@ -8,7 +8,7 @@ use std::mem::{replace, take};
 use std::rc::Rc;
 
 use kalam_link_core::Value;
-use kalam_model::ViewDef;
+use kalam_model::{Field, ViewDef};
 use kalam_sql::expr_tree::{Node, Origin, SqlType, constant};
 use kalam_sql::query_shape::{JoinKind, QueryParts};
 use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
@@ -219,11 +219,21 @@ impl SourceColumn {
     /// Widens a column of a UNION, so that it also describes the values of another operand.
     fn unite(&mut self, other: &Self) -> Option<()> {
         let types = |own: &Self| (own.sql_type.ty(), own.sql_type.in_result().0);
-        let is_converted = types(self) != types(other);
-        self.sql_type = self.sql_type.union(&other.sql_type)?;
+        let united = self.sql_type.union(&other.sql_type)?;
+        let converted = match (&self.sql_type, &other.sql_type) {
+            (SqlType::Null, _) => Some(other.field.clone()),
+            (_, SqlType::Null) => Some(self.field.clone()),
+            _ => (types(self) != types(other)).then(|| computed_field(String::new(), 0, &united)),
+        };
+        self.sql_type = united;
         let field = &mut self.field;
-        if is_converted {
-            *field = computed_field(take(&mut field.name), field.index, &self.sql_type);
+        if let Some(converted) = converted {
+            *field = Field {
+                name: take(&mut field.name),
+                index: field.index,
+                flags: Vec::new(),
+                ..converted
+            };
             return Some(());
         }
         field.flags.retain(|flag| other.field.flags.contains(flag));

@@ -25,12 +25,14 @@ impl Compiler<'_, '_> {
     ) -> Option<()> {
         self.current.names.visible = 0..self.current.names.sources.len();
         let (width, mut columns, mut names) = (self.current.block.width, Vec::new(), Vec::new());
+        let mut is_inferred = false;
         for ((array, elements), name) in call.arrays().into_iter().zip(call.column_names()) {
             let (array, index) = (self.value(&array)?, columns.len());
             let is_json = matches!(
                 array.sql_type.ty(),
                 Ty::Known(DataType::Json | DataType::Text)
             );
+            is_inferred |= matches!(array.sql_type, SqlType::InferredArray(..));
             let sql_type = match (elements, array.sql_type) {
                 (Elements::Json, _) if is_json => SqlType::of_column(DataType::Json, None),
                 (Elements::Text, _) if is_json => SqlType::of_column(DataType::Text, None),
@@ -57,7 +59,10 @@ impl Compiler<'_, '_> {
         }
         let (current, function) = (&mut self.current, SetFunction::Elements(columns));
         current.add_set_function(function, width, call.qualifier(), names, kind)?;
-        current.names.sources.last_mut()?.is_scalar = call.is_scalar();
+        let source = current.names.sources.last_mut()?;
+        source.is_scalar = call.is_scalar();
+        // The planner generates a name for the elements of its own lists.
+        source.allows_wildcard = !(is_inferred && call.is_scalar());
         Some(())
     }
 

@@ -8,6 +8,7 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::ColumnDef;
 use sqlparser::ast;
 
+use super::arrays::Elements;
 use super::compile::{Compiler, cast_to, constant};
 use super::origin::Origin;
 use super::shared_call::SharedCall;
@@ -35,6 +36,8 @@ impl Compiler<'_> {
         let (operand, origin) = self.with_origin(|this| this.any_operand(ast))?;
         let function = match origin {
             _ if operand.ty.element().is_some() => {
+                // The planner prints its own lists in another notation.
+                self.uses.uncertain_array |= self.elements_of(ast) == Some(Elements::Inferred);
                 return self
                     .use_level_17(ast)
                     .map(|()| super::arrays::array_as_text(operand));
