@@ -368,6 +368,20 @@ async fn explain_says_why_a_query_needs_the_planner() {
 }
 
 #[tokio::test]
+async fn an_error_names_both_obstacles_if_no_path_can_run_a_query() {
+    let db = chat().await;
+    let query = "SELECT stddev(p.id) AS spread FROM rooms r,
+        LATERAL (SELECT id FROM posts WHERE room = r.id ORDER BY id LIMIT 1) p";
+    for sql in [query, &format!("CREATE VIEW spread AS {query}")] {
+        let error = db.error(&root(), sql).await;
+        assert_eq!(error.code, ErrorCode::Unsupported);
+        assert!(error.message.contains("subquery"), "{error:?}");
+        let obstacle = "direct reads do not support one of the expressions: stddev(p.id)";
+        assert!(format!("{error:?}").contains(obstacle), "{error:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_table_after_a_subquery_without_from_has_its_own_seq() {
     let db = chat().await;
     let sql = "WITH c AS (SELECT (SELECT _seq FROM rooms WHERE id = 38) AS seen)
