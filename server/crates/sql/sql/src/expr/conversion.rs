@@ -47,8 +47,10 @@ pub fn compile_conversion(
         (Ty::Array(_), D::Json) if is_document => array_as_json(value),
         (Ty::Interval, D::Text) => call(&INTERVAL_TO_TEXT)?,
         (Ty::Known(D::Decimal { .. }), D::Text) if is_unconstrained => call(&NUMERIC_TO_TEXT)?,
-        (Ty::Known(D::Boolean | D::Float | D::Double | D::Date), D::Text) => {
-            cast_to(value, D::Text, OnFailure::Error, ast)?
+        (Ty::Known(D::Boolean | D::Float | D::Double | D::Date), to @ D::Text)
+        | (Ty::Known(D::Time | D::Timestamp | D::DateTime), to @ D::Text)
+        | (Ty::Known(D::Float | D::Double), to @ (D::SmallInt | D::Int | D::BigInt)) => {
+            cast_to(value, to, OnFailure::Error, ast)?
         }
         _ => return expr.with_interval_as_text(ast),
     };

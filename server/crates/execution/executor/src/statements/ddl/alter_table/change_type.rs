@@ -8,7 +8,7 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_sql::enum_names::{stored_type, written_name};
 use kalam_sql::statement::Conversion;
-use kalam_sql::{ColumnScope, TYPE_CHANGE_HINT, ast, coerce, element_type};
+use kalam_sql::{ColumnScope, TYPE_CHANGE_HINT, ast, coerce, defined_type, element_type};
 
 use super::{comparisons, follow_column_changes, next_version};
 use crate::statements::ddl::{column_definition, show_tables};
@@ -138,7 +138,6 @@ fn implied_conversion(column: &ColumnDef, new_type: &ColumnType) -> Result<ast::
     };
     let name = quote::identifier(&column.name);
     let sql = match (column.data_type, new_type.data_type) {
-        (Timestamp | DateTime | DataType::Time, Text) => format!("CAST({name} AS TEXT)"),
         (from, to) if from == to && has_related_elements(column, new_type) || to == Text => name,
         // The assignment rejects an overflow, which a cast would turn into Infinity.
         (Double, Float) => name,
@@ -187,7 +186,9 @@ fn without_final_cast(expr: &ast::Expr, new_type: &ColumnType) -> ast::Expr {
         ast::Expr::Nested(inner) => return without_final_cast(inner, new_type),
         ast::Expr::Cast {
             expr, data_type, ..
-        } if is_checked && is_string_type(data_type) => return ast::Expr::clone(expr),
+        } if is_checked && is_string_type(data_type) && !truncates(data_type, new_type) => {
+            return ast::Expr::clone(expr);
+        }
         ast::Expr::Cast { data_type, .. }
             if has_enum && element_type(data_type).and_then(written_name).is_some() =>
         {
@@ -196,6 +197,12 @@ fn without_final_cast(expr: &ast::Expr, new_type: &ColumnType) -> ast::Expr {
         _ => {}
     }
     expr
+}
+
+/// Returns whether a cast shortens strings that the new type allows.
+fn truncates(cast: &ast::DataType, new_type: &ColumnType) -> bool {
+    let length = defined_type(cast).ok().and_then(|own| own.max_chars);
+    length.is_some_and(|length| new_type.max_chars.is_none_or(|allowed| length < allowed))
 }
 
 const fn is_string_type(data_type: &ast::DataType) -> bool {
