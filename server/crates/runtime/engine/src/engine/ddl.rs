@@ -155,7 +155,10 @@ impl Engine {
     /// Fails if another object needs a column that `new` drops or an index on that column, ahead of a statement's first command.
     pub fn check_dropped_columns(&self, table: &Table, new: &TableDef) -> Result<(), Error> {
         let checked = self.catalog().check_dropped_columns(table, new);
-        checked.map_err(|rejection| unexpected(ApplyResult::Rejected(rejection)))
+        checked.map_err(|rejection| match rejection {
+            Rejection::Topic(rejection) => rejection.into(),
+            other => unexpected(ApplyResult::Rejected(other)),
+        })
     }
 
     fn check_level_of(&self, table: &TableDef) -> Result<(), Error> {

@@ -204,7 +204,7 @@ impl ParameterTypes {
 
     fn read_call(&mut self, call: &ast::Function) {
         let (positions, data_type) = match name_of(call).as_str() {
-            "ntile" => (0..1, DataType::Int),
+            "ntile" | "gen_random_bytes" => (0..1, DataType::Int),
             "left" | "right" | "lpad" | "rpad" | "repeat" | "round" | "trunc" | "lag" | "lead" => {
                 (1..2, DataType::Int)
             }
