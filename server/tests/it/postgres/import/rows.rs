@@ -114,7 +114,7 @@ async fn the_report_lists_what_differs_or_stays_behind() {
          INSERT INTO t (raw, file) VALUES ('a', lo_from_bytea(0, 'a'));
          CREATE VIEW v AS SELECT id FROM t;
          -- Before PostgreSQL 18, only the catalog can declare a primary key WITHOUT OVERLAPS.
-         CREATE TABLE stays (id int PRIMARY KEY); UPDATE pg_constraint SET conexclop = '{96}' WHERE conname = 'stays_pkey'",
+         CREATE TABLE visits (id int PRIMARY KEY); UPDATE pg_constraint SET conexclop = '{96}' WHERE conname = 'visits_pkey'",
     )
     .await;
     let node = TestNode::start().await;
@@ -127,7 +127,7 @@ async fn the_report_lists_what_differs_or_stays_behind() {
             "differs: sequence public.t_id_seq: its MINVALUE, MAXVALUE",
             "differs: view public.v: it is read-only",
             "not imported: generated columns of public.t: KalamDB computes other values",
-            "not imported: constraint stays_pkey on public.stays: WITHOUT OVERLAPS",
+            "not imported: constraint visits_pkey on public.visits: WITHOUT OVERLAPS",
             "not imported: large objects",
             "not imported: files of Supabase Storage",
             "not imported: jobs of pg_cron",
