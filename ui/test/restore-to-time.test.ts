@@ -17,19 +17,19 @@ const fixture = new Fixture(
 
 /** Writes until the commit log covers `seconds` after the first backup, and returns the end of the log. */
 async function coveredTime(seconds: number): Promise<string> {
-  let end = "";
+  let end = 0;
   await expect
     .poll(
       async () => {
         await fixture.root.query("CREATE NAMESPACE n; DROP NAMESPACE n");
         const [backup = []] = await fixture.cells("SHOW BACKUPS");
-        end = String(backup[12]);
-        return Date.parse(end) - Date.parse(String(backup[2]));
+        end = Number(backup[12]) / 1000;
+        return end - Number(backup[2]) / 1000;
       },
       { timeout: 60_000, interval: 200 },
     )
     .toBeGreaterThan(seconds * 1000);
-  return end;
+  return new Date(end).toISOString();
 }
 
 test("restores a user's rows to a time in the shown period", async () => {

@@ -34,8 +34,7 @@ async fn wait_for_backups(session: &Session, count: usize) {
 }
 
 async fn now(session: &Session) -> String {
-    let time = rows(session, "SELECT now()").await;
-    time[0][0].as_str().unwrap().to_owned()
+    time_text(&rows(session, "SELECT now()").await[0][0])
 }
 
 /// Runs a write, waits until it is shipped, and returns the time before it.
@@ -43,19 +42,19 @@ async fn shipped(session: &Session, sql: &str) -> String {
     let before = now(session).await;
     rows(session, sql).await;
     // The log ends at the last commit, so another one must follow.
-    let after = parsed(&now(session).await);
+    let after = rows(session, "SELECT now()").await[0][0].as_i64();
     rows(session, "CREATE NAMESPACE later; DROP NAMESPACE later").await;
     eventually("the commit log", async || {
         let listed = rows(session, "SHOW BACKUPS").await;
-        let mut ends = listed.as_array()?.iter().filter_map(|row| row[12].as_str());
-        ends.any(|end| parsed(end) >= after).then_some(())
+        let mut backups = listed.as_array()?.iter();
+        backups.any(|row| row[12].as_i64() >= after).then_some(())
     })
     .await;
     before
 }
 
-fn parsed(time: &str) -> chrono::DateTime<chrono::Utc> {
-    time.parse().unwrap()
+fn time_text(micros: &Value) -> String {
+    kalam_backup::iso_8601(kalam_model::Timestamp(micros.as_i64().unwrap()))
 }
 
 /// Returns the log files, oldest first.
@@ -86,7 +85,7 @@ async fn one_user_and_the_database_return_to_a_time() {
     let first = rows(&session, "SHOW BACKUPS").await[0][2].take();
     for outside in ["2020-01-01 12:30 UTC", "2999-01-01T00:00:00+02:00"] {
         let message = failure(&session, &restore_at(outside), "INVALID_INPUT").await;
-        let range = format!("covers {}", &first.as_str().unwrap()[..19]);
+        let range = format!("covers {}", time_text(&first));
         assert!(message.contains(&range), "{message}");
     }
     assert_eq!(rows(&session, all).await, json!([["root"]]));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chrono::{DateTime, TimeDelta, Utc};
+use kalam_model::Timestamp;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::sync::Mutex;
@@ -82,22 +82,22 @@ impl<'a> SavedState<'a> {
             let sql = "SELECT * FROM secrets";
             until(async || if_successful(sql, node.sql_as(&database.root, sql).await)).await?;
         }
-        let parse = |time: &Value| time.as_str()?.parse::<DateTime<Utc>>().ok();
-        let earliest = parse(&database.rows(&database.root, "SELECT now()").await?[0][0]).unwrap();
+        let now = database.rows(&database.root, "SELECT now()").await?;
+        let earliest = now[0][0].as_i64().unwrap();
         drop(nodes);
         let time = until(async || {
             let backups = database.rows(&database.root, "SHOW BACKUPS").await?;
             let covered = backups.as_array().unwrap().iter().find_map(|row| {
-                let start = parse(&row[2])?.max(earliest);
-                let length = u64::try_from((parse(&row[12])? - start).num_microseconds()?).ok()?;
-                Some(start + TimeDelta::microseconds(stress.below(length + 1) as i64))
+                let start = row[2].as_i64()?.max(earliest);
+                let length = u64::try_from(row[12].as_i64()? - start).ok()?;
+                Some(Timestamp(start + stress.below(length + 1) as i64))
             });
             covered.ok_or_else(|| format!("no time after {earliest} is covered: {backups}"))
         });
         let (directory, time) = (database.continuous_backups.as_ref(), time.await?);
         Ok(Self::new(
             directory.unwrap(),
-            Some(time.to_rfc3339()),
+            Some(kalam_backup::iso_8601(time)),
             user,
             &model,
         ))

@@ -113,8 +113,6 @@ impl Shipper<'_> {
         }
         self.backups.shipping.record_shipped(commits.until);
         if is_retry {
-            // The outage has probably failed the timeline's first backup too.
-            self.schedule.wake();
             drop(commits);
             return self.advance(timeline, is_last);
         }
@@ -140,6 +138,10 @@ impl Shipper<'_> {
         repository.check_room(engine.store(), commits.bytes.len() as u64)?;
         repository.write_log(&name, files, &commits.bytes)?;
         timeline.open = Some((repository, Some(hour)));
+        if last_hour.is_none() {
+            // The timeline's first backup may have failed while the destination was missing or unreachable.
+            self.schedule.wake();
+        }
         Ok(())
     }
 
