@@ -15,6 +15,7 @@ impl<'t> Compiler<'_, 't> {
             grouping::is_valid(&pending.block, &this.tables).then_some(())
         })?;
         pending.break_ties();
+        pending.describe_grouped_documents();
         self.choose_join_keys(&mut pending.block);
         let block = &mut pending.block;
         block.schedule_values();
@@ -93,6 +94,22 @@ impl<'t> Compiler<'_, 't> {
 }
 
 impl PendingBlock<'_> {
+    /// Describes the JSONB keys among the outputs as JSON, which is the type that the planner returns for them.
+    fn describe_grouped_documents(&mut self) {
+        let Self { block, outputs, .. } = self;
+        let grouped = block.grouping.iter().flat_map(|own| &own.keys.documents);
+        for document in grouped.chain(&block.distinct.documents) {
+            for output in outputs.iter_mut() {
+                if block.root(output.value.id) == block.root(*document) {
+                    output.field.declared = None;
+                    if let Some(column) = &mut output.value.column {
+                        column.declared = None;
+                    }
+                }
+            }
+        }
+    }
+
     /// Sorts ties by the primary key of the first table in FROM, so that pages are stable and a search has the same order
     /// as in the planner.
     fn break_ties(&mut self) {

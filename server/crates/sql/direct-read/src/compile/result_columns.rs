@@ -54,7 +54,7 @@ impl Compiler<'_, '_> {
             // The planner declares the element type of such a column of the result or of a view.
             if let SqlType::InferredArray(element @ (DataType::Uuid | DataType::Json), _) =
                 value.sql_type
-                && matches!(item, SelectItem::ExprWithAlias { .. })
+                && naming == Naming::Certain
                 && AggregateSyntax::of(expr).is_some()
                 && self.current.has_written_names
                 && (self.enclosing.is_empty() || self.current.names.is_isolated)

@@ -104,6 +104,7 @@ impl Compiler<'_> {
     /// Returns the enum type of the elements of an array, which may be computed.
     pub(super) fn element_enum(&self, array: &ast::Expr) -> Option<Arc<EnumType>> {
         let parts = match array {
+            _ if self.resolved(array).is_some() => return self.enum_of(array),
             ast::Expr::Nested(inner) => vec![&**inner],
             ast::Expr::BinaryOp { left, right, .. } => vec![&**left, &**right],
             ast::Expr::Function(function) => simple_call(function)?.1,
