@@ -137,7 +137,8 @@ async fn errors_name_the_mistake() {
             Unsupported,
             "this use of an outer column in a LATERAL or correlated subquery is not supported",
             Some(
-                "for the first rows of each group, filter on row_number() OVER (PARTITION BY … ORDER BY …)",
+                "for the first rows of each group, filter on row_number() OVER (PARTITION BY … ORDER BY …); \
+                 the query needs the planner because direct reads do not support one of the expressions: random()",
             ),
         ),
     ] {
