@@ -65,9 +65,11 @@ fn checked_node(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         Expr::Literal(value, types) => {
             types.is_some() || is_minus_zero(value) || is_interval(value)
         }
+        Expr::OuterReferenceColumn(field, _) => is_interval_field(field),
+        Expr::ScalarSubquery(inner) => has_intervals(&inner.subquery),
         _ => false,
     })?;
-    if !needs_rewrite {
+    if !needs_rewrite && !plan.inputs().into_iter().any(has_intervals) {
         return Ok(Transformed::no(plan));
     }
     let schema = match &plan {
@@ -78,6 +80,14 @@ fn checked_node(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         expr.transform_up(|part| rewrite_expr(part, &schema))
     })?;
     rewritten.map_data(LogicalPlan::recompute_schema)
+}
+
+fn has_intervals(plan: &LogicalPlan) -> bool {
+    (plan.schema().fields().iter()).any(|field| is_interval_field(field))
+}
+
+fn is_interval_field(field: &arrow::datatypes::Field) -> bool {
+    matches!(field.data_type(), ArrowType::Interval(_))
 }
 
 /// Applies the same rewrites to an expression that is not part of a plan.

@@ -5,7 +5,7 @@ use arrow::datatypes::{DataType as ArrowType, Field};
 use datafusion::common::tree_node::TreeNode as _;
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable as _};
-use kalam_arrow_results::{declared_type, wire_type, wire_type_of};
+use kalam_arrow_results::{declared_type, is_time_span, wire_type, wire_type_of};
 use kalam_link_core::DataType;
 use kalam_model::DeclaredType;
 use kalam_sql::array_operation::ArrayOperation;
@@ -55,8 +55,18 @@ fn origin_of_field(field: &Field) -> Option<Origin> {
     (declared_type(field)? == DeclaredType::Char).then_some(Origin::Char)
 }
 
-/// Converts the constants that are compared with a UUID or a CHAR(n). The other operands stay bare, so that indexes apply.
+/// Converts the constants that are compared with a boolean, an interval, a UUID or a CHAR(n). The other operands stay bare,
+/// so that indexes apply.
 pub(super) fn type_compared(operands: &mut [Operand<'_>]) -> Result<()> {
+    let target = (operands.iter().map(Operand::data_type))
+        .find(|own| **own == ArrowType::Boolean || is_time_span(own))
+        .and_then(type_of_untyped);
+    if let Some(target) = target {
+        for literal in operands.iter_mut().filter(|own| own.text().is_some()) {
+            literal.cast(&target);
+        }
+        return Ok(());
+    }
     let mut origins = operands.iter().map(|own| own.typed.origin);
     let Some(origin) = origins.find(|own| matches!(own, Origin::Uuid | Origin::Char)) else {
         return Ok(());
