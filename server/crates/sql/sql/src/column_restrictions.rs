@@ -192,7 +192,12 @@ pub(crate) fn lexemes_source(vector: &TypedNode) -> Option<(&TypedNode, Analyzer
         _ => None,
     };
     // PostgreSQL prints a VARCHAR column with this cast.
-    if let Node::Cast { input, .. } = &text.node {
+    if let Node::Cast {
+        input,
+        target: DataType::Text,
+        ..
+    } = &text.node
+    {
         text = input;
     }
     Some((

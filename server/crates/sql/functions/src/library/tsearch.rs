@@ -16,7 +16,7 @@ use super::text_search::ANALYSIS_COST;
 use super::{Body, Datum, Function};
 use crate::error::Error;
 use kalam_model::AllowedValues;
-use kalam_search::lexemes::{Configuration, Dictionary};
+use kalam_search::lexemes::{Configuration, Dictionary, POSITION_MAX};
 use kalam_search::{Analyzer, AnalyzerVersion, TextQuery};
 
 pub const TO_VECTOR: &str = "to_tsvector";
@@ -179,12 +179,16 @@ fn to_vector<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     let last = call.arguments.len() - 1;
     let mut vector = Vector::default();
     if call.is_corrected() && matches!(call.arguments[last], Datum::Json(_)) {
-        // An unused position between two strings keeps a phrase from matching across them.
-        let mut offset = 0;
+        let (mut offset, mut with_stop_words) = (0, configuration);
+        with_stop_words.dictionary = Dictionary::Simple;
         for_each_string(call, &call.json(last)?, |string| {
-            if let Some(end) = vector.add_text(configuration, string, offset) {
-                offset = end + 1;
-            }
+            // An unused position after a string keeps a phrase from matching across two of them.
+            let gap = u16::from(vector.add_text(configuration, string, offset));
+            let words = with_stop_words
+                .lexemes(string)
+                .pop()
+                .map_or(0, |(_, position)| position);
+            offset = POSITION_MAX.min(offset + words + gap);
         })?;
     } else {
         vector.add_text(configuration, input, 0);

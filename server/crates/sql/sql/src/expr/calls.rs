@@ -330,6 +330,11 @@ impl Compiler<'_> {
             (Some(Kind::Any), _) if function.name() != "date_trunc" => {
                 self.operand_keeping_json(ast)
             }
+            _ if function.name() == functions::tsearch::TO_VECTOR
+                && self.compatibility.is_corrected() =>
+            {
+                self.operand_keeping_json(ast)
+            }
             _ => self.operand(ast),
         }
     }

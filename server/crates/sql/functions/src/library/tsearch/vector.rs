@@ -21,20 +21,14 @@ pub(super) type Occurrence = (u16, usize);
 pub(super) struct Vector(BTreeMap<String, Vec<Occurrence>>);
 
 impl Vector {
-    /// Adds the lexemes of a text that starts after `offset`. Returns the position of its last lexeme.
-    pub fn add_text(
-        &mut self,
-        configuration: Configuration,
-        text: &str,
-        offset: u16,
-    ) -> Option<u16> {
-        let mut last = None;
-        for (lexeme, position) in configuration.lexemes(text) {
-            let position = POSITION_MAX.min(position + offset);
-            self.add(lexeme, (position, 0));
-            last = Some(position);
+    /// Adds the lexemes of a text that starts after `offset`. Returns whether it has any.
+    pub fn add_text(&mut self, configuration: Configuration, text: &str, offset: u16) -> bool {
+        let lexemes = configuration.lexemes(text);
+        let has_lexemes = !lexemes.is_empty();
+        for (lexeme, position) in lexemes {
+            self.add(lexeme, (POSITION_MAX.min(position + offset), 0));
         }
-        last
+        has_lexemes
     }
 
     /// Parses the output format.
