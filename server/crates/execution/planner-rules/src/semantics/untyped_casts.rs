@@ -45,7 +45,10 @@ pub(super) fn cast_untyped(operands: Vec<&mut Expr>, schema: &DFSchema) -> Resul
     let Some(target) = first.as_ref().and_then(type_of_untyped) else {
         return Ok(());
     };
-    for operand in untyped {
+    // DataFusion finds no common type for bytes and a bare NULL.
+    let is_null = |own: &&mut Expr| matches!(**own, Expr::Literal(ScalarValue::Null, _));
+    let nulls = (typed.into_iter()).filter(|own| target == ArrowType::Binary && is_null(own));
+    for operand in untyped.into_iter().chain(nulls) {
         // A client sends bytes in base64, so such a parameter is not a string.
         if let (Expr::Placeholder(parameter), ArrowType::Binary) = (&mut *operand, &target) {
             parameter.field = Some(typed_field("", DataType::Bytes, true).into());
