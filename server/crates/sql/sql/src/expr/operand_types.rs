@@ -10,7 +10,6 @@ use sqlparser::ast;
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal, require};
 use super::literal::{self, DecimalRecovery};
 use super::origin::Origin;
-use super::untyped_operands::type_compared;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::functions::Compatibility;
@@ -77,7 +76,7 @@ impl Compiler<'_> {
         }
         self.align_constants(&mut operands, written, purpose, declared_before)?;
         if purpose == Purpose::Comparison {
-            type_compared(&mut operands, &origins, written[0])?;
+            self.type_compared(&mut operands, &origins, written[0])?;
             self.compare_json_by_value(&mut operands, &origins, written)?;
         }
         Ok((operands, origins))

@@ -87,27 +87,43 @@ impl Compiler<'_> {
         }
         Ok(())
     }
-}
 
-/// Converts the constants and parameters that are compared with a CHAR(n), or with a UUID whose type is TEXT.
-pub(super) fn type_compared(
-    operands: &mut [TypedNode],
-    origins: &[Option<Origin>],
-    ast: &ast::Expr,
-) -> Result<(), Error> {
-    if origins.contains(&Some(Origin::Char)) {
-        for operand in operands {
-            if matches!(operand.ty, TEXT | Ty::Unknown) && !operand.reads_row() {
-                let text = to_comparable(operand.clone(), Some(DataType::Text), ast)?;
-                *operand = trimmed(text, ast)?;
+    /// Converts the constants and parameters that are compared with a CHAR(n) or a UUID.
+    pub(super) fn type_compared(
+        &self,
+        operands: &mut [TypedNode],
+        origins: &[Option<Origin>],
+        ast: &ast::Expr,
+    ) -> Result<(), Error> {
+        let is_uuid = |origin: &Option<Origin>| *origin == Some(Origin::Uuid);
+        if origins.contains(&Some(Origin::Char)) {
+            for operand in operands {
+                if matches!(operand.ty, TEXT | Ty::Unknown) && !operand.reads_row() {
+                    let text = to_comparable(operand.clone(), Some(DataType::Text), ast)?;
+                    *operand = trimmed(text, ast)?;
+                }
+            }
+        } else if (operands.iter().zip(origins))
+            .any(|(own, origin)| is_uuid(origin) && own.ty != UUID)
+        {
+            for operand in untyped(operands, origins) {
+                *operand = as_uuid(operand.clone(), ast)?;
+            }
+        } else if origins[0].is_none() && origins.iter().any(is_uuid) && !self.is_stored() {
+            // The comparison itself converts the other operands only if the first one is a UUID.
+            let are_uuids = origins.iter().flatten().all(|own| *own == Origin::Uuid);
+            for operand in untyped(operands, origins) {
+                if let Node::Constant(Value::Text(text)) = &mut operand.node {
+                    let read = Origin::Uuid.read_untyped(text).map(String::from);
+                    if let Some(read) = read.filter(|read| *read != *text) {
+                        require(are_uuids, ast)?;
+                        *text = read;
+                    }
+                }
             }
         }
-    } else if origins.contains(&Some(Origin::Uuid)) && operands.iter().all(|own| own.ty != UUID) {
-        for operand in untyped(operands, origins) {
-            *operand = as_uuid(operand.clone(), ast)?;
-        }
+        Ok(())
     }
-    Ok(())
 }
 
 fn untyped<'a>(

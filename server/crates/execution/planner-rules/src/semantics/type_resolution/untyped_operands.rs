@@ -71,6 +71,11 @@ pub(super) fn type_compared(operands: &mut [Operand<'_>]) -> Result<()> {
     let Some(origin) = origins.find(|own| matches!(own, Origin::Uuid | Origin::Char)) else {
         return Ok(());
     };
+    // A UUID and a TEXT column are compared as strings.
+    let is_other = |own: &Operand<'_>| own.typed.origin != origin && !is_untyped(own);
+    if origin == Origin::Uuid && operands.iter().any(is_other) {
+        return Ok(());
+    }
     let reads_row = |part: &Expr| {
         Ok(matches!(
             part,
