@@ -138,7 +138,7 @@ groups:
           severity: warning
         annotations:
           summary: "The recent commits of {{ $labels.instance }} have not reached the backup destination."
-          runbook_url: https://github.invalid/owner/kalamdb/blob/main/docs/operations/backups.md#point-in-time-recovery
+          runbook_url: https://github.invalid/owner/kalamdb/blob/main/docs/operations/runbooks/back-up.md#schedule-backups
       - alert: KalamDBBackupFailed
         expr: increase(kalamdb_backup_failures_total[1h]) > 0
         labels:
