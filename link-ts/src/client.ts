@@ -67,7 +67,8 @@ export interface ClientOptions {
   namespace?: string;
   /**
    * The representation of TIMESTAMP and DATETIME values: a `Date` (`"date"`, the default), microseconds since the Unix
-   * epoch (`"number"`) or an ISO 8601 string (`"string"`).
+   * epoch (`"number"`) or an ISO 8601 string (`"string"`). A number is exact only for the years 1685 to 2254, which fit
+   * in a safe integer.
    */
   timestamps?: ValueOptions["timestamps"];
   /** The representation of BIGINT values. Defaults to `"bigint"`. Use `"string"` if rows go to `JSON.stringify`. */
@@ -217,7 +218,10 @@ export class KalamClient<D = any> extends Queries<D> {
     return this.#connection.connect(options.signal);
   }
 
-  /** Closes the WebSocket until the next `connect()`. Subscriptions are kept and resume after that call. */
+  /**
+   * Closes the WebSocket until the next `connect()`. Meanwhile, existing and new subscriptions and consumers wait, and
+   * interactive transactions reject with `DISCONNECTED`. A Node process can exit even if subscriptions remain.
+   */
   async disconnect(): Promise<void> {
     this.#connection.disconnect();
   }
@@ -351,7 +355,10 @@ export class KalamClient<D = any> extends Queries<D> {
 
   /**
    * Reports the rows that enter, change in or leave a query's result, without keeping them in memory. Resolves to a
-   * function that unsubscribes.
+   * function that unsubscribes. After a resync, the listener receives `reset: true`, even if the new snapshot is empty.
+   *
+   * In a join, an aggregate or a view, a changed row can arrive as a removal and a new row. An aggregate without
+   * `GROUP BY` has no key, so use `live` for it.
    */
   async follow<T = Row>(
     sql: string,
@@ -371,6 +378,11 @@ export class KalamClient<D = any> extends Queries<D> {
   /**
    * Keeps a row in a table for as long as the client is connected. The table must be a STREAM table with
    * `ON_DISCONNECT='DELETE'`. For another table type, `onError` receives `INVALID_INPUT`.
+   *
+   * The row is written again after every reconnect, whenever half of `TTL_SECONDS` has passed, and when the user's
+   * permissions change. If no policy allows that, `onError` receives `PERMISSION_DENIED`. The client then deletes the old
+   * row, if policies let the user read and delete it. A table with policies needs one `FOR DELETE`. Otherwise the old
+   * row remains, and `onError` receives `PERMISSION_DENIED`.
    */
   presence(table: string, row: object, options: EndOptions = {}): Presence {
     return new Presence(
@@ -395,7 +407,15 @@ export class KalamClient<D = any> extends Queries<D> {
     return this.subscribeWithSql(`SELECT * FROM ${name}`, callback, options);
   }
 
-  /** Subscribes to the protocol events of a query. Resolves to a function that unsubscribes. */
+  /**
+   * Subscribes to the protocol events of a query. Resolves to a function that unsubscribes. Rows that were written
+   * during a disconnect arrive as `initial_data_batch`, so code that handles only `change` misses them. Prefer `follow`,
+   * which reports all rows in one format.
+   *
+   * A `subscription_ack` arrives at the start, and after each reconnect or resync. If its `resumed` is true, keep your
+   * rows, including those of a subscription that you continue with `from`. Otherwise, replace them once the `live` event
+   * completes the snapshot. Apply inserts and updates as upserts by primary key.
+   */
   async subscribeWithSql<T = Row>(
     sql: string,
     callback: (event: SubscriptionEvent<T>) => void,

@@ -48,8 +48,22 @@ const BRAND = Symbol.for("kalam-link.error");
  */
 export class KalamError extends Error {
   /**
-   * A server error code such as `TABLE_NOT_FOUND`, or a client code: `UNREACHABLE`, `DISCONNECTED`,
-   * `COMMIT_UNKNOWN`, `CANCELLED`, `UNSUPPORTED`, `PROTOCOL`, `LOCAL_STORAGE` or `WRITES_LOST`.
+   * A server error code such as `TABLE_NOT_FOUND`, or one of the client's own:
+   *
+   * `UNREACHABLE` means that no server responded, or that the connection was lost before the response.
+   *
+   * `DISCONNECTED` means that `disconnect()` interrupted `connect()`, that `close()` interrupted `ready()`, or that a
+   * transaction lost its connection and was rolled back.
+   *
+   * `COMMIT_UNKNOWN` means that a transaction or an outbox write may have committed. For a transaction, `cause` has the
+   * reason.
+   *
+   * `UNSUPPORTED` means that WebSocket is unavailable, WebAssembly is blocked, or the server is too old.
+   *
+   * `PROTOCOL` means that this client version does not understand the response.
+   *
+   * In offline mode, `CANCELLED` reports a cancelled write, `LOCAL_STORAGE` an unusable storage, and `WRITES_LOST` that
+   * the server has lost committed writes.
    */
   readonly code: string;
   /**

@@ -47,7 +47,11 @@ export interface FileOptions {
 export interface UploadOptions extends FileOptions {
   /** The file name. Defaults to the name of a `File`, or to `file` with an extension for the type of a `Blob`. */
   name?: string;
-  /** Receives the number of bytes sent. The count restarts if the upload is retried. */
+  /**
+   * Receives the number of bytes sent. The count restarts if the upload is retried. Browsers report progress through
+   * `XMLHttpRequest`. In a Service Worker, in workerd, or in a browser with the `fetch` option, this function is called
+   * only at the end.
+   */
   onProgress?: (progress: { loaded: number; total: number }) => void;
 }
 

@@ -147,7 +147,8 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
 
   /**
    * Calls `listener` with the edits of each change. Use it to maintain your own copy of the rows, such as a DOM list or
-   * a store. If rows have already arrived, the first call is a `reset` with the current rows.
+   * a store. If rows have already arrived, the first call is a `reset` with the current rows. A commit that replaces or
+   * deletes more than 1 MiB of rows can also arrive as a `reset`.
    *
    * @returns A function that removes the listener.
    *

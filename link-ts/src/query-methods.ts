@@ -111,7 +111,7 @@ export class Queries<D = any> {
 
   /**
    * Runs one or more SQL statements, with `params` as the values of `$1`, `$2`, … When impersonating a user, it accepts
-   * only one statement.
+   * only one statement, and rejects anything else with `INVALID_INPUT`. Use `transaction` to run several.
    *
    * @example
    * ```ts
@@ -156,6 +156,10 @@ export class Queries<D = any> {
    *
    * `body` runs again after a conflict, and after a lost connection before the commit. It should therefore have no
    * effects outside the transaction. If the outcome of the commit is unknown, the call rejects with `COMMIT_UNKNOWN`.
+   *
+   * A failed statement aborts the transaction even if you catch the error, unless it runs in a savepoint. Run nothing
+   * else on `tx` until that savepoint has finished. The options `requestId` and `maxStalenessMs` do not apply to a
+   * statement on `tx`. Aborting a statement only stops the wait, so pass the signal to `transaction` to roll back.
    *
    * @example
    * ```ts
@@ -317,7 +321,11 @@ export class Queries<D = any> {
 
   /**
    * Calls a function or procedure, and returns its rows. A scalar result is one row, whose column is named after the
-   * function. The arguments are an object of named values, or an array of positional ones.
+   * function. The arguments are an object of named values, or an array of positional ones. An `undefined` argument gets
+   * its default, but is NULL before another positional argument.
+   *
+   * The call is an ordered, idempotent write with the errors and permissions of `CALL`. Pass `ordered: false` for a
+   * function that only reads.
    *
    * @example
    * ```ts
@@ -336,6 +344,11 @@ export class Queries<D = any> {
    * Streams text, such as the tokens of a language model, into a column and returns the complete text. Chunks are
    * batched. The first write replaces the value, and later writes append the new text. Rejects with `NOT_FOUND` if no
    * row matches `where`. Temporary failures are retried for a minute, unless the client has never had an HTTP response.
+   * After a failed write or an abort, the call rejects when the next piece arrives.
+   *
+   * A piece that is empty, `null` or `undefined` is skipped. Bytes, such as a Node stream's Buffers, are decoded as
+   * UTF-8. Other values are converted to strings, but an object without its own `toString` fails with `INVALID_INPUT`.
+   * A character that is split over two pieces is written when it is complete.
    *
    * @example
    * ```ts
@@ -375,7 +388,8 @@ export class Queries<D = any> {
 
   /**
    * Uploads a `File` or `Blob`, and returns the value to write to a FILE column of `table`. Only the uploader can write
-   * the value, and only to one row. An oversized file fails with `FILE_TOO_LARGE`.
+   * the value, and only to one row. An oversized file fails with `FILE_TOO_LARGE`. Before it sends more than 1 MB, the
+   * client checks the size limit and the permissions. To stream a file from disk in Node, use `fs.openAsBlob`.
    *
    * @example
    * ```ts

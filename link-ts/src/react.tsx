@@ -152,6 +152,11 @@ export function useLiveQuery<T = Row>(
 /**
  * Returns a paginated live list for infinite scroll. `loadMore` adds a page, and all loaded pages stay live.
  *
+ * The list splits n pages across about log₂ n live queries, so it can briefly show part of a commit. It can page through
+ * more than 10,000 rows of a view, but fails with `SUBSCRIPTION_FAILED` if new rows push one of its live queries over
+ * that limit. When the user's permissions change, it reloads as many rows as it had, at least one page, and updates
+ * `hasMore`.
+ *
  * @example
  * ```tsx
  * const { rows, hasMore, loadMore } = useLiveList<Message>({

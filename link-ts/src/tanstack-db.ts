@@ -79,6 +79,9 @@ export interface KalamCollectionConfig<T extends object>
  * A row may be inserted without its key if the column has a default. It has a temporary key until the stored row
  * replaces it, and cannot be updated or deleted before then. Such a write fails with `INVALID_INPUT`.
  *
+ * When the user's permissions change, the collection adds and removes the affected rows. A collection of a view rolls
+ * writes back with `UNSUPPORTED`. For optimistic updates, create one collection per table, and join them in TanStack DB.
+ *
  * @example
  * ```ts
  * import { createCollection } from "@tanstack/db";

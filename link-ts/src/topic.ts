@@ -18,7 +18,8 @@ export interface TopicEvent<T = Row> {
   /** The qualified table name. */
   table: string;
   /**
-   * The row, with values converted as in query results. If the source has `payload = 'key'` or `'diff'`, it has only
+   * The row, with values converted by the table's current column types, as in query results. Values of a dropped column
+   * or table keep their JSON encoding. If the source has `payload = 'key'` or `'diff'`, it has only
    * the columns in that payload.
    */
   row: T;
@@ -117,6 +118,7 @@ export interface ConsumeOptions<T = Row> {
   /**
    * Returns a live query and its parameters, which runs as the message's user. The handler starts only if the result has
    * rows. Once it is empty, the handler's signal is aborted and the message is acknowledged. This implements a Stop button.
+   * The query has its own WebSocket, so the message's user must have the role `user`.
    */
   runWhile?: (
     event: TopicEvent<T>,

@@ -38,7 +38,10 @@ export interface YjsOptions {
   docId: string;
   /** A STREAM table with `ON_DISCONNECT='DELETE'` and the columns `(doc TEXT, client BIGINT, state BYTES, PRIMARY KEY (doc, client))`. */
   presenceTable?: string;
-  /** The number of rows above which the provider compacts the document. Defaults to 500, and `Infinity` turns it off. */
+  /**
+   * The number of rows above which the provider compacts the document, if its user may delete them. Defaults to 500.
+   * `Infinity` keeps each update's row, for example as a history.
+   */
   compactRows?: number;
 }
 
@@ -148,7 +151,10 @@ export class YjsProvider {
     return () => this.#listeners.delete(listener);
   }
 
-  /** Replaces the committed updates that this provider has received with one row. It needs the server. */
+  /**
+   * Replaces the committed updates that this provider has received with one row. It needs the server and permission to
+   * delete rows. It is safe during other users' edits and compactions.
+   */
   async compact(): Promise<void> {
     const rows = (await this.#updates.ready()).filter((row) => !isPending(row));
     if (rows.length < 2) return;

@@ -27,7 +27,11 @@ export interface OfflineOptions extends ClientOptions {
   user: string;
   /** The primary key columns of each table that the outbox writes. `kalam gen ts` generates them. */
   keys?: Readonly<Record<string, readonly string[]>>;
-  /** The limit on the size of the stored results. Defaults to 50 MB. */
+  /**
+   * The limit on the size of the stored results, of which the oldest are evicted first. Defaults to 50 MB. A larger
+   * result is not stored. If its query is opened without the server, `client.onError` receives `LOCAL_STORAGE`, with the
+   * query's `id` as `subject`.
+   */
   cacheBytes?: number;
   /** How long a stored result is kept without an update. Defaults to 30 days. */
   cacheDays?: number;
@@ -70,7 +74,10 @@ export interface OfflineClient<D = any> extends KalamClient<D> {
   readonly outbox: Outbox<D>;
   /** Saves and closes the live queries, and closes the storage. The data stays on the device. */
   close(): Promise<void>;
-  /** Deletes the user's data from the device, and closes the clients of all tabs. Pending writes make it fail by default. */
+  /**
+   * Deletes the user's data from the device, and closes the clients of all tabs. With pending writes, it fails with
+   * `CONFLICT` unless `discardPending` is true.
+   */
   erase(options?: { discardPending?: boolean }): Promise<void>;
 }
 
@@ -122,9 +129,17 @@ export interface Outbox<D = any> {
   readonly onChange: (listener: () => void) => () => void;
   /** Removes a rejected write. */
   dismiss(id: string): void;
-  /** Cancels a pending write. It is rejected with `CANCELLED` once the server confirms that it has not committed. */
+  /**
+   * Cancels a pending write. Its patches are removed in all tabs, and the client no longer sends its content. The write
+   * stays pending until the server responds, because an earlier attempt may have committed. It then counts as committed,
+   * or is rejected with `CANCELLED`.
+   */
   cancel(id: string): void;
-  /** Moves a rejected write to the end of the outbox, with a new id. For a pending write, it ends the current delay. */
+  /**
+   * Moves a rejected write to the end of the outbox, with a new id. Only one tab can do so, and the others get
+   * `NOT_FOUND`. Retrying a write with `COMMIT_UNKNOWN` can apply it twice. For a pending write, this method ends the
+   * current delay.
+   */
   retry(id: string): Promise<OutboxWrite>;
   /** Resolves when all writes so far have committed or were rejected. */
   flush(options?: { signal?: AbortSignal }): Promise<void>;
