@@ -455,3 +455,44 @@ async fn a_restore_follows_a_rewritten_table_but_undoes_no_conversion() {
     );
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_names_the_tables_that_were_migrated_by_copying() {
+    let node = TestNode::start().await;
+    node.create_user("ann", "user").await;
+    let tables = "CREATE USER TABLE items (id INT PRIMARY KEY, price INT);
+        CREATE USER TABLE fees (id INT PRIMARY KEY, amount INT)";
+    node.sql_ok("root", tables).await;
+    let inserts = "INSERT INTO items VALUES (1, 5); INSERT INTO fees VALUES (1, 5)";
+    node.sql_ok("ann", inserts).await;
+    let dir = back_up(&node).await;
+    let migration = "ALTER TABLE items ADD COLUMN cents BIGINT; EXECUTE AS USER 'ann' (UPDATE items SET cents = price * 100);
+        ALTER TABLE items DROP COLUMN price; CREATE USER TABLE new_fees (id INT PRIMARY KEY, amount BIGINT);
+        EXECUTE AS USER 'ann' (INSERT INTO new_fees SELECT id, amount * 100 FROM fees);
+        DROP TABLE fees; ALTER TABLE new_fees RENAME TO fees";
+    node.sql_ok("root", migration).await;
+    let (sql, values) = (
+        statement("ann", &dir),
+        "SELECT cents, amount FROM items, fees",
+    );
+    let added = "default.items (the backup has no values for cents)";
+
+    let result = rows(&node, "root", &sql).await;
+    let skipped =
+        "default.fees (created again with other columns: delete the user's rows to restore it)";
+    assert_eq!(result[0][4], skipped);
+    assert_eq!(result[0][5], added);
+    assert_eq!(rows(&node, "ann", values).await, json!([["500", "500"]]));
+
+    node.sql_ok("ann", "DELETE FROM items; DELETE FROM fees")
+        .await;
+    let result = rows(&node, "root", &sql).await;
+    let warnings = result[0][5].as_str().unwrap();
+    assert!(warnings.contains(added), "{warnings}");
+    assert!(
+        warnings.contains("default.fees (created again, so"),
+        "{warnings}"
+    );
+    assert_eq!(rows(&node, "ann", values).await, json!([[null, "5"]]));
+    node.stop().await;
+}

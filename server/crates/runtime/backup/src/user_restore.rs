@@ -96,6 +96,10 @@ impl UserRestore {
             return Err(UserDataError::NotInBackup { user });
         }
         let (pairs, skipped) = table_pair::match_tables(&self.engine, backup, &self.user)?;
+        let mut warnings = Vec::new();
+        for pair in &pairs {
+            warnings.extend(pair.warning()?);
+        }
         let pairs = related_rows::sort_parents_first(pairs, &self.engine.catalog());
         let (mut total_rows, mut serials) = (0_u64, Vec::new());
         for pair in &pairs {
@@ -107,7 +111,7 @@ impl UserRestore {
         let report = |counts: &RowCounts, compared_rows: u64| {
             job.update(|info| {
                 info.progress = compared_rows as f64 / total_rows.max(1) as f64;
-                info.summary = Some(summary(counts, &skipped));
+                info.summary = Some(summary(counts, &skipped, &warnings));
             });
         };
         report(&RowCounts::default(), 0);
@@ -120,7 +124,7 @@ impl UserRestore {
     }
 }
 
-fn summary(counts: &RowCounts, skipped: &[String]) -> JobSummary {
+fn summary(counts: &RowCounts, skipped: &[String], warnings: &[String]) -> JobSummary {
     let RowCounts {
         inserted,
         updated,
@@ -130,8 +134,11 @@ fn summary(counts: &RowCounts, skipped: &[String]) -> JobSummary {
     if !skipped.is_empty() {
         message += &format!("; skipped {}", skipped.join(", "));
     }
+    if !warnings.is_empty() {
+        message += &format!("; check {}", warnings.join(", "));
+    }
     JobSummary {
-        result: json!({"inserted": inserted, "updated": updated, "deleted": deleted, "skipped_tables": skipped}),
+        result: json!({"inserted": inserted, "updated": updated, "deleted": deleted, "skipped_tables": skipped, "warnings": warnings}),
         message,
     }
 }

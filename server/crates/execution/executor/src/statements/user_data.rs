@@ -31,6 +31,7 @@ pub(super) const RESTORE_COLUMNS: &[(&str, DataType)] = &[
     ("updated", DataType::BigInt),
     ("deleted", DataType::BigInt),
     ("skipped_tables", DataType::Text),
+    ("warnings", DataType::Text),
 ];
 
 pub(crate) async fn run(
@@ -115,16 +116,17 @@ async fn restore(
         .summary
         .ok_or(Error::internal("a completed restore has no summary"))?;
     let count = |name: &str| unsigned(summary.result[name].as_u64().unwrap_or_default());
-    let skipped = summary.result["skipped_tables"]
-        .as_array()
-        .into_iter()
-        .flatten();
+    let list = |name: &str| {
+        let tables = summary.result[name].as_array().into_iter().flatten();
+        Value::Text(Vec::from_iter(tables.filter_map(|table| table.as_str())).join(", "))
+    };
     let row = vec![
         Value::Text(info.id.clone()),
         count("inserted"),
         count("updated"),
         count("deleted"),
-        Value::Text(Vec::from_iter(skipped.filter_map(|table| table.as_str())).join(", ")),
+        list("skipped_tables"),
+        list("warnings"),
     ];
     let (changes, id) = (&summary.message, &info.id);
     Ok(StatementResult {

@@ -73,8 +73,19 @@ pub(super) fn match_tables(
             continue;
         };
         let is_converted = is_converted_since(&table.def, def);
-        if !is_converted && let Some(sources) = column_sources(table, layouts.current())? {
-            pairs.push(TablePair {
+        let has_current_rows = has_rows(&reader(&snapshot, &table.layouts, user))?;
+        let sources = if is_converted {
+            Err("converted after the backup")
+        } else {
+            column_sources(table, layouts.current())?.ok_or("different key or column types")
+        };
+        match sources {
+            // The current rows may be converted copies, which the old values must not overwrite.
+            Ok(_) if has_current_rows && is_redesigned(&table.def, def) => skipped.push(format!(
+                "{} (created again with other columns: delete the user's rows to restore it)",
+                def.id
+            )),
+            Ok(sources) => pairs.push(TablePair {
                 table: Arc::clone(table),
                 user: user.clone(),
                 saved: TableDef::clone(layouts.current()),
@@ -84,14 +95,12 @@ pub(super) fn match_tables(
                 new_indexes: new_indexes(table, backup)?,
                 sources,
                 parents: RefCell::default(),
-            });
-        } else if has_rows(&rows)? || has_rows(&reader(&snapshot, &table.layouts, user))? {
-            let reason = if is_converted {
-                "converted after the backup"
-            } else {
-                "different key or column types"
-            };
-            skipped.push(format!("{} ({reason})", def.id));
+            }),
+            Err(reason) => {
+                if has_current_rows || has_rows(&rows)? {
+                    skipped.push(format!("{} ({reason})", def.id));
+                }
+            }
         }
     }
     let successors = saved
@@ -135,7 +144,35 @@ fn is_converted_since(current: &TableDef, saved: &TableDef) -> bool {
     kept.any(|column| current.conversions_of(column.id) != saved.conversions_of(column.id))
 }
 
+/// Returns whether the table was dropped, and created again with other column names or types.
+fn is_redesigned(current: &TableDef, saved: &TableDef) -> bool {
+    let is_kept = |column: &ColumnDef| {
+        let namesake = saved.column_index(&column.name);
+        namesake.is_some_and(|at| saved.columns[at].data_type == column.data_type)
+    };
+    !current.is_same_table(saved)
+        && (current.columns.len() != saved.columns.len() || !current.columns.iter().all(is_kept))
+}
+
 impl TablePair {
+    /// Describes how the restored rows can differ from those that a migration would have produced. The server cannot know
+    /// which values an administrator has copied to a new column or table.
+    pub fn warning(&self) -> Result<Option<String>, UserDataError> {
+        let (def, mut reasons) = (&self.table.def, Vec::new());
+        if !def.is_same_table(&self.saved) {
+            reasons.push("created again, so its columns were matched by name".to_owned());
+        }
+        let added = (def.visible_columns().iter().enumerate()).filter(|(at, column)| {
+            self.saved_column(*at).is_none() && column.generation().is_none()
+        });
+        let names = Vec::from_iter(added.map(|(_, column)| column.name.as_str()));
+        if !names.is_empty() {
+            reasons.push(format!("the backup has no values for {}", names.join(", ")));
+        }
+        let applies = !reasons.is_empty() && has_rows(&self.backup)?;
+        Ok(applies.then(|| format!("{} ({})", def.id, reasons.join("; "))))
+    }
+
     pub fn number(&self) -> TableNumber {
         self.table.def.number
     }
