@@ -2,7 +2,9 @@
 
 use kalam_engine::Table;
 use kalam_link_core::quote;
-use kalam_model::{ColumnDef, ColumnType, DataType, DeclaredType, IndexMethod, TableDef, Value};
+use kalam_model::{
+    ColumnDef, ColumnType, DataType, DeclaredType, IndexDef, IndexMethod, TableDef, Value,
+};
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -227,17 +229,25 @@ fn check_indexable(table: &Table, old: &ColumnDef, new: &ColumnDef) -> Result<()
             format!("the column cannot get the type {}", new.column_type()),
         ));
     }
-    let mut indexes = table
-        .indexes
-        .iter()
-        .filter(|index| index.has_column(old.id) && index.method != IndexMethod::Placeholder);
-    match indexes
-        .find(|index| old.data_type != new.data_type && !(index.method.is_btree() && is_sortable))
-    {
-        Some(index) => Err(Error::IndexedColumn {
-            column: new.name.clone(),
-            index: format!("{}.{}", table.def.id.namespace, index.name),
-        }),
+    let accepts_new_type = |index: &IndexDef| match index.method {
+        IndexMethod::Placeholder => true,
+        IndexMethod::BTree => is_sortable,
+        // The constants of a predicate and the argument of lower() have the old type.
+        IndexMethod::Uniqueness => {
+            let is_lowered = (index.declared.iter()).any(|own| own.lowered.contains(&old.id));
+            is_sortable && !is_lowered && !comparisons::tests_value(index, old)
+        }
+        IndexMethod::FullText(_) | IndexMethod::Vector => false,
+    };
+    let mut indexes = table.indexes.iter().filter(|one| one.has_column(old.id));
+    match indexes.find(|index| old.data_type != new.data_type && !accepts_new_type(index)) {
+        Some(index) => Err(Error::definition(
+            &new.name,
+            format!(
+                "its type cannot change, because index '{}' depends on it: drop that index first, and create it again afterwards",
+                index.name
+            ),
+        )),
         None => Ok(()),
     }
 }

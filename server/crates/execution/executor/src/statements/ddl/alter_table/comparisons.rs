@@ -78,7 +78,7 @@ pub(super) fn check(
 }
 
 /// Returns whether the predicate of a unique index compares the column with a constant, which always respects case.
-fn tests_value(index: &IndexDef, column: &ColumnDef) -> bool {
+pub(super) fn tests_value(index: &IndexDef, column: &ColumnDef) -> bool {
     let mut conditions = index.declared.iter().flat_map(|own| &own.conditions);
     conditions.any(|own| own.column == column.id && own.values.iter().any(|value| !value.is_null()))
 }
