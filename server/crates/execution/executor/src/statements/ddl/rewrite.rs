@@ -8,12 +8,13 @@ use kalam_engine::cluster::Target;
 use kalam_engine::{ReadView, RowSource, Table, TableRewrite};
 use kalam_link_core::quote;
 use kalam_model::{
-    ColumnId, Feature, IndexDef, IndexState, Rejection, Row, SeqId, TableDef, TableKind, Timestamp,
-    Value,
+    ColumnId, ConstraintKind, Feature, IndexDef, IndexState, Rejection, Row, SeqId, TableDef,
+    TableKind, TableOptions, Timestamp, Value, user_column,
 };
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::constraint_checks::check_row;
 use kalam_query_runtime::Error;
+use kalam_query_runtime::error::constraint::ConstraintError;
 use kalam_sql::parse::cold_tier::{StorageStatement, Tables};
 use kalam_sql::statement::TableRef;
 use kalam_sql::{Expr, IdSource, RowValues};
@@ -261,6 +262,9 @@ fn new_row(
             _ => error.into(),
         })?);
     }
+    let old_owner = (new.options.owner_column)
+        .and_then(|id| old.position_of(id))
+        .map(|at| stored.0[at].clone());
     for (column, value) in new.columns.iter().zip(&mut row.0) {
         if let Some(at) = old
             .position_of(column.id)
@@ -294,5 +298,38 @@ fn new_row(
         });
     }
     check_row(staging, &row, None)?;
+    if let Some(at) = new.owner_position() {
+        check_owner(env, new, old_owner.as_ref(), &row.0[at])?;
+    }
     Ok(row)
+}
+
+/// Checks a changed owner as UPDATE does. The staging table has no owner column, because unchanged rows may await a purge.
+fn check_owner(
+    env: &StatementEnv<'_>,
+    table: &TableDef,
+    old: Option<&Value>,
+    new: &Value,
+) -> Result<(), Error> {
+    if new.is_null() || old == Some(new) {
+        return Ok(());
+    }
+    let owner = user_column::user_of(new);
+    let account = match &owner {
+        Some(_) if owner == old.and_then(user_column::user_of) => return Ok(()),
+        Some(user) => env.state.engine.users().get(user)?,
+        None => None,
+    };
+    match account {
+        Some(account) if table.kind == TableKind::Shared && account.purged_at.is_some() => {
+            Err(kalam_engine::Error::WriteForPurgedUser(account.id.clone()).into())
+        }
+        None if !table.options.owner_check.is_caller() => Err(ConstraintError::ExistingRows {
+            table: table.id.clone(),
+            name: TableOptions::OWNER_CONSTRAINT.to_owned(),
+            kind: ConstraintKind::ForeignKey,
+        }
+        .into()),
+        _ => Ok(()),
+    }
 }
