@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -13,6 +14,7 @@ use super::{
     verify,
 };
 use crate::harness::{ServerProcess, Session, TestCluster, eventually};
+use crate::package_dir;
 
 const CONTINUOUS: (&str, &str) = ("KALAMDB_BACKUP_CONTINUOUS", "true");
 const LAG: &str = "kalamdb_backup_lag_seconds";
@@ -241,4 +243,29 @@ async fn an_incremental_backup_does_not_read_the_copied_files_again() {
     back_up(&server.session(), &quoted(dir.path())).await;
     let read = read_bytes() - before;
     assert!(read < 1_000_000, "{read} bytes were read, of 4 MB");
+}
+
+/// The fixture is a backup of an empty database. Its log inserts and flushes a row, inserts another one, and after the
+/// restored time deletes the first row and rewrites the table.
+#[tokio::test]
+async fn i11_the_first_version_of_the_commit_log_stays_readable() {
+    let dir = tempdir().unwrap();
+    let archive = package_dir().join("tests/fixtures/continuous-backup-1.tar.gz");
+    let mut unpack = Command::new("tar");
+    unpack.arg("-xzf").arg(archive).current_dir(dir.path());
+    assert!(unpack.status().unwrap().success());
+    verify(dir.path()).await.unwrap();
+
+    let (source, all) = (
+        dir.path().to_str().unwrap(),
+        "SELECT body FROM t ORDER BY id",
+    );
+    let past = restored(
+        &[source, "--time", "2027-01-03T12:55:55.838044Z"],
+        &Vec::new(),
+    )
+    .await;
+    assert_eq!(rows(&past.session(), all).await, json!([["cold"], ["hot"]]));
+    let latest = restored(&[source], &Vec::new()).await;
+    assert_eq!(rows(&latest.session(), all).await, json!([["HOT"]]));
 }
