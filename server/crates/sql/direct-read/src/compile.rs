@@ -340,7 +340,7 @@ impl<'t> Compiler<'_, 't> {
         if duplicates == Duplicates::Remove {
             self.distinct_outputs(&[])?;
         }
-        self.order_by(query.order_by, &[]).map(drop)
+        self.order_by(query.order_by, None).map(drop)
     }
 
     /// Compiles LIMIT and OFFSET.

@@ -3,13 +3,16 @@
 use std::collections::BTreeSet;
 
 use kalam_model::OrderColumn;
-use kalam_sql::expr_tree::{Node, SqlType};
+use kalam_sql::column_names::contains_subquery;
+use kalam_sql::expr_tree::{Node, SqlType, folded_parts};
+use kalam_sql::query_shape::plain_select;
 use kalam_sql::{fold, walk};
 use sqlparser::ast::{self, Distinct, OrderByKind, SelectItem};
 
 use super::expressions::unwritten;
 use super::names::{Lookup, reference};
 use super::{Calls, Compiler, Operand, Output, PendingBlock};
+use crate::aggregate::AggregateSyntax;
 use crate::{Block, ExprId, GroupKeys};
 
 /// The maximum number of terms in ORDER BY, GROUP BY or DISTINCT ON. Each may repeat an output's expression.
@@ -29,12 +32,12 @@ impl Compiler<'_, '_> {
         self.blame("one of the GROUP BY terms", None, |this| {
             this.group_by(groups, select.having.as_ref())
         })?;
-        let sorted = self.order_by(order_by, &select.projection)?;
+        let sorted = self.order_by(order_by, Some(select))?;
         match &select.distinct {
             None | Some(Distinct::All) => Some(()),
             Some(Distinct::Distinct) => self.distinct_outputs(&sorted),
             Some(Distinct::On(terms)) => self.blame(DISTINCT, None, |this| {
-                this.distinct_on(terms, &select.projection, &sorted)
+                this.distinct_on(terms, select, &sorted)
             }),
         }
     }
@@ -51,11 +54,11 @@ impl Compiler<'_, '_> {
         })
     }
 
-    /// Compiles ORDER BY, and returns the sorted values.
+    /// Compiles ORDER BY, and returns the sorted values. A UNION and VALUES have no `select`.
     pub(super) fn order_by(
         &mut self,
         order_by: Option<&ast::OrderBy>,
-        projection: &[SelectItem],
+        select: Option<&ast::Select>,
     ) -> Option<Vec<ExprId>> {
         let Some(order_by) = order_by else {
             return Some(Vec::new());
@@ -66,7 +69,7 @@ impl Compiler<'_, '_> {
         };
         let compile = |term: &ast::OrderByExpr| {
             self.blame("one of the ORDER BY terms", Some(term), |this| {
-                this.order_term(term, projection)
+                this.order_term(term, select)
             })
         };
         few(terms)?.iter().map(compile).collect()
@@ -76,12 +79,12 @@ impl Compiler<'_, '_> {
     fn distinct_on(
         &mut self,
         terms: &[ast::Expr],
-        projection: &[SelectItem],
+        select: &ast::Select,
         sorted: &[ExprId],
     ) -> Option<()> {
         let values = few(terms)?
             .iter()
-            .map(|term| self.sort_value(term, projection));
+            .map(|term| self.sort_value(term, Some(select)));
         let values = values.collect::<Option<Vec<_>>>()?;
         let block = &mut self.current.block;
         block.distinct = block.group_keys(values.iter())?;
@@ -116,12 +119,14 @@ impl Compiler<'_, '_> {
                 .is_some_and(|name| !matches!(self.current.names.find(&name), Lookup::Missing));
             keys.push(match self.current.output(group)? {
                 Some(output) if !is_source_column => output,
-                _ if !is_source_column && self.current.uses_shadowed_name(group) => return None,
+                _ if !is_source_column && self.current.may_read_output(group, |_| true) => {
+                    return None;
+                }
                 _ => self.allowing(Calls::None, |this| this.term_value(group))?,
             });
         }
         let having = match having {
-            Some(having) if self.current.uses_shadowed_name(having) => return None,
+            Some(having) if self.current.may_read_output(having, |_| true) => return None,
             Some(having) => self.allowing(Calls::Aggregates, |this| this.condition(having))?,
             None => Vec::new(),
         };
@@ -131,8 +136,12 @@ impl Compiler<'_, '_> {
         Some(())
     }
 
-    fn order_term(&mut self, term: &ast::OrderByExpr, projection: &[SelectItem]) -> Option<ExprId> {
-        let value = self.sort_value(&term.expr, projection)?;
+    fn order_term(
+        &mut self,
+        term: &ast::OrderByExpr,
+        select: Option<&ast::Select>,
+    ) -> Option<ExprId> {
+        let value = self.sort_value(&term.expr, select)?;
         let block = &mut self.current.block;
         let key = block.sort_key(&value, &term.expr)?;
         let column = block.sort_column(key);
@@ -141,18 +150,37 @@ impl Compiler<'_, '_> {
     }
 
     /// Compiles a term of ORDER BY or DISTINCT ON. A number or an unqualified name refers to an output first.
-    fn sort_value(&mut self, term: &ast::Expr, projection: &[SelectItem]) -> Option<Operand> {
-        // `ORDER BY count` sorts by `count(*)`, even if a table has a column with that name.
-        let is_named_call = |item: &SelectItem| {
-            matches!((item, term), (SelectItem::UnnamedExpr(ast::Expr::Function(call)), ast::Expr::Identifier(name))
-                if call.name.to_string().eq_ignore_ascii_case(&name.value))
-        };
-        match self.current.output(term)? {
-            Some(output) => Some(output),
-            None if projection.iter().any(is_named_call) => None,
-            None if self.current.uses_shadowed_name(term) => None,
-            None => self.term_value(term),
+    fn sort_value(&mut self, term: &ast::Expr, select: Option<&ast::Select>) -> Option<Operand> {
+        if let Some(output) = self.current.output(term)? {
+            return Some(output);
         }
+        let Some(select) = select else {
+            return self.term_value(term);
+        };
+        // `ORDER BY count` sorts by `count(*)`, even if a table has a column with that name.
+        let (items, outputs) = (&select.projection, &self.current.outputs);
+        let is_named_call = |at: &usize| {
+            matches!((&items[*at], term), (SelectItem::UnnamedExpr(ast::Expr::Function(call)), ast::Expr::Identifier(name))
+                if folded_parts(&call.name).is_ok_and(|parts| parts == [fold(name)]))
+        };
+        match Vec::from_iter((0..items.len()).filter(is_named_call))[..] {
+            [] => {}
+            [at] if items.len() == outputs.len() => return Some(outputs[at].value.clone()),
+            _ => return None,
+        }
+        // The planner prefers the output after DISTINCT, in parentheses, and if the column is not grouped by that name.
+        let groups = plain_select(select)?;
+        let prefers_source = |name: &ast::Expr| {
+            select.distinct != Some(Distinct::Distinct)
+                && !matches!(term, ast::Expr::Nested(_))
+                && (self.current.block.grouping.is_none()
+                    || AggregateSyntax::of(term).is_some()
+                    || groups.contains(name))
+        };
+        if self.current.may_read_output(term, prefers_source) {
+            return None;
+        }
+        self.term_value(term)
     }
 
     /// Compiles a term that is an expression. A constant such as `(1)` may be a position for the planner.
@@ -183,8 +211,13 @@ impl PendingBlock<'_> {
         }
     }
 
-    /// Returns whether a column name in `expr` is also the name of a different output.
-    fn uses_shadowed_name(&self, expr: &ast::Expr) -> bool {
+    /// Returns whether the planner may take a name in `expr` for an output, unlike PostgreSQL. `prefers_source` decides for
+    /// a name that both a source's column and a different output have.
+    fn may_read_output(
+        &self,
+        expr: &ast::Expr,
+        prefers_source: impl Fn(&ast::Expr) -> bool,
+    ) -> bool {
         let is_renamed = |Output { field, value, .. }: &&Output| {
             value
                 .column
@@ -193,9 +226,14 @@ impl PendingBlock<'_> {
         };
         let renamed = self.outputs.iter().filter(is_renamed);
         let renamed = BTreeSet::from_iter(renamed.map(|output| &output.field.name));
+        let has_subquery = !renamed.is_empty() && contains_subquery(expr);
         walk::any_expression(expr, |inner| {
-            reference(inner)
-                .is_some_and(|parts| parts.last().is_some_and(|name| renamed.contains(name)))
+            reference(inner).is_some_and(|parts| {
+                parts.last().is_some_and(|name| renamed.contains(name))
+                    && (has_subquery
+                        || matches!(self.names.find(&parts), Lookup::Missing)
+                        || !prefers_source(inner))
+            })
         })
     }
 }
