@@ -41,8 +41,10 @@ pub(super) enum Aggregate {
 /// A call of an aggregate function, as it is written.
 pub(super) struct AggregateSyntax<'a> {
     pub function: Aggregate,
-    /// `None` for `count(*)`.
+    /// `None` for `*` and `t.*`.
     pub argument: Option<&'a ast::Expr>,
+    /// The `t` of the argument `t.*`.
+    pub row: Option<&'a ast::ObjectName>,
     /// The separator of `string_agg`, or the value of `json_object_agg`.
     pub second_argument: Option<&'a ast::Expr>,
     pub is_distinct: bool,
@@ -70,7 +72,7 @@ impl<'a> AggregateSyntax<'a> {
     /// Reads a call, apart from its OVER clause.
     pub fn of_call(call: &'a ast::Function) -> Option<Self> {
         use FunctionArg::Unnamed;
-        use FunctionArgExpr::{Expr, Wildcard};
+        use FunctionArgExpr::{Expr, QualifiedWildcard, Wildcard};
         let ast::Function {
             name,
             uses_odbc_syntax: false,
@@ -97,7 +99,13 @@ impl<'a> AggregateSyntax<'a> {
             function,
             Aggregate::StringAgg | Aggregate::JsonObjectAgg { .. }
         );
+        let takes_rows = matches!(function, Aggregate::Count | Aggregate::JsonAgg(_));
+        let mut row = None;
         let (argument, second_argument) = match &list.args[..] {
+            [Unnamed(QualifiedWildcard(name))] if takes_rows => {
+                row = Some(name);
+                (None, None)
+            }
             [Unnamed(Wildcard)] if function == Aggregate::Count && !is_distinct => (None, None),
             [Unnamed(Expr(first)), Unnamed(Expr(second))] if takes_two => {
                 (Some(first), Some(second))
@@ -113,6 +121,7 @@ impl<'a> AggregateSyntax<'a> {
         Some(Self {
             function,
             argument,
+            row,
             second_argument,
             is_distinct,
             order_by,

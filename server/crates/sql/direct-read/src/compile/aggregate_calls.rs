@@ -4,7 +4,8 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::{ColumnType, DeclaredType, Field, OrderColumn};
 use kalam_sql::ColumnScope;
 use kalam_sql::expr_tree::{
-    Node, Origin, ResolvedOperand, SqlType, Ty, TypedNode, compile_operand, simple_call,
+    Node, Origin, ResolvedOperand, SqlType, Ty, TypedNode, compile_operand, folded_parts,
+    simple_call,
 };
 use sqlparser::ast::{self, SelectItem, SetExpr};
 
@@ -104,6 +105,14 @@ impl Compiler<'_, '_> {
 
     /// Compiles the value that each row contributes.
     fn argument(&mut self, syntax: &AggregateSyntax<'_>) -> Option<Operand> {
+        if let Some(name) = syntax.row {
+            let name = folded_parts(name).ok()?;
+            let mut row = self.current.names.row_of(&name, &unwritten())?;
+            if syntax.function == Aggregate::JsonAgg("to_jsonb") {
+                row = to_jsonb(row)?;
+            }
+            return Some(self.current.block.add_operand(row));
+        }
         let Some(argument) = syntax.argument else {
             let boolean = SqlType::computed(DataType::Boolean, Origin::Plain);
             let counted = BoundValue::new(Node::Constant(Value::Boolean(true)), boolean);

@@ -260,8 +260,14 @@ impl<'t> BlockNames<'t> {
     /// Returns the JSON object that the name of a source stands for, as in `json_agg(t)`.
     pub fn whole_row(&self, ast: &ast::Expr) -> Option<BoundValue> {
         let name = reference(ast).filter(|name| matches!(self.find(name), Lookup::Missing))?;
-        let source = (self.sources[self.visible.clone()].iter())
-            .find(|source| name.len() == 1 && source.qualifier.ends_with(&name))?;
+        self.row_of(&name, ast)
+    }
+
+    /// Returns the row of a source as a JSON object. Errors show `ast`.
+    pub fn row_of(&self, name: &[String], ast: &ast::Expr) -> Option<BoundValue> {
+        let source = (self.sources[self.visible.clone()].iter()).find(|source| {
+            name.len() == 1 && source.qualifier.ends_with(name) && !source.is_scalar
+        })?;
         let (mut members, mut is_set) = (Vec::new(), Vec::new());
         for (index, column) in source.columns.iter().enumerate() {
             let key = match &column.naming {
