@@ -6,7 +6,8 @@ use kalam_model::OrderColumn;
 use kalam_sql::expr_tree::{Node, OnFailure, Origin, SqlType, Ty, cast_to, simple_call};
 use kalam_sql::fold;
 use sqlparser::ast::{
-    self, NamedWindowExpr, WindowFrameBound, WindowFrameUnits, WindowSpec, WindowType,
+    self, NamedWindowDefinition, NamedWindowExpr, WindowFrameBound, WindowFrameUnits, WindowSpec,
+    WindowType,
 };
 
 use super::expressions::BoundValue;
@@ -23,7 +24,10 @@ impl Compiler<'_, '_> {
     pub(super) fn window_call(&mut self, call: &ast::Function) -> Option<BoundValue> {
         let is_allowed = self.current.allowed_calls == Calls::Windows
             && self.current.block.windows.len() < CALLS_MAX;
-        let window = self.window(call.over.as_ref().filter(|_| is_allowed)?)?;
+        let window = match call.over.as_ref().filter(|_| is_allowed)? {
+            WindowType::WindowSpec(window) => extended_window(window, &self.current.windows)?,
+            WindowType::NamedWindow(name) => named_window(name, &self.current.windows)?,
+        };
         let frame = frame(window.window_frame.as_ref())?;
         let position = self.current.block.add_column();
         self.allowing(Calls::Aggregates, |this| {
@@ -47,25 +51,6 @@ impl Compiler<'_, '_> {
             });
             Some(result)
         })
-    }
-
-    /// Returns the definition of a window, unless it extends another one.
-    fn window(&self, over: &WindowType) -> Option<WindowSpec> {
-        let window = match over {
-            WindowType::WindowSpec(window) => window,
-            WindowType::NamedWindow(name) => {
-                let mut named = self
-                    .current
-                    .windows
-                    .iter()
-                    .filter(|own| fold(&own.0) == fold(name));
-                match (&named.next()?.1, named.next()) {
-                    (NamedWindowExpr::WindowSpec(window), None) => window,
-                    _ => return None,
-                }
-            }
-        };
-        window.window_name.is_none().then(|| window.clone())
     }
 
     fn window_key(&mut self, term: &ast::Expr) -> Option<ExprId> {
@@ -165,6 +150,30 @@ impl Compiler<'_, '_> {
         *root = cast_to(root.clone(), *target, OnFailure::Error, ast).ok()?;
         (fits && matches!(root.node, Node::Constant(_))).then_some(id)
     }
+}
+
+/// Returns the only window with this name. It can extend an earlier one.
+fn named_window(name: &ast::Ident, windows: &[NamedWindowDefinition]) -> Option<WindowSpec> {
+    let mut named = (0..windows.len()).filter(|at| fold(&windows[*at].0) == fold(name));
+    let at = named.next()?;
+    match (&windows[at].1, named.next()) {
+        (NamedWindowExpr::WindowSpec(window), None) => extended_window(window, &windows[..at]),
+        _ => None,
+    }
+}
+
+/// Returns a window with the clauses of the one that it extends. It can add only a frame, and an order if that has none.
+fn extended_window(window: &WindowSpec, windows: &[NamedWindowDefinition]) -> Option<WindowSpec> {
+    let Some(name) = &window.window_name else {
+        return Some(window.clone());
+    };
+    let mut base = named_window(name, few(windows)?)?;
+    let is_valid = window.partition_by.is_empty()
+        && (window.order_by.is_empty() || base.order_by.is_empty())
+        && base.window_frame.is_none();
+    base.order_by.extend_from_slice(&window.order_by);
+    base.window_frame.clone_from(&window.window_frame);
+    is_valid.then_some(base)
 }
 
 /// Returns a valid frame whose bounds are the partition, the peers or a constant number of rows.
