@@ -100,6 +100,8 @@ struct Compiler<'a, 't> {
     relations: usize,
     obstacle: Option<Obstacle>,
     has_client_values: bool,
+    /// Whether a name refers to an unnamed column of a subquery. The planner then renames all such columns.
+    uses_implied_names: bool,
     parameter_types: Vec<(usize, ParameterType)>,
 }
 
@@ -167,6 +169,7 @@ impl PlainQuery {
             relations: 0,
             obstacle: None,
             has_client_values: false,
+            uses_implied_names: false,
             parameter_types: Vec::new(),
         };
         let Some(PendingBlock { block, outputs, .. }) = compiler.root(query) else {
@@ -210,7 +213,7 @@ impl<'t> Compiler<'_, 't> {
             .outputs
             .iter()
             .all(|output| output.naming == Naming::Certain)
-            || root.block.has_correlated_subquery();
+            || (root.block.has_correlated_subquery() && !self.uses_implied_names);
         self.blame("a result column with a generated name", None, |_| {
             has_names.then_some(root)
         })

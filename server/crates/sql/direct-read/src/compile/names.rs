@@ -257,6 +257,20 @@ impl<'t> BlockNames<'t> {
         }
     }
 
+    /// Returns the only unnamed column to which PostgreSQL gives this name, as in `SELECT count FROM (SELECT count(*) …)`.
+    fn implied_column(&self, parts: &[String]) -> Option<BoundValue> {
+        let (name, qualifier) = parts.split_last()?;
+        let (naming, mut found) = (Naming::Generated(name.clone()), Vec::new());
+        for source in self.visible.clone().map(|index| &self.sources[index]) {
+            for (index, column) in source.columns.iter().enumerate() {
+                if column.naming == naming && source.qualifier.ends_with(qualifier) {
+                    found.push(source.read(index));
+                }
+            }
+        }
+        found.pop().filter(|_| found.is_empty())
+    }
+
     /// Returns the JSON object that the name of a source stands for, as in `json_agg(t)`.
     pub fn whole_row(&self, ast: &ast::Expr) -> Option<BoundValue> {
         let name = reference(ast).filter(|name| matches!(self.find(name), Lookup::Missing))?;
@@ -338,8 +352,12 @@ impl Compiler<'_, '_> {
             match names.find(parts) {
                 Lookup::Column(source, column) => break names.sources[source].read(column),
                 Lookup::Seq => break seq_column(),
-                Lookup::Missing if !names.is_isolated => level = level.checked_sub(1)?,
-                Lookup::Missing | Lookup::Uncertain => return None,
+                Lookup::Missing if !names.is_isolated && level > 0 => level -= 1,
+                Lookup::Missing => {
+                    self.uses_implied_names = true;
+                    return self.current.names.implied_column(parts);
+                }
+                Lookup::Uncertain => return None,
             }
             names = &self.enclosing[level].names;
         };

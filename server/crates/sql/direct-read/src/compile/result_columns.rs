@@ -27,7 +27,7 @@ pub(super) struct Output {
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Naming {
     Certain,
-    /// The planner would generate another name, so nothing can refer to the column. This is its key in a JSON object.
+    /// The planner would generate another name, so the column cannot be a result column. This is its name in PostgreSQL.
     Generated(String),
 }
 
