@@ -5,6 +5,7 @@ use kalam_link_core::DataType;
 use kalam_model::Field;
 use kalam_sql::expr_tree::{Origin, SqlType, Ty};
 use kalam_sql::fold;
+use kalam_sql::functions::syntax::string_literal;
 use kalam_sql::query_shape::JoinKind;
 use kalam_sql::set_function::{Elements, SeriesCall, SetFunctionCall};
 use sqlparser::ast;
@@ -71,9 +72,14 @@ impl Compiler<'_, '_> {
         self.current.names.visible = 0..self.current.names.sources.len();
         let width = self.current.block.width;
         let (start, stop) = (self.expr(call.bounds[0])?, self.expr(call.bounds[1])?);
-        let step = call
-            .step
-            .map_or(Some(None), |step| self.expr(step).map(Some))?;
+        let is_time = (start.sql_type.ty().known()).is_some_and(|own| !is_integer(own));
+        let step = match call.step {
+            None => None,
+            Some(step) if is_time && string_literal(step).is_some() => {
+                Some(self.expr(&interval(step))?)
+            }
+            Some(step) => Some(self.expr(step)?),
+        };
         let sql_type = series_type(&start.sql_type, &stop.sql_type, step.as_ref())?;
         let (current, mut bounds) = (&mut self.current, [start.id, stop.id]);
         if sql_type.ty() != Ty::Known(DataType::BigInt) {
@@ -119,7 +125,7 @@ impl Compiler<'_, '_> {
             for (cell, common) in row.iter().zip(&mut types) {
                 let cell = self
                     .value(cell)
-                    .filter(|cell| keeps_type_in_values(&cell.sql_type))?;
+                    .filter(|value| keeps_type_in_values(&value.sql_type, cell))?;
                 *common = common.union(&cell.sql_type)?;
                 cells.push(cell.id);
             }
@@ -160,6 +166,16 @@ impl PendingBlock<'_> {
     }
 }
 
+fn interval(text: &ast::Expr) -> ast::Expr {
+    ast::Expr::Interval(ast::Interval {
+        value: Box::new(text.clone()),
+        leading_field: None,
+        leading_precision: None,
+        last_field: None,
+        fractional_seconds_precision: None,
+    })
+}
+
 fn series_type(start: &SqlType, stop: &SqlType, step: Option<&Operand>) -> Option<SqlType> {
     use DataType::{Date, DateTime, Timestamp};
     let step = step.map(|step| step.sql_type.ty());
@@ -183,13 +199,17 @@ fn series_type(start: &SqlType, stop: &SqlType, step: Option<&Operand>) -> Optio
 }
 
 /// Returns false for the types that the planner keeps in VALUES only if all rows are written alike.
-const fn keeps_type_in_values(sql_type: &SqlType) -> bool {
+const fn keeps_type_in_values(sql_type: &SqlType, cell: &ast::Expr) -> bool {
     match sql_type {
-        SqlType::Stored(own, _) => !matches!(
-            own,
-            DataType::Uuid | DataType::Json | DataType::Embedding(_)
+        SqlType::Stored(DataType::Json, _) => matches!(
+            cell,
+            ast::Expr::Cast {
+                data_type: ast::DataType::JSON,
+                ..
+            }
         ),
-        other => matches!(other, SqlType::Null),
+        SqlType::Stored(own, _) => !matches!(own, DataType::Uuid | DataType::Embedding(_)),
+        other => matches!(other, SqlType::Null | SqlType::Interval),
     }
 }
 
