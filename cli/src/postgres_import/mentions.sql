@@ -40,6 +40,11 @@ UNION ALL
     |(?:\mauth\.jwt\(\)(?:\sAS\sjwt)?|\mcurrent_setting\('request\.jwt\.claims'[\w:,\s]*\)+::jsonb?)\)?\s*->>\s*'(?:sub|email|role)'
     |\mcurrent_setting\('request\.jwt\.claim\.(?:sub|email|role)'$re$, ' \1 ', 'gix') COLLATE "C" AS bare
   FROM sources
+), other_languages AS (
+  -- KalamDB checks a text search configuration only when the expression runs.
+  SELECT subject, object, configuration[1] FROM code, regexp_match(source,
+    $re$(?:to_tsvector|to_tsquery|ts_headline)\s*\(\s*'(?!(?:pg_catalog\.)?(?:simple|english)')([\w.]+)'\s*(?:::\s*regconfig\s*)?,$re$, 'i') configuration
+  WHERE configuration IS NOT NULL
 ), tokens AS MATERIALIZED (
   SELECT subject, object, kind, routine, definer, word, lead(word) OVER w AS next,
     CASE WHEN lag(word) OVER w = '.' THEN lag(word, 2) OVER w END AS qualifier,

@@ -43,6 +43,7 @@ UNION ALL
   SELECT 'constraints', 0, object, ARRAY[table_name], NULL, concat_ws('; ',
       CASE WHEN supported_type IS NULL THEN format('the type %s is stored as text, and compares as text', format_type(base, modifier)) END,
       CASE WHEN element = 'time' AND modifier BETWEEN 0 AND 5 THEN 'new values are not rounded' END,
+      CASE WHEN attgenerated <> '' AND 'default of ' || object IN (SELECT object FROM other_languages) THEN 'it keeps its values, but is no longer generated' END,
       CASE WHEN attcollation <> 0 AND attcollation <> (SELECT oid FROM pg_collation WHERE collname = 'default') THEN 'its collation is ignored' END),
     CASE
       WHEN has_domain THEN 'it has the base type of its domain; add the constraints and the default of the domain to the table'
@@ -174,6 +175,10 @@ UNION ALL
     CASE WHEN NOT applies THEN 'it is skipped, because it does not apply to the role of signed-in users' END,
     CASE WHEN has_policies IS NULL THEN 'the role of your users is unknown; name it with --role' END
   FROM policies
+UNION ALL
+  SELECT 'binding', 0, object, ARRAY[subject], NULL, NULL,
+    format('the text search configuration %s is not supported; use simple or english, or text_match()', configuration)
+  FROM other_languages
 ), checked_steps AS (
   SELECT stage, rank, object, subjects, CASE WHEN NOT tests_role THEN sql END AS sql, difference,
     CASE WHEN tests_role THEN 'it tests the current role, which is an account here; use auth.uid() or auth.role()' ELSE loss END AS loss

@@ -16,7 +16,8 @@ SELECT json_build_object(
         WHEN counter IS NOT NULL AND attidentity <> '' THEN format(' GENERATED %s AS IDENTITY (SEQUENCE NAME %s START WITH %s)',
           CASE attidentity WHEN 'a' THEN 'ALWAYS' ELSE 'BY DEFAULT' END, counter::regclass, (SELECT seqstart FROM pg_sequence WHERE seqrelid = counter))
         WHEN attnotnull THEN ' NOT NULL' ELSE '' END,
-      'generation', CASE WHEN attgenerated <> '' THEN format(' GENERATED ALWAYS AS (%s) STORED', default_sql) END,
+      'generation', CASE WHEN attgenerated <> '' AND 'default of ' || object NOT IN (SELECT object FROM other_languages)
+        THEN format(' GENERATED ALWAYS AS (%s) STORED', default_sql) END,
       'value', format(CASE
         WHEN element = 'numeric' AND NOT is_array THEN 'trim_scale(%I)'
         WHEN element = 'numeric' THEN $$regexp_replace(%I::text, '(?:(\.\d*[1-9])|\.)0*\M', '\1', 'g')$$

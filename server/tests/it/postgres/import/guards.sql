@@ -155,3 +155,14 @@ CREATE FUNCTION app.count_users() RETURNS bigint LANGUAGE sql SECURITY DEFINER A
 CREATE SCHEMA IF NOT EXISTS storage;
 CREATE TABLE storage.app_objects (name text);
 CREATE TRIGGER uploaded AFTER INSERT ON storage.app_objects FOR EACH ROW EXECUTE FUNCTION app.reject();
+
+-- closed: function app.index_words: the text search configuration russian is not supported
+-- closed: column app.pages.words: it keeps its values, but is no longer generated
+CREATE TABLE app.pages (body text, words tsvector GENERATED ALWAYS AS (to_tsvector('german', body)) STORED);
+INSERT INTO app.pages VALUES ('Katzen');
+CREATE FUNCTION app.index_words() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM to_tsvector('russian', NEW.body); RETURN NEW; END $$;
+CREATE TRIGGER index_words BEFORE INSERT ON app.pages FOR EACH ROW EXECUTE FUNCTION app.index_words();
+
+-- open
+CREATE FUNCTION app.stem() RETURNS text LANGUAGE sql AS $$ SELECT to_tsvector('pg_catalog.english', 'cats')::text $$;
+-- try: SELECT app.stem()
