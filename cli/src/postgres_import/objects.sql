@@ -170,7 +170,9 @@ UNION ALL
   SELECT 'access', 3, object, ARRAY[table_name],
     CASE WHEN applies THEN concat(format('CREATE POLICY %I ON %s', polname, table_name), CASE WHEN NOT polpermissive THEN ' AS RESTRICTIVE' END,
       ' FOR ', CASE polcmd WHEN 'r' THEN 'SELECT' WHEN 'a' THEN 'INSERT' WHEN 'w' THEN 'UPDATE' WHEN 'd' THEN 'DELETE' ELSE 'ALL' END,
-      ' USING (' || pg_get_expr(polqual, polrelid) || ')', ' WITH CHECK (' || pg_get_expr(polwithcheck, polrelid) || ')',
+      -- A missing condition has no effect: a permissive policy allows nothing, and a restrictive policy denies nothing.
+      ' USING (' || coalesce(pg_get_expr(polqual, polrelid), CASE WHEN polcmd <> 'a' THEN (NOT polpermissive)::text END) || ')',
+      ' WITH CHECK (' || coalesce(pg_get_expr(polwithcheck, polrelid), CASE polcmd WHEN 'a' THEN (NOT polpermissive)::text END) || ')',
       ' WITH (security_invoker = auto)') END,
     CASE WHEN NOT applies THEN 'it is skipped, because it does not apply to the role of signed-in users' END,
     CASE WHEN has_policies IS NULL THEN 'the role of your users is unknown; name it with --role' END

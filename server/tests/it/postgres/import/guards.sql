@@ -166,3 +166,16 @@ CREATE TRIGGER index_words BEFORE INSERT ON app.pages FOR EACH ROW EXECUTE FUNCT
 -- open
 CREATE FUNCTION app.stem() RETURNS text LANGUAGE sql AS $$ SELECT to_tsvector('pg_catalog.english', 'cats')::text $$;
 -- try: SELECT app.stem()
+
+-- open
+CREATE TABLE app.notes AS SELECT 1 AS id, 'old' AS body;
+ALTER TABLE app.notes ENABLE ROW LEVEL SECURITY;
+CREATE POLICY readers ON app.notes FOR SELECT USING (true);
+CREATE POLICY writers ON app.notes WITH CHECK (body = 'new');
+CREATE POLICY only_two ON app.notes AS RESTRICTIVE WITH CHECK (id = 2);
+CREATE POLICY nobody ON app.notes FOR INSERT;
+-- try: INSERT INTO app.notes VALUES ({n}, 'new')
+-- try: INSERT INTO app.notes VALUES ({n}, 'other')
+-- try: UPDATE app.notes SET body = 'new'
+-- try: DELETE FROM app.notes
+-- try: SELECT * FROM app.notes ORDER BY id
