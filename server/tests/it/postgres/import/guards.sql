@@ -179,3 +179,10 @@ CREATE POLICY nobody ON app.notes FOR INSERT;
 -- try: UPDATE app.notes SET body = 'new'
 -- try: DELETE FROM app.notes
 -- try: SELECT * FROM app.notes ORDER BY id
+
+-- closed: blocks deletes in the source
+CREATE TABLE app.folders (id int PRIMARY KEY);
+CREATE TABLE app.files (folder int REFERENCES app.folders, CONSTRAINT again FOREIGN KEY (folder) REFERENCES app.folders ON DELETE CASCADE);
+INSERT INTO app.folders VALUES (1);
+INSERT INTO app.files VALUES (1);
+-- try: DELETE FROM app.folders
