@@ -42,6 +42,7 @@ UNION ALL
 UNION ALL
   SELECT 'constraints', 0, object, ARRAY[table_name], NULL, concat_ws('; ',
       CASE WHEN supported_type IS NULL THEN format('the type %s is stored as text, and compares as text', format_type(base, modifier)) END,
+      CASE WHEN element = 'halfvec' THEN 'it becomes ' || supported_type || ', so cast to that type in queries' END,
       CASE WHEN element = 'time' AND modifier BETWEEN 0 AND 5 THEN 'new values are not rounded' END,
       CASE WHEN attgenerated <> '' AND 'default of ' || object IN (SELECT object FROM other_languages) THEN 'it keeps its values, but is no longer generated' END,
       CASE WHEN attcollation <> 0 AND attcollation <> (SELECT oid FROM pg_collation WHERE collname = 'default') THEN 'its collation is ignored' END),

@@ -69,7 +69,7 @@ UNION ALL
       WHEN b.typname = 'tsvector' OR b.typname = 'citext' AND NOT EXISTS (
         SELECT FROM pg_constraint WHERE conrelid = attrelid AND attnum = ANY(conkey) AND contype IN ('p', 'f')
           OR confrelid = attrelid AND attnum = ANY(confkey)) THEN b.typname::text
-      WHEN b.typname = 'vector' THEN 'vector' || CASE WHEN modifier > 0 THEN format('(%s)', modifier) ELSE '' END
+      WHEN b.typname IN ('vector', 'halfvec') THEN 'vector' || CASE WHEN modifier > 0 THEN format('(%s)', modifier) ELSE '' END
       WHEN e.oid = 'time'::regtype THEN format_type(base, NULL)
       WHEN e.oid = 'bpchar'::regtype AND modifier < 0 THEN NULL
       WHEN e.typnamespace = 'pg_catalog'::regnamespace AND e.typname IN (

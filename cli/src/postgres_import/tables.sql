@@ -30,7 +30,8 @@ SELECT json_build_object(
         WHEN element IN ('int2', 'int4', 'int8') THEN 'integer'
         WHEN element IN ('float4', 'float8') THEN 'float'
         WHEN element IN ('timestamp', 'timestamptz') THEN 'timestamp'
-        WHEN element IN ('bool', 'bytea', 'date', 'time', 'vector') THEN element::text
+        WHEN element IN ('vector', 'halfvec') THEN 'vector'
+        WHEN element IN ('bool', 'bytea', 'date', 'time') THEN element::text
         ELSE 'text' END) ORDER BY attnum), '[]')
     FROM columns WHERE attrelid = t.oid)
 )::text

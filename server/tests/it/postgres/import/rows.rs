@@ -16,10 +16,14 @@ async fn every_type_keeps_its_edge_values() {
         TestNode::start().await,
     );
     // A type without an array, and gtsvector, accept no input.
-    let without_case = "SELECT typname FROM pg_type WHERE typtype IN ('b', 'r', 'm', 'e') AND typarray <> 0
-        AND typname NOT IN ('gtsvector', 'halfvec', 'sparsevec') AND oid NOT IN (SELECT type::regtype FROM cases.tables)";
+    let without_case =
+        "SELECT typname FROM pg_type WHERE typtype IN ('b', 'r', 'm', 'e') AND typarray <> 0
+        AND typname <> 'gtsvector' AND oid NOT IN (SELECT type::regtype FROM cases.tables)";
     assert_eq!(outcome(&source.client, without_case).await.unwrap(), ["0"]);
-    source.import(&node, &["--schemas", "public"], 0).await;
+    assert_reports(
+        &source.import(&node, &["--schemas", "public"], 0).await,
+        ["one: it becomes vector(3)"],
+    );
     let target = connect(&node, ROOT).await;
     for case in source
         .client

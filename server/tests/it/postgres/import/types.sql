@@ -2,14 +2,16 @@
 CREATE EXTENSION citext;
 CREATE TYPE mood AS ENUM ('sad', 'it''s "fine"');
 CREATE TYPE pair AS (a int, b text);
--- Without pgvector, a type with the same name, modifier and text form stands for it.
-DO $$ BEGIN
+-- Without pgvector, types with the same names, modifiers and text forms stand for its types.
+DO $$ DECLARE type text; BEGIN
   CREATE EXTENSION vector;
 EXCEPTION WHEN feature_not_supported OR undefined_file THEN
-  CREATE TYPE vector;
-  CREATE FUNCTION pg_catalog.vector_in(cstring) RETURNS vector LANGUAGE internal IMMUTABLE STRICT AS 'textin';
-  CREATE FUNCTION pg_catalog.vector_out(vector) RETURNS cstring LANGUAGE internal IMMUTABLE STRICT AS 'textout';
-  CREATE TYPE vector (INPUT = vector_in, OUTPUT = vector_out, TYPMOD_IN = bittypmodin, LIKE = text);
+  FOREACH type IN ARRAY ARRAY['vector', 'halfvec', 'sparsevec'] LOOP
+    EXECUTE format('CREATE TYPE %1$s;
+      CREATE FUNCTION pg_catalog.%1$s_in(cstring) RETURNS %1$s LANGUAGE internal IMMUTABLE STRICT AS ''textin'';
+      CREATE FUNCTION pg_catalog.%1$s_out(%1$s) RETURNS cstring LANGUAGE internal IMMUTABLE STRICT AS ''textout'';
+      CREATE TYPE %1$s (INPUT = %1$s_in, OUTPUT = %1$s_out, TYPMOD_IN = bittypmodin, LIKE = text)', type);
+  END LOOP;
 END $$;
 CREATE TABLE no_embeddings (embedding vector(1536));
 
@@ -39,9 +41,11 @@ SELECT 't' || row_number() OVER () AS name, type, string_to_array(edges, '|') AS
   ('timestamp timestamptz timestamp(3)', '0001-01-01|1969-12-31 23:59:59.5|9999-12-31 23:59:58.999999|2024-06-01 12:00+02|0044-03-15 BC'),
   ('mood', 'sad|it''s "fine"'),
   ('vector(3) vector', '[0,0,0]|[0.1,-3.4028235e+38,1e-45]'),
+  ('halfvec(3)', '[0,0,0]|[0.099975586,-65504,1]'),
   ('tsvector', '|fat:2A,4 ''it''''s'':1 é:16383'),
   -- These are stored as text.
   ('pair', '(1,"a b")|(,)'),
+  ('sparsevec(5)', '{}/5|{1:0.5,5:-1}/5'),
   ('interval', '-178000000 years|1 mon -2 days 00:00:00.000001'),
   ('timetz', '24:00-15:59'),
   ('inet cidr', '10.0.0.0/8|::1'),
