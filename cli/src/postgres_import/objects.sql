@@ -16,7 +16,9 @@
         WHERE routine = p.oid AND n.oid NOT IN (SELECT oid FROM schemas) AND used[1] NOT IN ('pg_catalog', 'extensions')
           AND NOT (used[1] = 'auth' AND used[2] IN ('uid', 'email', 'role'))
         LIMIT 1)
-    END AS loss
+    END AS loss,
+    (SELECT string_agg(setting, ', ') FROM unnest(proconfig) entry, split_part(entry, '=', 1) setting
+     WHERE setting ~ '^(.*_(timeout|mem)|enable_.*|jit|plan_cache_mode|(hnsw|ivfflat)\..*)$') AS tuning
   FROM own_routines p JOIN pg_roles owner ON owner.oid = proowner
 ), constraints AS (
   SELECT c.*, t.name AS table_name, format('constraint %I on %s', conname, t.name) AS object,
@@ -114,9 +116,11 @@ UNION ALL
   LEFT JOIN pg_attribute ON attrelid = t.oid AND attnum = objsubid
 UNION ALL
   SELECT 'code', 0, lower(kind) || ' ' || name, ARRAY[name || '()'],
-    CASE WHEN loss IS NULL THEN regexp_replace(regexp_replace(pg_get_functiondef(oid), '^CREATE OR REPLACE', 'CREATE'),
+    CASE WHEN loss IS NULL THEN regexp_replace(regexp_replace(regexp_replace(pg_get_functiondef(oid), '^CREATE OR REPLACE', 'CREATE'),
+      format('\n SET "?(%s)"? TO [^\n]*', replace(tuning, ', ', '|')), '', 'g'),
       '\n(?: SET search_path TO [^\n]*\n)?(AS \$|RETURN )', concat(E'\n', ' SET search_path TO ' || quote_literal(home) || E'\n', '\1')) END,
-    CASE WHEN loss IS NULL AND prosrc ~* '\mfloat\M' THEN 'FLOAT has 32 bits in its body; write DOUBLE PRECISION' END, loss
+    CASE WHEN loss IS NULL THEN concat_ws('; ', 'it runs without its settings for ' || tuning,
+      CASE WHEN prosrc ~* '\mfloat\M' THEN 'FLOAT has 32 bits in its body; write DOUBLE PRECISION' END) END, loss
   FROM routines LEFT JOIN homes ON routine = oid AND (has_path OR home <> nspname)
 UNION ALL
   SELECT 'code', 1, 'view ' || name, ARRAY[name], format('CREATE VIEW %s AS %s', name, rtrim(pg_get_viewdef(oid), ';')), NULL, NULL

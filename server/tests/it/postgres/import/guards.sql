@@ -186,3 +186,8 @@ CREATE TABLE app.files (folder int REFERENCES app.folders, CONSTRAINT again FORE
 INSERT INTO app.folders VALUES (1);
 INSERT INTO app.files VALUES (1);
 -- try: DELETE FROM app.folders
+
+-- open
+CREATE FUNCTION app.nearest() RETURNS bigint LANGUAGE sql SET hnsw.ef_search = 100 SET search_path = app SET statement_timeout = '30s'
+  AS 'SELECT count(*) FROM bans';
+-- try: SELECT app.nearest()
