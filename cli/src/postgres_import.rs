@@ -138,7 +138,11 @@ async fn import(
     target.run_stage(plan, Stage::Types, report).await?;
     for table in &plan.tables {
         let loading = async {
-            let table = &target.create_table(table, report).await?;
+            let created = target.create_table(table, report).await;
+            if created.is_err() {
+                report.absent_tables.insert(table.name.clone());
+            }
+            let table = &created?;
             match args.schema_only {
                 true => Ok(0),
                 false => rows::copy(source, client, table, &progress, report).await,
@@ -147,7 +151,12 @@ async fn import(
         match loading.await {
             Ok(rows) => report.add_table(rows),
             Err(error) => {
-                report.lose_for(&format!("table {}", table.name), error)?;
+                let object = format!("table {}", table.name);
+                // PostgreSQL's message does not name the table.
+                if let Error::Import(ImportError::Source(_)) = &error {
+                    report.lose(&object, error.to_string());
+                }
+                report.lose_for(&object, error)?;
                 report.doubt(&table.name, "that table is not imported".to_owned());
             }
         }

@@ -11,7 +11,8 @@
       WHEN name || '()' IN (SELECT subject FROM code WHERE bare ~* '\m(current_user|session_user|current_role)\M')
         THEN 'it tests the current role, which is an account here; use auth.uid() or auth.role()'
       ELSE (
-        SELECT format('it uses %s.%s, which is not imported; move that data to your own schema', used[1], used[2])
+        SELECT format('it uses %s.%s, which is not imported; %s', used[1], used[2],
+          CASE used[1] WHEN 'net' THEN 'send the request from a worker or a webhook' ELSE 'move that data to your own schema' END)
         FROM code, regexp_matches(bare, '\m(\w+)[" ]*\.[" ]*(\w+)', 'g') used JOIN pg_namespace n ON n.nspname = used[1]
         WHERE routine = p.oid AND n.oid NOT IN (SELECT oid FROM schemas) AND used[1] NOT IN ('pg_catalog', 'extensions')
           AND NOT (used[1] = 'auth' AND used[2] IN ('uid', 'email', 'role'))

@@ -116,12 +116,13 @@ impl<'a> Progress<'a> {
     }
 }
 
-/// Returns the strings that a query selects, or `None` if its table does not exist.
+/// Returns the strings that a query selects, or `None` if its table does not exist or has an invalid name.
 async fn strings(client: &Client, sql: &str) -> Result<Option<Vec<String>>, Error> {
     match query(client, sql).await {
         Err(error)
             if has_code(&error, ErrorCode::TableNotFound)
-                || has_code(&error, ErrorCode::NamespaceNotFound) =>
+                || has_code(&error, ErrorCode::NamespaceNotFound)
+                || has_code(&error, ErrorCode::InvalidInput) =>
         {
             Ok(None)
         }

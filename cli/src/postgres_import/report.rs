@@ -1,6 +1,6 @@
 //! Collects what an import has copied, what it has left out, and what behaves differently.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -26,6 +26,8 @@ pub(super) struct Report {
     differences: Vec<(String, String)>,
     /// The reasons for each subject why it may allow more than in the source.
     doubts: BTreeMap<String, Vec<String>>,
+    /// The tables that could not be created. Their constraints and policies are not reported separately.
+    pub absent_tables: BTreeSet<String>,
     pub review_file: Option<PathBuf>,
 }
 

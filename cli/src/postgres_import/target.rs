@@ -29,9 +29,14 @@ impl Target<'_> {
         stage: Stage,
         report: &mut Report,
     ) -> Result<(), Error> {
-        let steps = || plan.steps.iter().filter(|step| step.stage == stage);
+        let steps = Vec::from_iter(plan.steps.iter().filter(|step| {
+            let exists = |name: &String| !report.absent_tables.contains(name);
+            step.stage == stage && (step.subjects.is_empty() || step.subjects.iter().any(exists))
+        }));
         let mut pending = Vec::from_iter(
-            steps()
+            steps
+                .iter()
+                .copied()
                 .filter(|step| !report.is_lost(&step.object))
                 .filter_map(|step| Some((step, step.sql.as_ref()?))),
         );
@@ -72,7 +77,7 @@ impl Target<'_> {
                 missing.push(step);
             }
         }
-        for step in steps() {
+        for step in steps {
             step.difference
                 .iter()
                 .for_each(|difference| report.differ(&step.object, difference));

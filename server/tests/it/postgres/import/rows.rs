@@ -154,3 +154,30 @@ async fn an_unreadable_table_has_a_hint_and_can_be_excluded_with_its_sequence() 
     assert_reports(&errors, ["hint: connect as a role that can read all"]);
     source.import(&node, &["--exclude", "public.t"], 0).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_table_that_cannot_be_created_or_read_is_named_once() {
+    let source = Source::start(
+        r#"CREATE ROLE authenticated; CREATE SCHEMA "my-app"; CREATE TABLE "my-app".t (id serial);
+           CREATE TABLE keys (id jsonb PRIMARY KEY, n int DEFAULT 1 CHECK (n > 0)); CREATE TABLE t AS SELECT 'a' AS word"#,
+    )
+    .await;
+    let node = TestNode::start().await;
+    assert_reports(
+        &source.import(&node, &["--check"], 1).await,
+        [
+            r#"not imported: schema "my-app""#,
+            r#"not imported: table "my-app".t"#,
+            "not imported: table public.keys",
+            "would import 1 table, 1 row",
+            "3 objects not imported",
+        ],
+    );
+    source.run("CREATE ROLE reader; GRANT SELECT ON t TO reader; ALTER TABLE t ENABLE ROW LEVEL SECURITY").await;
+    let options = ["--schemas", "public", "--exclude", "public.keys"];
+    let mut command = source.command(&node, &options).await;
+    let output = command.env("PGOPTIONS", "-c role=reader").output().await;
+    let report = String::from_utf8(output.unwrap().stdout).unwrap();
+    assert_reports(&report, ["not imported: table public.t: PostgreSQL"]);
+}
