@@ -209,7 +209,9 @@ export class KalamClient<D = any> extends Queries<D> {
   }
 
   /**
-   * Opens the WebSocket. This is optional, because live queries and subscriptions open it on demand.
+   * Opens the WebSocket. This is optional, because live queries and subscriptions open it on demand. An open WebSocket
+   * keeps a Node process running. In Node, the client therefore closes it with the last subscription, unless this method
+   * has opened it.
    *
    * The promise rejects once every URL has failed, but the client keeps reconnecting. Aborting `signal` only stops the
    * wait.
@@ -273,6 +275,9 @@ export class KalamClient<D = any> extends Queries<D> {
   /**
    * Returns query methods that impersonate `user`: statements work on that user's rows, with that user's permissions.
    * Requires the role `service` or higher. This call itself sends no request.
+   *
+   * Outside browsers, these methods are idempotent only with a `requestId` or several URLs, because idempotency makes the
+   * server store each response.
    *
    * @example
    * ```ts

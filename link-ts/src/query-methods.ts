@@ -113,6 +113,13 @@ export class Queries<D = any> {
    * Runs one or more SQL statements, with `params` as the values of `$1`, `$2`, … When impersonating a user, it accepts
    * only one statement, and rejects anything else with `INVALID_INPUT`. Use `transaction` to run several.
    *
+   * A `Set` is sent as an array, a `Map` as an object, and a value with `toJSON`, such as a `URL`, as that method's
+   * result. A value that JSON cannot represent, such as a promise or a `Blob`, fails with `INVALID_PARAMETER` before it
+   * is sent. So does a string with an unpaired surrogate.
+   *
+   * Binary parameters are sent as base64 if they total more than 64 KB, so 7 MB fit in a request by default. JSON and
+   * EMBEDDING columns reject base64, so pass `Array.from(bytes)` for those columns.
+   *
    * @example
    * ```ts
    * const { rows } = await client.query("SELECT * FROM chat.messages WHERE id = $1", [7n]);

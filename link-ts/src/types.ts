@@ -128,7 +128,13 @@ export interface QueryOptions {
    * then does not have to contact the leader.
    */
   maxStalenessMs?: number;
-  /** Whether a write waits for the client's earlier writes, and delays its later ones. Defaults to true. */
+  /**
+   * Whether a write waits for the client's earlier writes, and delays its later ones. Defaults to true.
+   *
+   * Each impersonated user has a separate queue. Writes that wait are sent as one batch, in which each succeeds or fails
+   * separately. If another user signs in, they fail with `INVALID_CREDENTIALS`. A write that fails with an unknown
+   * outcome can still commit later, out of order.
+   */
   ordered?: boolean;
   /**
    * Whether the call resolves only when every open live query reflects it. It fails in an interactive transaction. See
@@ -321,12 +327,20 @@ export interface LiveOptions<T = any> {
   onResync?: (reason: string) => void;
   /** In an offline client, shows the outbox's changes to a table before the server has them. */
   optimistic?: OptimisticOptions<T>;
-  /** In an offline client, whether the result is stored on the device. Defaults to true. */
+  /**
+   * In an offline client, whether the result is stored on the device. Defaults to true. A result is stored under its SQL
+   * and parameters, at most once per second. Above 1 MB, the pause is one second per MB. Simple queries of STREAM and
+   * system tables are never stored.
+   */
   persist?: boolean;
 }
 
 /**
  * The optimistic rows of a live query. The query must select the table's key and its changed columns without aliases.
+ *
+ * The client does not evaluate SQL. Aggregates, rows that enter the filter, and rows that refill a `LIMIT` therefore wait
+ * for the server. New rows that tie in `ORDER BY` are shown in the order of their writes, or in reverse for `DESC`.
+ * `outbox.transaction` and `outbox.call` show only the `patches` that you pass.
  *
  * @example
  * ```ts

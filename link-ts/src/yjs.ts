@@ -54,7 +54,14 @@ interface UpdateRow {
 
 /**
  * A Yjs provider. With a client from `kalam-link/offline`, edits survive reloads while offline. That client's `keys` must
- * have the table.
+ * have the table. The document is a stored result of that client, whose errors reach the provider's `onError`. An update
+ * that exceeds the outbox's size limit is retried from memory, so it does not survive a reload.
+ *
+ * The provider merges the local updates of each 100 ms into one row, and sends them early when the page unloads. Without
+ * an offline client, it retries from memory, and loses an update whose request the unloading page cancels.
+ *
+ * A read-only viewer keeps receiving updates. If it has content that the table lacks, `onError` receives
+ * `PERMISSION_DENIED`.
  *
  * @example
  * ```ts

@@ -65,7 +65,11 @@ class BaseClient:
         return self._connections[pid]
 
     def as_user(self: _Self, user: str) -> _Self:
-        """Returns a client that impersonates `user`. It requires the role `service` or higher, and sends no request."""
+        """Returns a client that impersonates `user`. It requires the role `service` or higher, and sends no request.
+
+        That client runs single statements, live queries, streams and file transfers. A live query needs a user with the
+        role `user`. Inside a transaction, call this method on the transaction.
+        """
         return self._with(self._connection.as_user(user), lambda: self._connection.as_user(user))
 
     def _with(self: _Self, connection: Connection, connect: Callable[[], Connection] | None = None) -> _Self:

@@ -33,10 +33,30 @@ def _wait(call: Call[_T]) -> _T:
 
 
 class Client(BaseClient):
-    """A KalamDB client, which threads can share."""
+    """A KalamDB client, which threads can share.
+
+    A client opens new connections in a forked process, as under `gunicorn --preload`. Start live queries, consumers and
+    transactions after the fork. Inherited ones raise `RuntimeError`, because they use the parent's connection. With
+    gevent's monkey patching, a call blocks only its greenlet.
+
+    A handler or transaction function raises `TypeError` if it is a generator, because its code would not run. So does
+    an `async def` function: use `AsyncClient` for that.
+    """
 
     def query(self, sql: str, params: Params = ()) -> Result:
-        """Runs one or more statements, with `params` as the values of `$1`, `$2`, …"""
+        """Runs one or more statements, with `params` as the values of `$1`, `$2`, …
+
+        Returns the result of the last statement. A value that cannot be converted raises `TypeError` or `ValueError`.
+
+        A parameter takes the type of the column that it is used with. Without a column, the client adds a cast in the
+        places below. Elsewhere, write the cast yourself.
+
+        - A `datetime` with a time zone gets a cast in comparisons of parameters, and in `least`, `greatest` and
+          `nullif` of parameters and numbers.
+        - A `Decimal`, or an `int` beyond 64 bits, also gets one in arithmetic on parameters, `abs`, `sign` and rounding
+          functions.
+        - `bytes` get one where a `datetime` does, and in hash and length functions, `encode` and `convert_from`.
+        """
         return parse_result(_wait(self._connection.query(*bind(sql, params))))
 
     def query_one(self, sql: str, params: Params = ()) -> Row | None:
@@ -83,7 +103,11 @@ class Client(BaseClient):
         """Returns a consumer, whose `run` calls `handler` on a new thread for each message.
 
         Delivery is at least once, and in order per user and ordering key. A handler runs only while the live query
-        `run_while` has rows for the message's user.
+        `run_while` has rows for the message's user. The option is the query's SQL, and the message's columns that are
+        its parameters. Once the result is empty, the handler is cancelled and the message is acknowledged.
+
+        The logger `kalam_link` reports failed handlers, `run_while` queries and connections. A consumer that cannot
+        connect keeps trying.
         """
         check_callback(handler, is_awaited=False)
         return Consumer(self._consume(topic, group, start, concurrency, run_while), handler)
