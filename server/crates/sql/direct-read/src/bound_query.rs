@@ -125,7 +125,7 @@ impl Block {
                 SubqueryKind::Exists => bound.end.min(bound.offset + 1),
                 // A second row is an error.
                 SubqueryKind::Scalar => bound.end.min(bound.offset + 2),
-                SubqueryKind::Source | SubqueryKind::In(_) => bound.end,
+                SubqueryKind::Source | SubqueryKind::In => bound.end,
             };
             bound.is_counted = matches!(subquery.kind, SubqueryKind::Exists);
             subqueries.push(bound);

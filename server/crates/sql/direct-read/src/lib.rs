@@ -167,6 +167,8 @@ struct FunctionColumn {
 struct Subquery {
     block: Block,
     kind: SubqueryKind,
+    /// The left operand of `IN`, or its values if it is a row. Other subqueries have none.
+    operands: Vec<ExprId>,
     /// Whether it reads the working row, and so runs once for each row.
     is_correlated: bool,
 }
@@ -195,8 +197,7 @@ enum SubqueryKind {
     Source,
     Exists,
     Scalar,
-    /// `IN`, with its left operand.
-    In(ExprId),
+    In,
 }
 
 /// The steps of a block, in the order of their execution. Each first computes the values that it reads.

@@ -10,6 +10,9 @@ use kalam_sql::expr_tree::{FAILED, compare};
 use super::BoundQuery;
 use crate::{Formula, Stage, SubqueryKind};
 
+/// The time that comparing two values takes, relative to scanning one byte.
+const COMPARISON_COST: usize = 32;
+
 impl<'a> BoundQuery<'a> {
     /// Returns the values to compute before a stage, in order. Each comes with the subquery to run first, if there is one.
     pub fn values_of(
@@ -61,14 +64,33 @@ impl<'a> BoundQuery<'a> {
         Ok(
             match (self.block.subqueries[index].kind, self.subquery_rows(index)) {
                 (SubqueryKind::Exists, rows) => Value::Boolean(!rows.is_empty()),
-                (SubqueryKind::In(operand), rows) => {
-                    is_in(&*self.eval(&self.exprs[operand.0], seq, row)?, rows)
-                }
+                (SubqueryKind::In, rows) => match &self.block.subqueries[index].operands[..] {
+                    [only] => is_in(&*self.eval(&self.exprs[only.0], seq, row)?, rows),
+                    several => self.is_row_in(&self.eval_all(several, seq, row)?, rows)?,
+                },
                 (SubqueryKind::Scalar | SubqueryKind::Source, []) => Value::Null,
                 (SubqueryKind::Scalar | SubqueryKind::Source, [only]) => only.0[0].clone(),
                 (SubqueryKind::Scalar | SubqueryKind::Source, _) => return Err(Error::SeveralRows),
             },
         )
+    }
+
+    /// Evaluates `(values) IN (rows)`. The result is NULL if a row differs from the values only where one of them is NULL.
+    fn is_row_in(&self, values: &[Value], rows: &[Row]) -> Result<Value, Error> {
+        let cost = |value: &Value| COMPARISON_COST + value.heap_bytes();
+        let row_cost: usize = values.iter().map(cost).sum();
+        self.budget.spend(row_cost.saturating_mul(rows.len()))?;
+        let mut result = Value::Boolean(false);
+        for row in rows {
+            let orders = || (row.0.iter().zip(values)).map(|(a, b)| compare(a, b).ok().flatten());
+            if orders().flatten().all(Ordering::is_eq) {
+                if orders().all(|order| order.is_some()) {
+                    return Ok(Value::Boolean(true));
+                }
+                result = Value::Null;
+            }
+        }
+        Ok(result)
     }
 }
 

@@ -14,7 +14,7 @@ use crate::{Formula, Relation, Subquery, SubqueryKind};
 impl Subquery {
     /// Returns whether its rows are needed before the block reads any row.
     pub(super) const fn is_run_first(&self) -> bool {
-        !self.is_correlated && matches!(self.kind, SubqueryKind::Source | SubqueryKind::In(_))
+        !self.is_correlated && matches!(self.kind, SubqueryKind::Source | SubqueryKind::In)
     }
 }
 
@@ -54,7 +54,7 @@ impl<'a> BoundQuery<'a> {
             .into_iter()
             .map(output)
             .collect::<Result<Vec<_>, _>>()?;
-        let key = if let SubqueryKind::In(_) = self.block.subqueries[subquery].kind {
+        let key = if let SubqueryKind::In = self.block.subqueries[subquery].kind {
             Some(0)
         } else {
             let mut sources = self.block.sources.iter();
@@ -102,11 +102,12 @@ impl<'a> BoundQuery<'a> {
     }
 
     /// Returns the restrictions that conditions of the form `column IN (uncorrelated subquery)` place on the first table.
+    /// Of a row, only the first column is restricted.
     pub(super) fn subquery_restrictions(&self, table: &TableDef) -> Vec<Restriction> {
         let mut found = Vec::new();
         for value in &self.block.computed {
             if let Formula::Subquery(index) = value.formula
-                && let SubqueryKind::In(operand) = self.block.subqueries[index].kind
+                && let Some(operand) = self.block.subqueries[index].operands.first()
                 && !self.is_correlated(index)
                 && let Node::Column(column) = self.exprs[operand.0].node
                 && column < table.columns.len()

@@ -10,12 +10,13 @@ use kalam_sql::expr_tree::{
     Node, OnFailure, Origin, ResolvedOperand, SqlType, Ty, TypedNode, cast_to, compile_operand,
     conjuncts, negate, simple_call,
 };
-use kalam_sql::{ColumnScope, ParameterType, walk};
+use kalam_sql::{ColumnScope, ParameterType, row_comparison, walk};
 use sqlparser::ast::{self, Visitor};
 
 use super::aggregate_calls::is_json_aggregate_or_default;
 use super::names::reference;
-use super::{Calls, Compiler, Output, PendingBlock};
+use super::select_list::few;
+use super::{Calls, Compiler, PendingBlock};
 use crate::aggregate::AggregateSyntax;
 use crate::{Block, CompiledExpr, ComputedValue, ExprId, Formula, Stage, Subquery, SubqueryKind};
 
@@ -112,6 +113,7 @@ impl Block {
             is_correlated: block.captures.iter().any(reads_row),
             block,
             kind,
+            operands: Vec::new(),
         });
         self.subqueries.len() - 1
     }
@@ -128,10 +130,16 @@ impl Block {
     }
 
     /// Adds a subquery in an expression, and returns the node that reads its value.
-    fn add_subquery_value(&mut self, block: Self, kind: SubqueryKind) -> Node {
+    fn add_subquery_value(
+        &mut self,
+        block: Self,
+        kind: SubqueryKind,
+        operands: &[Operand],
+    ) -> Node {
         let index = self.add_subquery(block, kind);
+        self.subqueries[index].operands = Vec::from_iter(operands.iter().map(|own| own.id));
         let formula = Formula::Subquery(index);
-        if self.subqueries[index].is_correlated || matches!(kind, SubqueryKind::In(_)) {
+        if self.subqueries[index].is_correlated || matches!(kind, SubqueryKind::In) {
             return Node::Column(self.add_computed(formula));
         }
         let position = self.add_outer_column();
@@ -215,6 +223,7 @@ impl Compiler<'_, '_> {
 
     /// Resolves a column, or compiles a subquery, an aggregate or a window function.
     fn operand(&mut self, ast: &ast::Expr) -> Option<BoundValue> {
+        let mut operands = Vec::new();
         let (query, kind, is_negated) = match ast {
             ast::Expr::Subquery(query) => (query, SubqueryKind::Scalar, false),
             ast::Expr::Exists { subquery, negated } => (subquery, SubqueryKind::Exists, *negated),
@@ -224,41 +233,50 @@ impl Compiler<'_, '_> {
                 negated,
             } => {
                 // Subqueries run before the window functions.
-                let operand = self.allowing(Calls::Aggregates, |this| this.value(expr))?;
-                operand.sql_type.has_one_form().then_some(())?;
-                (subquery, SubqueryKind::In(operand.id), *negated)
+                operands = self.allowing(Calls::Aggregates, |this| this.row_values(expr))?;
+                (subquery, SubqueryKind::In, *negated)
             }
             ast::Expr::Function(call) if call.over.is_some() => return self.window_call(call),
             ast::Expr::Function(call) => return self.aggregate(&AggregateSyntax::of_call(call)?),
             _ => return self.column(&reference(ast)?),
         };
-        let mut value = self.subquery(query, kind)?;
+        let mut value = self.subquery(query, kind, &operands)?;
         if is_negated {
             value.node = negate(value.node);
         }
         Some(value)
     }
 
-    fn subquery(&mut self, query: &ast::Query, kind: SubqueryKind) -> Option<BoundValue> {
+    /// Compiles the values of a row, or a single value.
+    fn row_values(&mut self, ast: &ast::Expr) -> Option<Vec<Operand>> {
+        if !row_comparison::is_row(ast) {
+            return Some(vec![self.value(ast)?]);
+        }
+        let values = row_comparison::values(ast.clone());
+        few(&values)?.iter().map(|own| self.value(own)).collect()
+    }
+
+    fn subquery(
+        &mut self,
+        query: &ast::Query,
+        kind: SubqueryKind,
+        operands: &[Operand],
+    ) -> Option<BoundValue> {
         let mut inner = PendingBlock::default();
         // For IN, the planner may look up the subquery's rows by the values of the outer query.
-        inner.block.may_scan = !matches!(kind, SubqueryKind::In(_));
+        inner.block.may_scan = !matches!(kind, SubqueryKind::In);
         inner.is_result = std::mem::take(&mut self.current.is_at_result_column);
         let inner = self.inner_block(inner, |this| this.query(query))?;
         let inner = self.finish(inner)?;
-        let block = &mut self.current.block;
-        let node = block.add_subquery_value(inner.block, kind);
+        let node = (self.current.block).add_subquery_value(inner.block, kind, operands);
         match (kind, &inner.outputs[..]) {
             (SubqueryKind::Exists, _) => {}
             (SubqueryKind::Scalar, [only]) => return Some(only.value.clone().selected_by(node)),
-            (SubqueryKind::In(operand), [Output { value, .. }])
-                if value.sql_type.has_one_form() =>
-            {
-                let types = [
-                    block.root(operand).ty.known()?,
-                    value.sql_type.ty().known()?,
-                ];
-                (types[0] == types[1] || types.into_iter().all(is_integer)).then_some(())?;
+            (SubqueryKind::In, outputs) if outputs.len() == operands.len() => {
+                let mut pairs = operands.iter().zip(outputs);
+                pairs
+                    .all(|(own, output)| are_comparable(&own.sql_type, &output.value.sql_type))
+                    .then_some(())?;
             }
             _ => return None,
         }
@@ -267,6 +285,16 @@ impl Compiler<'_, '_> {
             SqlType::computed(DataType::Boolean, Origin::Plain),
         ))
     }
+}
+
+/// Returns whether `IN` can compare the values of two types as they are stored.
+fn are_comparable(left: &SqlType, right: &SqlType) -> bool {
+    let (Some(first), Some(second)) = (left.ty().known(), right.ty().known()) else {
+        return false;
+    };
+    left.has_one_form()
+        && right.has_one_form()
+        && (first == second || (is_integer(first) && is_integer(second)))
 }
 
 /// Returns the stand-in for the AST of a value that the query does not spell out. Only errors show it.

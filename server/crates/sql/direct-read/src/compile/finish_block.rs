@@ -7,7 +7,7 @@ use kalam_model::{OrderColumn, TableKind};
 use kalam_sql::expr_tree::{Node, TypedNode};
 
 use super::{Compiler, PendingBlock, grouping};
-use crate::{Block, ExprId, Formula, Relation, Source, Stage, SubqueryKind};
+use crate::{Block, ExprId, Formula, Relation, Source, Stage};
 
 impl<'t> Compiler<'_, 't> {
     pub(super) fn finish(&mut self, mut pending: PendingBlock<'t>) -> Option<PendingBlock<'t>> {
@@ -187,8 +187,8 @@ impl Block {
                 Formula::Expr(id) => read.extend(self.root(id).positions()),
                 Formula::Subquery(subquery) => {
                     read.extend(self.captured_by(subquery).flat_map(TypedNode::positions));
-                    if let SubqueryKind::In(operand) = self.subqueries[subquery].kind {
-                        read.extend(self.root(operand).positions());
+                    for operand in &self.subqueries[subquery].operands {
+                        read.extend(self.root(*operand).positions());
                     }
                 }
             }

@@ -4,7 +4,7 @@ use kalam_model::TableKind;
 use kalam_sql::expr_tree::{Node, TypedNode};
 
 use super::PlainTable;
-use crate::{Block, Formula, Grouping, Stage, SubqueryKind};
+use crate::{Block, Formula, Grouping, Stage};
 
 /// A block with its groups.
 struct GroupedBlock<'a> {
@@ -105,13 +105,10 @@ impl GroupedBlock<'_> {
             Formula::Subquery(index)
                 if value.position == position && value.stage != Some(Stage::Start) =>
             {
-                let operand = match block.subqueries[index].kind {
-                    SubqueryKind::In(operand) => Some(block.root(operand)),
-                    _ => None,
-                };
+                let operands = block.subqueries[index].operands.iter();
                 block
                     .captured_by(index)
-                    .chain(operand)
+                    .chain(operands.map(|id| block.root(*id)))
                     .all(|input| self.is_constant(input))
             }
             _ => false,
