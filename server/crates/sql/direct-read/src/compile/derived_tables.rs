@@ -82,7 +82,8 @@ impl<'t> Compiler<'_, 't> {
         let mut inner = self.inner_block(inner, compile)?;
         (self.ctes, self.view) = outer;
         inner.rename_outputs(&view.columns);
-        Some(inner)
+        // `*` may have lost a column.
+        (view.columns.len() <= inner.outputs.len()).then_some(inner)
     }
 
     /// Adds a block as the last source of the current one.
@@ -269,6 +270,7 @@ fn derived_names<'t>(
         table: None,
         qualifier,
         columns,
+        dropped: Vec::new(),
         offset: 0,
         is_optional: kind != JoinKind::Inner,
         is_scalar: false,

@@ -388,6 +388,7 @@ impl<'t> Compiler<'_, 't> {
         }
         let def = scored.as_ref().unwrap_or(table.def);
         let column = |index, name: &String| source_column(def, index, name);
+        let mut dropped = Vec::new();
         let columns = match self.view.and_then(|view| view.binding(&def.id)) {
             None => Vec::from_iter(
                 (0..)
@@ -395,20 +396,23 @@ impl<'t> Compiler<'_, 't> {
                     .map(|(at, own)| column(at, &own.name)),
             ),
             Some(binding) => {
-                let bound = |name: &String| {
-                    let current = binding.resolve(name, table.history)?;
-                    Some(column(def.column_index(&current.name)?, name))
-                };
-                let columns = binding.columns.iter().map(bound).collect();
-                self.blame("a view of a table that has lost a column", None, |_| {
-                    columns
-                })?
+                let mut columns = Vec::with_capacity(binding.columns.len());
+                for name in &binding.columns {
+                    match binding.resolve(name, table.history) {
+                        Some(current) => {
+                            columns.push(column(def.column_index(&current.name)?, name))
+                        }
+                        None => dropped.push(name.clone()),
+                    }
+                }
+                columns
             }
         };
         self.current.names.add(SourceNames {
             table: Some(table),
             qualifier: alias.map_or_else(|| full_name(&def.id), |alias| vec![alias]),
             columns,
+            dropped,
             offset: 0,
             is_optional: kind == JoinKind::Left,
             is_scalar: false,

@@ -46,6 +46,8 @@ pub(super) struct SourceNames<'t> {
     pub qualifier: Vec<String>,
     /// The columns that have names. A view does not see the columns that were added to a table later.
     pub columns: Vec<SourceColumn>,
+    /// The columns that were dropped after a view was bound. The planner reports a reference to one.
+    pub dropped: Vec<String>,
     /// The position of its first column in the working row.
     pub offset: usize,
     /// Whether an outer join can pad it with NULLs.
@@ -217,6 +219,9 @@ impl<'t> BlockNames<'t> {
             let source = &self.sources[index];
             if !source.qualifier.ends_with(qualifier) {
                 continue;
+            }
+            if source.dropped.contains(name) {
+                return Lookup::Uncertain;
             }
             if name == SEQ && source.table.is_some() {
                 // Only the first table of the join has a sequence number in the working row.
