@@ -73,12 +73,32 @@ pub(super) fn mark_array_expressions(query: &mut ast::Query) {
     });
     if let ast::SetExpr::Select(select) = &mut *query.body {
         for item in &mut select.projection {
-            if let ast::SelectItem::ExprWithAlias { expr, .. } = item
-                && matches!(expr, E::Function(call) if unqualified_name(&call.name).as_deref() == Some("array_agg"))
-            {
-                mark(expr, String::new());
+            if let ast::SelectItem::ExprWithAlias { expr, .. } = item {
+                mark_array_agg(expr);
             }
         }
+    }
+}
+
+/// Marks a result column that is a call of `array_agg`, also as the only column of a subquery.
+fn mark_array_agg(column: &mut ast::Expr) {
+    use ast::SelectItem::{ExprWithAlias, UnnamedExpr};
+    match column {
+        ast::Expr::Function(call)
+            if unqualified_name(&call.name).as_deref() == Some("array_agg") =>
+        {
+            mark(column, String::new());
+        }
+        ast::Expr::Nested(inner) => mark_array_agg(inner),
+        ast::Expr::Subquery(query) => {
+            if let ast::SetExpr::Select(select) = &mut *query.body
+                && let [UnnamedExpr(only) | ExprWithAlias { expr: only, .. }] =
+                    &mut select.projection[..]
+            {
+                mark_array_agg(only);
+            }
+        }
+        _ => {}
     }
 }
 

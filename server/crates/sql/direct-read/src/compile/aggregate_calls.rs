@@ -230,19 +230,25 @@ pub(super) fn is_json_aggregate_or_default(expr: &ast::Expr) -> bool {
             name == "coalesce"
                 && arguments
                     .first()
-                    .is_some_and(|first| is_json_aggregate(first))
+                    .and_then(|first| selected_aggregate(first))
+                    .is_some_and(Aggregate::returns_json)
         }),
         _ => false,
     }
 }
 
-fn is_json_aggregate(expr: &ast::Expr) -> bool {
+/// Returns the aggregate that an expression calls, also as the only column of a subquery.
+pub(super) fn selected_aggregate(expr: &ast::Expr) -> Option<Aggregate> {
     match expr {
-        ast::Expr::Nested(inner) => is_json_aggregate(inner),
+        ast::Expr::Nested(inner) => selected_aggregate(inner),
         ast::Expr::Subquery(query) if let SetExpr::Select(select) = &*query.body => {
-            matches!(&select.projection[..], [SelectItem::UnnamedExpr(only) | SelectItem::ExprWithAlias { expr: only, .. }]
-                if is_json_aggregate(only))
+            match &select.projection[..] {
+                [SelectItem::UnnamedExpr(only) | SelectItem::ExprWithAlias { expr: only, .. }] => {
+                    selected_aggregate(only)
+                }
+                _ => None,
+            }
         }
-        _ => AggregateSyntax::of(expr).is_some_and(|call| call.function.returns_json()),
+        _ => AggregateSyntax::of(expr).map(|call| call.function),
     }
 }

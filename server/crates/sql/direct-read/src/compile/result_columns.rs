@@ -12,6 +12,7 @@ use kalam_sql::query_shape::is_plain_wildcard;
 use kalam_sql::{COLUMNS_MAX, fold};
 use sqlparser::ast::{self, SelectItem, SelectItemQualifiedWildcardKind};
 
+use super::aggregate_calls::selected_aggregate;
 use super::names::reference;
 use super::{Compiler, Operand, PendingBlock};
 use crate::aggregate::AggregateSyntax;
@@ -55,7 +56,7 @@ impl Compiler<'_, '_> {
             if let SqlType::InferredArray(element @ (DataType::Uuid | DataType::Json), _) =
                 value.sql_type
                 && naming == Naming::Certain
-                && AggregateSyntax::of(expr).is_some()
+                && selected_aggregate(expr).is_some()
                 && self.current.has_written_names
                 && (self.enclosing.is_empty() || self.current.names.is_isolated)
             {
