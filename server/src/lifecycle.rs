@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use kalam_backup::ScheduleWorkers;
 use kalam_connectors::Supervisor;
-use kalam_engine::{DiskMonitor, Engine, SocketMonitor, supervise};
+use kalam_engine::{Catalog, DiskMonitor, Engine, SocketMonitor, supervise};
 use kalam_executor::{Executor, ExportOptions, Limits, RingBuffer, ServerFacts, SettingRow};
 use kalam_model::Timestamp;
 use kalam_planner::DataFusionPlanner;
@@ -233,6 +233,12 @@ impl Node {
     #[must_use]
     pub fn workers(&self) -> &Workers {
         self.engine.store().workers()
+    }
+
+    /// Returns the current definitions of all tables and views.
+    #[must_use]
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.engine.catalog()
     }
 
     /// Returns the root password if this start generated it. Later calls return `None`.

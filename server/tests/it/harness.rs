@@ -12,7 +12,7 @@ mod sql_socket;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use axum::Router;
 use kalam_server::Node;
@@ -130,6 +130,10 @@ impl TestNode {
 
     pub fn workers(&self) -> &kalam_store::worker::Workers {
         self.node.workers()
+    }
+
+    pub fn catalog(&self) -> Arc<kalam_engine::Catalog> {
+        self.node.catalog()
     }
 
     pub fn client(&self) -> &reqwest::Client {

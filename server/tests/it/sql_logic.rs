@@ -9,6 +9,7 @@
 //!   purpose: it is then sent over HTTP, so that the later records find its effects.
 //! - Every file runs in each [`Mode`], and must produce the same results. The short form runs all files in
 //!   [`Mode::Hot`], and each file in one of the other tests.
+//! - A run of all files in [`Mode::Hot`] also checks the list of [`UncompiledQueries`].
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -27,6 +28,7 @@ use crate::harness::{
     PgClient, Protocol, RESULT_CACHE, TestNode, assert_no_violations, eventually,
 };
 use crate::package_dir;
+use crate::uncompiled_queries::UncompiledQueries;
 
 pub(crate) type SqlRecord = Record<DefaultColumnType>;
 
@@ -210,6 +212,7 @@ async fn check(mode: Mode, share: usize) {
 async fn check_on(node: TestNode, mode: Mode, share: Option<usize>) {
     let node = Arc::new(node);
     let mut failures = Vec::new();
+    let mut uncompiled = (mode == Mode::Hot && share.is_none()).then(UncompiledQueries::default);
     for (path, records) in files() {
         let namespace = namespace_of(&path);
         // The share depends only on the name, so that a new file moves no other file.
@@ -219,7 +222,7 @@ async fn check_on(node: TestNode, mode: Mode, share: Option<usize>) {
         }
         node.sql_ok(ROOT, &format!("CREATE NAMESPACE {namespace}"))
             .await;
-        failures.extend(run_file(&node, &namespace, records, mode).await);
+        failures.extend(run_file(&node, &path, records, mode, &mut uncompiled).await);
     }
     assert!(
         failures.is_empty(),
@@ -228,6 +231,9 @@ async fn check_on(node: TestNode, mode: Mode, share: Option<usize>) {
         failures.join("\n\n")
     );
     assert_no_violations(&node.sql(ROOT, "CHECK DATABASE").await);
+    if let Some(uncompiled) = uncompiled {
+        uncompiled.assert_as_recorded();
+    }
     if let Ok(node) = Arc::try_unwrap(node) {
         node.stop().await;
     }
@@ -245,10 +251,12 @@ pub(crate) fn namespace_of(path: &Path) -> String {
 /// Runs all records, continuing after a failure, and returns the failures.
 async fn run_file(
     node: &Arc<TestNode>,
-    namespace: &str,
+    path: &Path,
     records: Vec<SqlRecord>,
     mode: Mode,
+    uncompiled: &mut Option<UncompiledQueries>,
 ) -> Vec<String> {
+    let namespace = namespace_of(path);
     // The runner opens a connection when its name first occurs, but does not pass the name to this callback.
     let user = Arc::new(Mutex::new(ROOT.to_owned()));
     let needs_http = Arc::new(AtomicBool::new(false));
@@ -256,7 +264,7 @@ async fn run_file(
         let session = Session {
             node: Arc::clone(node),
             user: user.lock().unwrap().clone(),
-            namespace: namespace.to_owned(),
+            namespace: namespace.clone(),
             mode,
             needs_http: Arc::clone(&needs_http),
         };
@@ -295,6 +303,9 @@ async fn run_file(
                 Connection::Default => ROOT.to_owned(),
                 Connection::Named(name) => name.clone(),
             };
+        }
+        if let Some(uncompiled) = uncompiled.as_mut() {
+            uncompiled.note(node, path, &record).await;
         }
         if let Err(error) = runner.run_async(record).await {
             failures.push(error.to_string());

@@ -1,6 +1,6 @@
 //! Parsed statements and their compiled forms, which are cached across requests.
 
-pub(crate) mod direct_plan;
+pub mod direct_plan;
 pub mod dml_plan;
 pub mod on_conflict;
 pub mod primary_key_filter;
