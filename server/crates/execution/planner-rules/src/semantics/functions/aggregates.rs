@@ -13,12 +13,13 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use arrow::array::ArrayRef;
+use arrow::compute::SortOptions;
 use arrow::datatypes::{DataType as ArrowType, FieldRef, Schema};
 use datafusion::common::{Result, ScalarValue, not_impl_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, GroupsAccumulator};
-use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr};
 
 use crate::common::udf::forward_to_inner;
 use distinct_rows::DistinctRows;
@@ -65,6 +66,14 @@ pub(crate) fn correct_in_groups(
     }
 }
 
+/// Wraps the aggregate of a call with DISTINCT and without ORDER BY if it collects its values. PostgreSQL returns them sorted,
+/// and DataFusion in the order of a hash table.
+pub(crate) fn sort_distinct_values(function: &mut Arc<AggregateUDF>) {
+    if collects_values(function.name()) {
+        *function = wrapped(Arc::clone(function));
+    }
+}
+
 /// Replaces an aggregate whose argument is an interval, if we have our own version of it.
 pub(crate) fn correct_for_intervals(function: &mut Arc<AggregateUDF>) {
     if let Some(own) = IntervalAggregate::named(function.name()) {
@@ -81,6 +90,10 @@ fn wrapped(inner: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
 
 fn lacks_distinct(name: &str) -> bool {
     takes_pairs(name) || name.starts_with("stddev") || is_population_spread(name)
+}
+
+fn collects_values(name: &str) -> bool {
+    matches!(name, "array_agg" | "string_agg")
 }
 
 fn is_population_spread(name: &str) -> bool {
@@ -135,6 +148,14 @@ impl AggregateUDFImpl for CorrectedAggregate {
             }
             "percentile_cont" if !args.expr_fields[0].data_type().is_null() => {
                 Ok(Box::new(Percentile::new(&args)?))
+            }
+            name if collects_values(name) => {
+                let ascending = SortOptions::new(false, false);
+                let order = [PhysicalSortExpr::new(Arc::clone(&args.exprs[0]), ascending)];
+                self.inner.accumulator(AccumulatorArgs {
+                    order_bys: &order,
+                    ..args
+                })
             }
             "regr_r2" => Ok(Box::new(SpecialCase(
                 self.inner.accumulator(args)?,

@@ -28,7 +28,7 @@ use crate::common::plan_inspection::is_comparison;
 use crate::limits::cancellation;
 use crate::semantics::cast_types::{INSTANT, UNCONSTRAINED_DECIMAL};
 use crate::semantics::declared_arrays::element_of;
-use crate::semantics::functions::aggregates::correct_in_groups;
+use crate::semantics::functions::aggregates::{correct_in_groups, sort_distinct_values};
 use crate::semantics::functions::array_call::ArrayCall;
 use crate::semantics::functions::decimal_arithmetic::{DecimalOperator, decimal_type, digits_of};
 use crate::semantics::functions::scalar_function::Kernel as _;
@@ -171,6 +171,9 @@ impl<'a> ExprScope<'a> {
                 );
                 if let [argument] = &parts[..] {
                     correct_in_groups(&mut call.func, &argument.data_type, call.params.distinct);
+                }
+                if call.params.distinct && call.params.order_by.is_empty() {
+                    sort_distinct_values(&mut call.func);
                 }
             }
             Expr::WindowFunction(call) => {
