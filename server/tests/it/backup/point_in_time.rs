@@ -94,6 +94,12 @@ async fn one_user_and_the_database_return_to_a_time() {
     server.sql_ok(&restore_at(&time)).await;
     let expected = json!([["cold"], ["hot"], ["root"]]);
     assert_eq!(rows(&session, all).await, expected);
+
+    // An immediate undo waits for the commits that are not shipped yet.
+    let undo = restore_at(&now(&session).await);
+    let mistake = "EXECUTE AS USER 'ada' (DELETE FROM notes)";
+    server.sql_ok(&format!("{mistake}; {undo}")).await;
+    assert_eq!(rows(&session, all).await, expected);
 }
 
 #[tokio::test]

@@ -257,7 +257,12 @@ impl Backups {
     fn find(&self, source: &BackupSource) -> Result<(Repository, RestorePoint), Error> {
         let repository = self.source(&source.location)?;
         let target = (source.time).map_or(RestoreTarget::Backup, RestoreTarget::Time);
-        let point = repository.restore_point(source.id.as_deref(), target)?;
+        let find = || repository.restore_point(source.id.as_deref(), target);
+        let point = match find() {
+            // The log ends at its last commit. The next one, such as the mistake that is being undone, may be waiting.
+            Err(Error::TimeNotCovered { .. }) if self.shipping.wait_for_shipment() => find()?,
+            other => other?,
+        };
         Ok((repository, point))
     }
 
