@@ -388,6 +388,8 @@ export class KalamClient<D = any> extends Queries<D> {
    * permissions change. If no policy allows that, `onError` receives `PERMISSION_DENIED`. The client then deletes the old
    * row, if policies let the user read and delete it. A table with policies needs one `FOR DELETE`. Otherwise the old
    * row remains, and `onError` receives `PERMISSION_DENIED`.
+   *
+   * Use a TTL of several minutes, because a hidden browser tab may run its timers only once per minute.
    */
   presence(table: string, row: object, options: EndOptions = {}): Presence {
     return new Presence(

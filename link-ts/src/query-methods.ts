@@ -167,6 +167,7 @@ export class Queries<D = any> {
    * A failed statement aborts the transaction even if you catch the error, unless it runs in a savepoint. Run nothing
    * else on `tx` until that savepoint has finished. The options `requestId` and `maxStalenessMs` do not apply to a
    * statement on `tx`. Aborting a statement only stops the wait, so pass the signal to `transaction` to roll back.
+   * File methods run outside the transaction, even on `tx`. Upload first, because `body` may run again.
    *
    * @example
    * ```ts
@@ -397,6 +398,7 @@ export class Queries<D = any> {
    * Uploads a `File` or `Blob`, and returns the value to write to a FILE column of `table`. Only the uploader can write
    * the value, and only to one row. An oversized file fails with `FILE_TOO_LARGE`. Before it sends more than 1 MB, the
    * client checks the size limit and the permissions. To stream a file from disk in Node, use `fs.openAsBlob`.
+   * When you impersonate a user, use the same `client.as(user)` for the upload and the write.
    *
    * @example
    * ```ts
