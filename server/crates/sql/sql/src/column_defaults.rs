@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::expr::Node;
 use crate::expr::{ColumnScope, Expr, compile_definition};
 use crate::functions::Compatibility;
-use crate::parse::call::{is_plain, routine_name};
+use crate::parse::call::{is_plain, stored_routine_name};
 use crate::scalar_functions::{Function, simple_call};
 use crate::statement::TableRef;
 use crate::walk;
@@ -102,7 +102,7 @@ fn calls_in(default: &ast::Expr) -> Vec<TableRef> {
         if let ast::Expr::Function(call) = expr
             && is_plain(call)
         {
-            names.extend(routine_name(&call.name));
+            names.extend(stored_routine_name(&call.name));
         }
         ControlFlow::<()>::Continue(())
     });

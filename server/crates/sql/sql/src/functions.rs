@@ -32,3 +32,10 @@ pub fn is_built_in(name: &str) -> bool {
     });
     NAMES.contains(name) || name.starts_with("pg_") || find(name).is_some()
 }
+
+/// Returns whether a routine can also have the name of this built-in function. Existing programs may use any name that a
+/// release has not reserved, so each new function belongs here.
+#[must_use]
+pub fn is_unreserved(name: &str) -> bool {
+    matches!(name, "digest" | "gen_random_bytes" | "round_timestamp")
+}

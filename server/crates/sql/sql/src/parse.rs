@@ -223,7 +223,7 @@ pub(crate) fn parse_expr_with(text: &str, rules: ExpressionRules) -> Result<Expr
     let mut input = TokenReader::new(&dialect, Tokens::read(&dialect, text)?.list);
     let mut expr = input.expr()?;
     input.expect_end()?;
-    crate::query_allowlist::check_expr(&mut expr)?;
+    crate::query_allowlist::check_expr_with_routines(&mut expr)?;
     Ok(expr)
 }
 

@@ -29,7 +29,7 @@ use crate::token_reader::fold;
 use crate::tokenize::standard_syntax::volatile_function;
 use crate::walk;
 pub(crate) use expr::check_column;
-use rewrite::rewrite;
+use rewrite::{Namespaces, rewrite, rewrite_with};
 
 /// The maximum number of tables, views and table functions that one statement reads.
 ///
@@ -49,6 +49,12 @@ pub(crate) fn check_query(query: &mut Query) -> Result<(), Error> {
 /// Checks an expression outside of a query.
 pub(crate) fn check_expr(expr: &mut Expr) -> Result<(), Error> {
     rewrite(expr)?;
+    finish(walk::visit(expr, &mut AllowlistCheck::default()))
+}
+
+/// Like [`check_expr`], for an expression that can call routines. A call keeps its namespace if a routine can have its name.
+pub(crate) fn check_expr_with_routines(expr: &mut Expr) -> Result<(), Error> {
+    rewrite_with(expr, Namespaces::Kept)?;
     finish(walk::visit(expr, &mut AllowlistCheck::default()))
 }
 
@@ -82,7 +88,7 @@ pub(crate) fn check_returning(items: &mut [SelectItem]) -> Result<(), Error> {
 
 /// Checks that an expression has no columns, parameters or subqueries, so that it can be a column default.
 pub(crate) fn check_constant(expr: &mut Expr) -> Result<(), Error> {
-    check_expr(expr)?;
+    check_expr_with_routines(expr)?;
     finish(walk::visit(expr, &mut ConstantCheck))
 }
 

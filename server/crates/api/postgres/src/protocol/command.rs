@@ -164,15 +164,18 @@ impl Command {
     }
 }
 
-/// Returns whether a query calls a stored function. It is parsed only if it has an unknown name before a parenthesis.
+/// Returns whether a query may call a stored function. It is parsed only if it has an unknown name before a parenthesis.
 fn calls_routine(sql: &str, code: &[&str]) -> bool {
-    let is_unknown = |name: &str| {
-        name.starts_with(|c: char| c.is_alphabetic() || c == '_' || c == '"')
-            && !kalam_sql::functions::is_built_in(&name.to_ascii_lowercase())
-    };
-    code.windows(2)
-        .any(|pair| pair[1] == "(" && is_unknown(pair[0]))
-        && parse_action(sql) == Ok(Action::Execute(Effect::Call))
+    let mut has_unknown = false;
+    for pair in code.windows(2).filter(|pair| pair[1] == "(") {
+        let name = pair[0].to_ascii_lowercase();
+        if kalam_sql::functions::is_unreserved(name.trim_matches('"')) {
+            return true;
+        }
+        has_unknown |= name.starts_with(|c: char| c.is_alphabetic() || c == '_' || c == '"')
+            && !kalam_sql::functions::is_built_in(&name);
+    }
+    has_unknown && parse_action(sql) == Ok(Action::Execute(Effect::Call))
 }
 
 fn parse_action(sql: &str) -> Result<Action, Error> {

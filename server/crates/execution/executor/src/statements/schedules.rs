@@ -14,6 +14,7 @@ use kalam_query_runtime::output::arrow_conversion::batch_of;
 use kalam_routines::access::Access;
 use kalam_routines::program::Uses;
 use kalam_sql::ast;
+use kalam_sql::parse::parse_in_namespace;
 use kalam_sql::statement::Write;
 use kalam_sql::text_search_call::searched_tables;
 use serde_json::Value as Json;
@@ -199,8 +200,9 @@ fn reads_only_owner(table: &TableId) -> Error {
 }
 
 fn prepare(env: &StatementEnv<'_>, statement: &str) -> Result<Prepared, Error> {
-    let sql = with_typed_parameters(statement);
-    let parsed = kalam_sql::parse_with(&sql, &[], env.catalog().public_schema())?.pop();
+    let (sql, catalog) = (with_typed_parameters(statement), env.catalog());
+    let (public, overriding) = (catalog.public_schema(), catalog.overriding_routines());
+    let parsed = parse_in_namespace(&sql, &[], public, env.namespace.as_str(), overriding)?.pop();
     Ok(Prepared::new(parsed.ok_or(kalam_sql::Error::Empty)?))
 }
 

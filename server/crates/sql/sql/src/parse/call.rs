@@ -1,6 +1,5 @@
 //! Recognizes the statements that run routines: CALL, DO, and a query or a write that calls a stored function.
-//! `kalam-routines`
-//! compiles their text, because that needs the catalog.
+//! `kalam-routines` compiles their text, because that needs the catalog.
 
 use std::fmt::Display;
 use std::ops::ControlFlow;
@@ -92,6 +91,19 @@ pub fn routine_name(name: &ObjectName) -> Option<TableRef> {
     function_name(name).filter(|own| !functions::is_built_in(&own.name))
 }
 
+/// Like [`routine_name`], but also returns an [unreserved](functions::is_unreserved) name, for which only the catalog decides.
+#[must_use]
+pub fn possible_routine_name(name: &ObjectName) -> Option<TableRef> {
+    function_name(name)
+        .filter(|own| !functions::is_built_in(&own.name) || functions::is_unreserved(&own.name))
+}
+
+/// Like [`routine_name`], for a stored default or policy. It names each routine with its namespace, and no built-in function.
+pub(crate) fn stored_routine_name(name: &ObjectName) -> Option<TableRef> {
+    possible_routine_name(name)
+        .filter(|own| own.namespace.is_some() || !functions::is_built_in(&own.name))
+}
+
 fn function_name(name: &ObjectName) -> Option<TableRef> {
     let mut parts = folded_parts(name).ok()?;
     let (name, namespace) = (parts.pop()?, parts.pop());
@@ -136,7 +148,10 @@ pub(super) fn call(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     input.expect("CALL")?;
     let error = input.expected("a stored function or procedure, with its arguments in parentheses");
     match &input.expr()? {
-        call @ Expr::Function(function) if is_routine(&function.name, &input.overriding) => {
+        call @ Expr::Function(function)
+            if possible_routine_name(&function.name).is_some()
+                || is_routine(&function.name, &input.overriding) =>
+        {
             Ok(Statement::Call(Call {
                 form: CallForm::Call,
                 text: format!("CALL {}", canonical(call)),
@@ -186,11 +201,20 @@ pub(super) fn of_query(query: &Query, overriding: &[TableRef]) -> Option<Stateme
         .then(|| Statement::Call(Call::select(query)))
 }
 
-/// Returns a write as a [`Call`] if it calls a routine. A built-in function takes precedence over a routine with its name.
+/// Returns a write as a [`Call`] if it calls a routine. A built-in function with a reserved name takes precedence.
 pub(super) fn of_write<T: ast::Visit + ast::VisitMut + Display>(
     write: &mut T,
+    overriding: &[TableRef],
 ) -> Option<Statement> {
-    walk::visit(&*write, &mut CallFinder { overriding: &[] }).break_value()?;
+    let mut overriding = overriding.to_vec();
+    overriding.retain(|own| functions::is_unreserved(&own.name));
+    walk::visit(
+        &*write,
+        &mut CallFinder {
+            overriding: &overriding,
+        },
+    )
+    .break_value()?;
     let _ = walk::visit_mut(write, &mut RoundTripFixer);
     Some(Statement::Call(Call {
         form: CallForm::Write,

@@ -44,7 +44,7 @@ pub(crate) fn write<'a>(
     read_returning_after_limit(input, &mut write)?;
     input.alias.tree(&mut write);
     if input.summary.has_parenthesis
-        && let Some(call) = super::call::of_write(&mut write)
+        && let Some(call) = super::call::of_write(&mut write, &input.overriding)
     {
         return Ok(call);
     }
@@ -66,7 +66,7 @@ pub(crate) fn with(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         input.locking_clause = super::transaction::take_locking_clauses(&mut query)?;
         return convert_query(query);
     }
-    if let Some(call) = super::call::of_write(&mut *query) {
+    if let Some(call) = super::call::of_write(&mut *query, &input.overriding) {
         return Ok(call);
     }
     if has_cte_writes(&query)

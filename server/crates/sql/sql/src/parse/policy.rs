@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use super::routine::is_user_role;
 use crate::error::Error;
-use crate::query_allowlist::check_expr;
+use crate::query_allowlist::check_expr_with_routines;
 use crate::statement::{IfExists, TableRef};
 use crate::token_reader::{TokenReader, fold};
 use crate::walk;
@@ -290,7 +290,7 @@ fn clause(input: &mut TokenReader<'_>, words: &str) -> Result<Option<ast::Expr>,
     input.expect_token(&Token::LParen)?;
     let mut condition = input.expr()?;
     input.expect_token(&Token::RParen)?;
-    check_expr(&mut condition)?;
+    check_expr_with_routines(&mut condition)?;
     Ok(Some(condition))
 }
 

@@ -229,7 +229,7 @@ fn check_function(function: &Function) -> Result<(), Error> {
     // A policy inlines such a call. Everywhere else, the planner does not find the function.
     if call::is_plain(function)
         && name.to_string().len() <= 2 * IDENTIFIER_BYTES_MAX
-        && call::routine_name(name).is_some()
+        && call::stored_routine_name(name).is_some()
     {
         return Ok(());
     }

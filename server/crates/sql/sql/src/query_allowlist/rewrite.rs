@@ -13,17 +13,30 @@ use sqlparser::ast::{
 use super::{deparsed, finish, flow, single_part};
 use super::{subqueries, text_search};
 use crate::error::Error;
+use crate::parse::call::stored_routine_name;
 use crate::parser_dialect::call;
 use crate::scalar_functions::plain_argument;
 use crate::token_reader::fold;
 use crate::type_names::{cast_type, element_type};
 use crate::walk;
 
+/// The treatment of the namespace in a call such as `app.digest(…)`, which can denote a routine or a built-in function.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Namespaces {
+    Removed,
+    Kept,
+}
+
 /// Applies the rewrites. Applying them again changes nothing.
 pub(super) fn rewrite(tree: &mut impl VisitMut) -> Result<(), Error> {
+    rewrite_with(tree, Namespaces::Removed)
+}
+
+pub(super) fn rewrite_with(tree: &mut impl VisitMut, namespaces: Namespaces) -> Result<(), Error> {
     finish(walk::visit_mut(
         tree,
         &mut Rewriter {
+            namespaces,
             elements_left: PARAMETERS_MAX,
         },
     ))
@@ -33,6 +46,7 @@ pub(super) fn rewrite(tree: &mut impl VisitMut) -> Result<(), Error> {
 struct Rewriter {
     /// The number of elements that further array literals may have. The limit on a statement's size excludes strings.
     elements_left: usize,
+    namespaces: Namespaces,
 }
 
 impl VisitorMut for Rewriter {
@@ -49,7 +63,11 @@ impl VisitorMut for Rewriter {
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
-        deparsed::restore(expr);
+        let is_kept = self.namespaces == Namespaces::Kept
+            && matches!(expr, Expr::Function(own) if stored_routine_name(&own.name).is_some());
+        if !is_kept {
+            deparsed::restore(expr);
+        }
         text_search::rewrite(expr);
         normalize_subscripts(expr);
         cast_numeric_elements(expr);

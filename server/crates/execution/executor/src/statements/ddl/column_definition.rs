@@ -12,7 +12,7 @@ use kalam_query_runtime::names::table_lookup;
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::RowValues;
 use kalam_sql::ast;
-use kalam_sql::parse::call::routine_name;
+use kalam_sql::parse::call::possible_routine_name;
 use kalam_sql::statement::NewColumn;
 use kalam_sql::{CheckCondition, walk};
 use std::ops::ControlFlow;
@@ -89,11 +89,14 @@ pub(crate) fn set_default(
     let _ = walk::expressions_mut(&mut default, |expr| {
         // The stored name must not depend on the namespace of a later request.
         if let ast::Expr::Function(call) = expr
-            && let Some(id) = routine_name(&call.name)
-                .and_then(|name| table_lookup::table_id(&env.namespace, &name))
-            && env.catalog().routine(&id).is_some()
+            && let Some(name) = possible_routine_name(&call.name)
         {
-            call.name = kalam_routines::policy_expansion::object_name(&id);
+            let id = table_lookup::table_id(&env.namespace, &name);
+            if let Some(id) = id.filter(|id| env.catalog().routine(id).is_some()) {
+                call.name = kalam_routines::policy_expansion::object_name(&id);
+            } else if kalam_sql::functions::is_built_in(&name.name) {
+                call.name = ast::Ident::new(name.name).into();
+            }
         }
         ControlFlow::<()>::Continue(())
     });

@@ -28,7 +28,9 @@ enum Change<'a> {
 
 /// Checks a routine, and returns whether it is [extended](RoutineDef::is_extended).
 pub(crate) fn check_definition(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<bool, Error> {
-    if kalam_sql::functions::is_built_in(&def.id.name) {
+    if kalam_sql::functions::is_built_in(&def.id.name)
+        && !kalam_sql::functions::is_unreserved(&def.id.name)
+    {
         return Err(Error::definition(
             &def.id,
             "the name belongs to a built-in function or a keyword",
