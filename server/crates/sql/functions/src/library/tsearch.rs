@@ -1,12 +1,13 @@
 //! PostgreSQL's text search functions. A `tsvector` and a `tsquery` are TEXT values in PostgreSQL's output format.
 
+mod older_lexemes;
 mod passage;
 mod query;
 mod rank;
 mod vector;
 
 use self::passage::Passage;
-use self::query::Query;
+use self::query::{Query, Term};
 use self::vector::Vector;
 use super::call::Call;
 use super::json::for_each_string;
@@ -124,8 +125,18 @@ pub fn analyzer(configuration: Option<&str>) -> Option<Analyzer> {
 /// Returns a superset of the strings that match a `tsquery`, unless that would be all strings.
 #[must_use]
 pub fn matching_documents(query: &str, analyzer: Analyzer) -> Option<AllowedValues> {
+    // The number of lists that get the prefixes. Omitting a list only admits more strings.
+    const LISTS_MAX: usize = 8;
+    let query = Query::parse(query).ok()?;
+    let (mut lists, prefixes) = (query.required_terms(), older_lexemes::host_prefixes(&query));
+    if !prefixes.is_empty() {
+        lists.truncate(LISTS_MAX);
+        for list in &mut lists {
+            list.extend(prefixes.iter().map(Term::in_index));
+        }
+    }
     Some(AllowedValues::Matches(
-        TextQuery::of_lexemes(analyzer, Query::parse(query).ok()?.required_terms())?.into(),
+        TextQuery::of_lexemes(analyzer, lists)?.into(),
     ))
 }
 
@@ -209,7 +220,11 @@ fn score<'a>(call: &Call<'a>, ranking: Ranking) -> Result<Datum<'a>, Error> {
 }
 
 fn operands(call: &Call<'_>) -> Result<(Vector, Query), Error> {
-    Ok((vector(call, 0)?, query(call, 1)?))
+    let (vector, query) = (vector(call, 0)?, query(call, 1)?);
+    match call.is_corrected() {
+        true => older_lexemes::adapt(vector, query, &|work| call.spend(work)),
+        false => Ok((vector, query)),
+    }
 }
 
 fn query(call: &Call<'_>, index: usize) -> Result<Query, Error> {

@@ -5,6 +5,7 @@ mod parse;
 use std::collections::BTreeSet;
 use std::fmt;
 
+use super::older_lexemes::older_phrases;
 use super::passage::{POSITION_COST, Passage};
 use super::vector::{Occurrence, WEIGHTS, quoted};
 use crate::error::Error;
@@ -42,6 +43,15 @@ struct Ends {
     /// Whether the part ends at all other positions instead.
     is_negated: bool,
     width: i32,
+}
+
+impl Term {
+    pub fn in_index(&self) -> kalam_search::Term {
+        kalam_search::Term {
+            text: self.lexeme.clone(),
+            is_prefix: self.is_prefix,
+        }
+    }
 }
 
 impl Operator {
@@ -87,10 +97,13 @@ impl Query {
     pub fn required_terms(&self) -> Vec<Vec<kalam_search::Term>> {
         match self {
             Self::Empty | Self::Not(_) => Vec::new(),
-            Self::Term(term) => vec![vec![kalam_search::Term {
-                text: term.lexeme.clone(),
-                is_prefix: term.is_prefix,
-            }]],
+            Self::Term(term) => {
+                let mut forms = vec![term.in_index()];
+                for phrase in older_phrases(term) {
+                    forms.extend(phrase.terms().pop().map(Term::in_index));
+                }
+                vec![forms]
+            }
             Self::Binary(operator, operands) => {
                 let [mut left, mut right] = operands.each_ref().map(Self::required_terms);
                 match operator {

@@ -107,7 +107,17 @@ impl Vector {
         self.0.values().map(Vec::len).sum()
     }
 
-    fn add(&mut self, lexeme: String, occurrence: Occurrence) {
+    /// Returns all occurrences in the order of their positions.
+    pub fn in_order(&self) -> Vec<(Occurrence, &str)> {
+        let mut all = Vec::new();
+        for (lexeme, occurrences) in &self.0 {
+            all.extend(occurrences.iter().map(|own| (*own, lexeme.as_str())));
+        }
+        all.sort_unstable();
+        all
+    }
+
+    pub fn add(&mut self, lexeme: String, occurrence: Occurrence) {
         let known = self.0.entry(lexeme).or_default();
         if known.len() < POSITIONS_MAX && known.last().is_none_or(|last| last.0 < occurrence.0) {
             known.push(occurrence);

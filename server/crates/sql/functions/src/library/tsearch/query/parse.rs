@@ -36,6 +36,11 @@ impl Query {
         Parser::new(Some(configuration), "").words(text, &Term::default(), Operator::Phrase)
     }
 
+    /// Returns the phrase of the words in a term, each with the term's flags.
+    pub fn of_term(configuration: Configuration, term: &Term) -> Result<Self, Error> {
+        Parser::new(Some(configuration), "").words(&term.lexeme, term, Operator::Phrase)
+    }
+
     /// Parses words, quoted phrases, `or` and `-`. No input is a syntax error.
     pub fn web_search(configuration: Configuration, text: &str) -> Result<Self, Error> {
         let mut parser = Parser::new(Some(configuration), text);
