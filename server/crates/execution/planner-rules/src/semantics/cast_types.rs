@@ -5,6 +5,7 @@ use datafusion::common::Result;
 use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::sql::sqlparser::ast::{self, TimezoneInfo};
 use kalam_arrow_results::list_field;
+use kalam_model::{ColumnType, DeclaredType};
 use kalam_segment::arrow_types;
 
 /// The field name that marks a cast to DECIMAL without a precision. Type resolution chooses its scale.
@@ -19,7 +20,7 @@ pub struct CastTypePlanner;
 
 impl TypePlanner for CastTypePlanner {
     fn plan_type_field(&self, written: &ast::DataType) -> Result<Option<FieldRef>> {
-        if let Some(Ok(element)) = kalam_sql::element_type(written).map(kalam_sql::column_type) {
+        if let Some(element) = kalam_sql::element_type(written).and_then(cast_element) {
             return Ok(Some(list_field(element).into()));
         }
         if let Ok(own) = kalam_sql::cast_type(written) {
@@ -39,4 +40,11 @@ impl TypePlanner for CastTypePlanner {
             _ => None,
         })
     }
+}
+
+/// Resolves the element type in a cast to an array. TIMESTAMP(p) keeps its precision, to which each element is rounded.
+fn cast_element(written: &ast::DataType) -> Option<ColumnType> {
+    let is_rounded = |own: &ColumnType| matches!(own.declared, Some(DeclaredType::Precision(_)));
+    (kalam_sql::column_type(written).ok())
+        .or_else(|| kalam_sql::defined_type(written).ok().filter(is_rounded))
 }
