@@ -47,7 +47,10 @@ pub(super) async fn expand(
     while let Some((parent, keys)) = deleted.pop() {
         for link in view.catalog.foreign_keys().referencing(parent) {
             let on_purge = cascade.overriding_action(link)?;
-            if !link.on_delete.changes_children() && on_purge.is_none() {
+            // An older foreign key must not block a purge.
+            let acts = link.on_delete.changes_children()
+                && (acts_first(link) || env.routines.deletes_purged_children);
+            if !acts && on_purge.is_none() {
                 continue;
             }
             let keys = cascade.parent_keys(link, &keys).await?;
@@ -88,6 +91,22 @@ pub(super) async fn expand(
         }
     }
     Ok(())
+}
+
+/// Returns whether no older foreign key handles the same references first. PostgreSQL runs them in the order of their
+/// creation, so the oldest one rejects the delete or leaves no children to the others. A deferred check comes last.
+fn acts_first(link: &ForeignKeyLink) -> bool {
+    let keys = || link.child.current().foreign_keys();
+    keys()
+        .find(|(constraint, _)| constraint.name == link.name)
+        .and_then(|(_, own)| {
+            keys().find(|(_, key)| {
+                (key.parent, &key.columns, &key.unique_columns)
+                    == (own.parent, &own.columns, &own.unique_columns)
+                    && (key.deferral.is_none() || key.on_delete.changes_children())
+            })
+        })
+        .is_none_or(|(first, _)| first.name == link.name)
 }
 
 /// The state of the cascades of one statement.
