@@ -166,9 +166,9 @@ UNION ALL
 UNION ALL
   SELECT 'access', 2, 'UPDATE privilege on ' || name, ARRAY[name], format('REVOKE UPDATE ON %s FROM user', name) || coalesce((
     SELECT format('; GRANT UPDATE (%s) ON %s TO user', string_agg(quote_ident(attname), ', ' ORDER BY attnum), name) FROM columns
-    WHERE attrelid = a.oid AND has_schema AND attgenerated = '' AND has_column_privilege(role, attrelid, attnum, 'UPDATE') HAVING count(*) > 0), ''), NULL, NULL
+    WHERE attrelid = a.oid AND has_schema AND NOT is_read_only AND has_column_privilege(role, attrelid, attnum, 'UPDATE') HAVING count(*) > 0), ''), NULL, NULL
   FROM access a
-  WHERE NOT (has_schema AND has_table_privilege(role, oid, 'UPDATE')) OR oid IN (SELECT attrelid FROM columns WHERE attgenerated <> '')
+  WHERE NOT (has_schema AND has_table_privilege(role, oid, 'UPDATE')) OR oid IN (SELECT attrelid FROM columns WHERE is_read_only)
 UNION ALL
   SELECT 'access', 3, 'privileges on ' || name, ARRAY[name], format('CREATE POLICY "Granted" ON %s USING (true)', name), NULL, NULL
   FROM access WHERE NOT has_policies

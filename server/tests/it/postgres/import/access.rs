@@ -203,3 +203,19 @@ async fn an_unknown_setting_or_kind_of_object_closes_everything() {
         check(&[case]).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn users_cannot_update_a_column_that_is_always_an_identity() {
+    let (source, node) = (Source::start(SUPABASE).await, TestNode::start().await);
+    source.run(
+        "CREATE TABLE invoices (id int PRIMARY KEY, number bigint GENERATED ALWAYS AS IDENTITY, note text);
+         INSERT INTO invoices VALUES (1); GRANT ALL ON invoices TO authenticated",
+    ).await;
+    source.import(&node, &[], 0).await;
+    let client = sign_in(&node, &user(1), "old1").await.unwrap();
+    let allowed = outcome(&client, "UPDATE invoices SET note = 'paid'").await;
+    assert_eq!(allowed.unwrap(), ["1"]);
+    let denied = outcome(&client, "UPDATE invoices SET number = 7").await;
+    assert_eq!(denied.unwrap_err(), "42501");
+}
