@@ -2,6 +2,7 @@
 //! by the `content*.sql` files next to them.
 
 mod char_and_auto_policies;
+mod corrections;
 mod extended_routines;
 mod failed_messages;
 mod imported_schemas;
