@@ -9,13 +9,16 @@ use std::path::PathBuf;
 use kalam_model::connector::ConnectorDef;
 use kalam_model::member::CLUSTER_LEVEL;
 use kalam_model::topic::TopicDef;
-use kalam_model::{AllUsersJob, ApiKey, Command, Feature, QueryList};
+use kalam_model::{
+    AllUsersJob, Analyzer, AnalyzerVersion, ApiKey, ColumnId, Command, Constraint, ConstraintRule,
+    ConstraintState, Feature, IndexMethod, MetaCommand, QueryList, TableKind,
+};
 use kalam_store::{hot_tier, index, key_encoding};
 use sha2::{Digest as _, Sha256};
 
 use super::split::Node;
 use crate::log_generator::LogGenerator;
-use crate::support::Fixture;
+use crate::support::{Fixture, alice, at, insert, ready_indexes, table_def, table_write, write};
 
 const COMMANDS: usize = 600;
 
@@ -61,6 +64,7 @@ fn record(level: u32) {
     let mut generator = LogGenerator::new(level.into(), Fixture::at_level(level));
     generator.add_primary_key();
     crate::appends::stream_answer(&mut generator, 60);
+    define_corrected_table(&mut generator);
     for command in generator.generate(COMMANDS) {
         let encoded = command.encode();
         log.extend((encoded.len() as u32).to_be_bytes());
@@ -69,6 +73,47 @@ fn record(level: u32) {
     fs::create_dir_all(path(level, "")).unwrap();
     fs::write(path(level, "checksums.txt"), checksums(level, &log)).unwrap();
     fs::write(path(level, "commands.bin"), log).unwrap();
+}
+
+/// Creates a table with corrected expressions, and writes the words for which its index needs analyzer version 3.
+fn define_corrected_table(generator: &mut LogGenerator) {
+    let mut table = table_def("corrected", TableKind::User);
+    table.columns[1].default = Some("encode('a', 'base64')".to_owned());
+    table.columns[1].is_corrected = true;
+    table.constraints.push(Constraint {
+        name: "matches".to_owned(),
+        rule: ConstraintRule::Check {
+            sql: "regexp_substr(body, 'a|ab') <> 'ab'".to_owned(),
+            columns: vec![ColumnId(2)],
+            is_corrected: true,
+        },
+        state: ConstraintState::Valid,
+    });
+    let Command::PutIndexes { mut indexes, .. } = ready_indexes(table.number, &[&[2]]) else {
+        unreachable!()
+    };
+    indexes[0].name = "lexemes".to_owned();
+    indexes[0].method = IndexMethod::FullText(Analyzer::EnglishLexemes);
+    indexes[0].analyzer_version = AnalyzerVersion::V3;
+    let id = table.id.clone();
+    generator.apply(Command::Meta(MetaCommand::CreateTableWithIndexes {
+        table,
+        indexes,
+    }));
+    let number = generator
+        .fixture
+        .applier
+        .catalog()
+        .table(&id)
+        .unwrap()
+        .def
+        .number;
+    let row = table_write(
+        number,
+        &alice(),
+        vec![insert(1, "हिन्दी orders.total_price")],
+    );
+    generator.apply(Command::Write(write(at(0), vec![row])));
 }
 
 #[test]
