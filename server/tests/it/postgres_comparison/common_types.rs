@@ -22,6 +22,7 @@ struct Product {
     choices: Vec<String>,
     values: Vec<(String, String)>,
     skipped: Vec<String>,
+    rejected: Vec<String>,
 }
 
 /// A query, with its parameter if it has one.
@@ -78,13 +79,17 @@ async fn choices_have_the_types_of_postgres() {
 
     let mut servers = Servers::start(1_000, &product.setup).await;
     let mut client = servers.connect().await;
-    let mut found = Vec::new();
+    let (rejected, mut found) = (Regex::new(&product.rejected.join("|")).unwrap(), Vec::new());
     for statement in &statements {
         let sql = &statement.sql;
         let expected = statement.run(&mut client.postgres).await.expect(sql).rows;
         for (server, kalamdb) in SERVER_NAMES.into_iter().zip(&mut client.kalamdb) {
             let actual = statement.run(kalamdb).await.map(|result| result.rows);
-            if actual.as_ref() != Ok(&expected) {
+            let is_expected = match &actual {
+                Ok(rows) => *rows == expected && !rejected.is_match(sql),
+                Err(_) => rejected.is_match(sql),
+            };
+            if !is_expected {
                 found.push(format!(
                     "{sql}\n  {expected:?}, but {actual:?} ({server})\n"
                 ));
