@@ -68,6 +68,11 @@ fn restore(
         let time = iso_8601(restored.time);
         print(&format!("applied the commits up to {time}"));
     }
+    if let Some(end) = backup.later_log_end().map(iso_8601) {
+        print(&format!(
+            "later commits were not applied: to include them, restore again with --time {end}"
+        ));
+    }
     for storage in restored.dropped_storages {
         print(&format!(
             "the storage `{storage}` was not restored: its tables and segments now use the storage `local`"

@@ -275,3 +275,24 @@ async fn i11_the_first_version_of_the_commit_log_stays_readable() {
     let latest = restored(&[source], &Vec::new()).await;
     assert_eq!(rows(&latest.session(), all).await, json!([["HOT"]]));
 }
+
+#[tokio::test]
+async fn the_restore_of_a_backup_names_the_commits_that_it_leaves_out() {
+    let (dir, target) = (tempdir().unwrap(), tempdir().unwrap());
+    let server = start(dir.path(), &[]).await;
+    let (session, source) = (server.session(), dir.path().to_str().unwrap());
+    shipped(&session, NOTES).await;
+    let id = rows(&session, "SHOW BACKUPS").await[0][0].take();
+
+    let arguments = [source, "--backup", id.as_str().unwrap()];
+    let output = restore(&arguments, &target.path().join("data"), &Vec::new()).await;
+    assert!(output.unwrap().contains("restore again with --time 2"));
+    let staged = server
+        .sql_ok(&format!("RESTORE DATABASE FROM '{source}'"))
+        .await;
+    let message = staged["results"][0]["message"].as_str().unwrap();
+    assert!(
+        message.contains("repeat the statement with AT '2"),
+        "{message}"
+    );
+}

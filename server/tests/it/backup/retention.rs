@@ -131,7 +131,9 @@ async fn the_schedule_keeps_its_newest_backups_and_all_others() {
     assert_no_unused_files(dir.path());
     verify(dir.path()).await.unwrap();
     let ambiguous = restore(&[source], &dir.path().join("data"), &Vec::new()).await;
-    assert!(ambiguous.unwrap_err().contains("several databases"));
+    let message = ambiguous.unwrap_err();
+    assert!(message.contains("several databases"), "{message}");
+    assert!(message.contains(&of_other), "{message}");
     for (id, count) in [(of_other, 3), (manual, 2)] {
         let copy = restored(&[source, "--backup", &id], &Vec::new()).await;
         assert_eq!(rows(&copy.session(), COUNT).await, json!([[count]]));

@@ -30,9 +30,9 @@ pub enum Error {
     #[error("backup not found: `{id}` in {repository}")]
     BackupNotFound { id: String, repository: String },
     #[error(
-        "{repository} contains backups of several databases: choose one by its id, with --backup ID or BACKUP 'id'"
+        "{repository} contains backups of several databases: choose one by its id, with --backup ID or BACKUP 'id'; their newest backups are {newest}"
     )]
-    SeveralDatabases { repository: String },
+    SeveralDatabases { repository: String, newest: String },
     #[error("cannot restore the state at {time}: {repository} covers {covered}")]
     TimeNotCovered {
         time: String,

@@ -99,13 +99,25 @@ impl Repository {
         }
         let complete = self.complete_backups()?;
         let databases = BTreeSet::from_iter(complete.iter().map(|info| &info.database_id));
-        let repository = self.to_string();
         if databases.len() > 1 {
-            return Err(Error::SeveralDatabases { repository });
+            return Err(self.several_databases(&complete));
         }
-        let ids = self.ids()?;
+        let (repository, ids) = (self.to_string(), self.ids()?);
         let newest = ids.with_manifest.last().or(ids.with_marker.last());
         self.require_manifest(newest.ok_or(Error::NoBackup { repository })?)
+    }
+
+    /// Returns the error that asks for an id. `backups` has the newest one first.
+    pub(crate) fn several_databases(&self, backups: &[BackupInfo]) -> Error {
+        let mut seen = BTreeSet::new();
+        let newest = backups
+            .iter()
+            .filter(|info| seen.insert(info.owner.clone()));
+        let describe = |info: &BackupInfo| format!("{} ({} bytes)", info.id, info.bytes);
+        Error::SeveralDatabases {
+            repository: self.to_string(),
+            newest: Vec::from_iter(newest.map(describe)).join(", "),
+        }
     }
 
     pub(crate) fn require_manifest(&self, id: &str) -> Result<Manifest, Error> {

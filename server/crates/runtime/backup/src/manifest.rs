@@ -47,7 +47,7 @@ pub struct BackupInfo {
     pub(crate) rocksdb_sequence: Option<u64>,
     /// The timeline of the commit log that continues this backup, if there is one.
     pub(crate) timeline: Option<String>,
-    /// The end of that log. Only a listing sets it.
+    /// The end of that log. Only a listing sets it, and a restore that leaves the log out.
     #[serde(skip)]
     pub restorable_until: Option<Timestamp>,
     pub files: u64,
@@ -176,6 +176,14 @@ impl Manifest {
 
     pub fn parts(&self) -> impl Iterator<Item = &Part> {
         self.files.iter().flat_map(|file| &file.parts)
+    }
+}
+
+impl BackupInfo {
+    /// Returns the end of the commit log, if it is known and later than the backup.
+    #[must_use]
+    pub fn later_log_end(&self) -> Option<Timestamp> {
+        self.restorable_until.filter(|end| *end > self.created_at)
     }
 }
 

@@ -37,7 +37,11 @@ impl Repository {
     ) -> Result<RestorePoint, Error> {
         let manifest = match target {
             RestoreTarget::Time(time) => self.backup_before(time, id)?,
-            RestoreTarget::Backup => self.choose(id)?,
+            RestoreTarget::Backup => {
+                let mut manifest = self.choose(id)?;
+                self.add_log_ends(std::iter::once(&mut manifest.info))?;
+                manifest
+            }
             RestoreTarget::LastCommit => self.backup_with_last_commit(id)?,
         };
         let created_at = manifest.info.created_at;
@@ -137,15 +141,14 @@ impl Repository {
             |info: &&BackupInfo| info.created_at <= time && Some(time) <= info.restorable_until;
         let databases = BTreeSet::from_iter(backups.iter().map(|info| &info.database_id));
         let owners = BTreeSet::from_iter(backups.iter().filter(covers).map(|info| &info.owner));
-        let repository = self.to_string();
         if databases.len() > 1 || owners.len() > 1 {
-            return Err(Error::SeveralDatabases { repository });
+            return Err(self.several_databases(&backups));
         }
         match backups.iter().find(covers) {
             Some(backup) => self.require_manifest(&backup.id),
             None => Err(Error::TimeNotCovered {
                 time: iso_8601(time),
-                repository,
+                repository: self.to_string(),
                 covered: describe_ranges(&backups),
             }),
         }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use kalam_backup::{BackupInfo, BackupJob, Backups, ListedBackup};
+use kalam_backup::{BackupInfo, BackupJob, Backups, ListedBackup, iso_8601};
 use kalam_link_core::{DataType, Value};
 use kalam_model::{BackupLocation, BackupSource};
 use kalam_query::request::statement_env::StatementEnv;
@@ -109,8 +109,12 @@ async fn await_job(
     ];
     row.truncate(columns);
     let fields = result::fields(&JOB_COLUMNS[..columns]);
+    let omitted = backup.later_log_end().map_or_else(String::new, |end| {
+        let end = iso_8601(end);
+        format!(". Later commits were not applied: to include them, repeat the statement with AT '{end}'")
+    });
     Ok(StatementResult {
-        message: Some(format!("{action}. Job ID: {}", job.id)),
+        message: Some(format!("{action}{omitted}. Job ID: {}", job.id)),
         ..result::rows(&env.caller.user, fields, &[row])
     })
 }
