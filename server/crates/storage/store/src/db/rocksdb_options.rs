@@ -79,13 +79,18 @@ pub(super) fn database_options(options: &StoreOptions) -> Options {
         LogLevel::Warn,
         |level, message| match level {
             LogLevel::Error | LogLevel::Fatal => tracing::error!(target: "rocksdb", "{message}"),
-            LogLevel::Warn => tracing::warn!(target: "rocksdb", "{message}"),
+            LogLevel::Warn if !HARMLESS_WARNINGS.iter().any(|one| message.contains(one)) => {
+                tracing::warn!(target: "rocksdb", "{message}");
+            }
             // The header level logs every option, which is thousands of lines.
             _ => tracing::trace!(target: "rocksdb", "{message}"),
         },
     ));
     settings
 }
+
+/// RocksDB logs these for intact files whenever it verifies them, as every restore does.
+const HARMLESS_WARNINGS: [&str; 2] = ["Tail prefetch size", "opened without unique ID"];
 
 /// The number of keys between restart points in a block. A point read steps through half this many keys on average, so
 /// RocksDB's default of 16 costs more time than the little disk space it saves.
