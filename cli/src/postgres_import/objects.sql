@@ -82,9 +82,12 @@ UNION ALL
   FROM pg_index JOIN tables t ON t.oid = indrelid
   WHERE (indisvalid OR indisunique AND indisready) AND indexrelid NOT IN (SELECT conindid FROM pg_constraint WHERE contype IN ('p', 'u', 'x'))
 UNION ALL
-  SELECT 'constraints', CASE contype WHEN 'f' THEN 3 ELSE 2 END, object, ARRAY(SELECT name FROM tables WHERE oid IN (conrelid, confrelid)),
+  -- Of several foreign keys on the same columns, the oldest one decides a delete.
+  SELECT 'constraints', CASE WHEN contype <> 'f' THEN 2
+      WHEN c.oid = min(c.oid) OVER (PARTITION BY conrelid, conkey, confrelid) THEN 3 ELSE 4 END,
+    object, ARRAY(SELECT name FROM tables WHERE oid IN (conrelid, confrelid)),
     sql || CASE WHEN contype IN ('c', 'f') THEN ' NOT VALID' ELSE '' END, NULL, NULL
-  FROM constraints WHERE NOT references_accounts
+  FROM constraints c WHERE NOT references_accounts
 UNION ALL
   SELECT 'constraints', 2, format('constraint %I on %s', conname, name), ARRAY[name], NULL, NULL,
     'WITHOUT OVERLAPS is not enforced; check the periods in a trigger'
