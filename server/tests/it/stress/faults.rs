@@ -54,12 +54,9 @@ async fn recover_groups(stress: &Stress) -> Checked {
     nodes[..2].iter_mut().for_each(ClusterProcess::wipe);
     join_all(nodes[..2].iter_mut().map(ClusterProcess::start)).await;
     for group in 1..=4 {
-        until(async || {
-            database
-                .administer(&format!("CLUSTER RECOVER GROUP {group}"))
-                .await
-        })
-        .await?;
+        // Unlike `administer`, this does not accept an error that follows an unknown outcome.
+        let sql = format!("CLUSTER RECOVER GROUP {group}");
+        until(async || database.rows(&database.root, &sql).await).await?;
     }
     for user in &mut users {
         user.verify(database).await?;
