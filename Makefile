@@ -76,7 +76,9 @@ TIER := fast
 # Only a development build reads this variable.
 test-one test-rust test-python test-js: export INSECURE_TEST_PASSWORD_HASHES := 1
 
-test: setup-js test-rust test-wasm test-python test-js
+# The WebAssembly tests use one core, and the other clients' tests often wait.
+test: setup-js test-rust python-module
+	$(MAKE) test-wasm & $(MAKE) test-python test-js; status=$$?; wait $$! && exit $$status
 
 test-slow:
 	$(MAKE) TIER=slow test-rust test-js
