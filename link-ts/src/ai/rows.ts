@@ -87,14 +87,22 @@ function wellFormed(text: string): string {
   return text.replace(/\p{Surrogate}/gu, "\ufffd");
 }
 
-/** Returns a function that encodes each chunk as a line. A chunk that differs only in its `delta` is just that string. */
+/** Returns the name of the field that has the new text, if the chunk is a delta. */
+function deltaField(chunk: UIMessageChunk | undefined) {
+  return chunk?.type === "tool-input-delta" ? "inputTextDelta" : "delta";
+}
+
+type Delta = Partial<Record<ReturnType<typeof deltaField>, string>>;
+
+/** Returns a function that encodes each chunk as a line. A chunk that differs only in its delta is just that string. */
 export function chunkEncoder(): (chunk: UIMessageChunk) => string {
   let previous = "";
   return (chunk) => {
-    const rest = JSON.stringify({ ...chunk, delta: undefined });
-    const line = "delta" in chunk && rest === previous ? chunk.delta : chunk;
+    const field = deltaField(chunk);
+    const rest = JSON.stringify({ ...chunk, [field]: undefined });
+    const delta = rest === previous ? (chunk as Delta)[field] : undefined;
     previous = rest;
-    return `${JSON.stringify(line)}\n`;
+    return `${JSON.stringify(delta ?? chunk)}\n`;
   };
 }
 
@@ -114,8 +122,9 @@ export class ChunkDecoder {
       this.#offset += line.length + 1;
       let chunk = JSON.parse(line);
       if (typeof chunk === "string") {
-        const unread = chunks.pop() as { delta: string } | undefined;
-        chunk = { ...this.#last, delta: (unread?.delta ?? "") + chunk };
+        const field = deltaField(this.#last);
+        const unread = chunks.pop() as Delta | undefined;
+        chunk = { ...this.#last, [field]: (unread?.[field] ?? "") + chunk };
       }
       this.#last = chunk;
       chunks.push(chunk);
