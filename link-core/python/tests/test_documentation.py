@@ -3,7 +3,7 @@
 import os
 import sys
 
-from conftest import PASSWORD, blocks_of, until
+from conftest import PASSWORD, REPOSITORY, blocks_of, until
 
 
 def run(code, server):
@@ -20,7 +20,7 @@ def test_the_guide_through_a_stop_a_restart_and_a_full_quota(server, spawn, caps
     root = server.client()
     root.query(blocks_of("guides/agents.md", "sql")[0])
     key = root.query_one("CREATE API KEY 'worker' FOR 'assistant'")["api_key"]
-    source, question = blocks_of("guides/agents.md", "python")
+    source, question = ((REPOSITORY / "docs/examples/agent" / name).read_text() for name in ["worker.py", "ask.py"])
     worker = spawn(sys.executable, "-c", source, env=os.environ | {"KALAM_URL": server.url, "KALAM_TOKEN": key})
     ada = root.as_user("ada")
     ada.query("INSERT INTO ai.turns (conversation, question) VALUES ('second', 'Think hard')")

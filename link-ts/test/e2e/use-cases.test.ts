@@ -32,6 +32,9 @@ const pathOf = (page: string) =>
   page === "chat"
     ? "docs/guides/row-level-security.md"
     : `docs/use-cases/${page}.md`;
+/** The chat's guide has another schema than its template, so the template's code is kept here. */
+const codeOf = (page: string) =>
+  page === "chat" ? "link-ts/test/e2e/chat-use-case.md" : pathOf(page);
 const migrationsOf = (template: string) =>
   join(import.meta.dirname, "../../../docs/examples", template, "migrations");
 
@@ -133,10 +136,10 @@ describe.each(["one node", "a split cluster"])("on %s", (deployment) => {
   test.each(Object.keys(TEMPLATES))(
     "%s works for two users, and an outsider sees nothing",
     async (page) => {
-      for (const sql of blocksOf(pathOf(page), "sql"))
+      for (const sql of blocksOf(codeOf(page), "sql"))
         nodes[0].shell("-c", sql);
       const program = ["setup", page]
-        .flatMap((name) => blocksOf(pathOf(name), "js"))
+        .flatMap((name) => blocksOf(codeOf(name), "js"))
         .join("\n")
         .replaceAll("@example.com", `@${page}.example.com`);
       const expected = [...program.matchAll(/console\.log\(.*\); \/\/ (.*)/g)];

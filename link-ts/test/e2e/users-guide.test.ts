@@ -1,4 +1,4 @@
-// Runs the code blocks of docs/guides/users.md.
+// Runs the code blocks of docs/guides/users.md, and its example backend.
 // @tier slow
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -15,7 +15,10 @@ const page = readFileSync(
 );
 const block = (info: string) =>
   new RegExp(`^\`{3}${info}\n(.*?)^\`{3}$`, "ms").exec(page)?.[1] ?? "";
-const code = block("js backend");
+const code = readFileSync(
+  join(import.meta.dirname, "../../../docs/examples/magic-link/backend.mjs"),
+  "utf8",
+);
 const origin = "https://app.example.com";
 const keys = await generateKeyPair("RS256");
 

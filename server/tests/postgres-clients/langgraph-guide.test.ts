@@ -1,6 +1,6 @@
 // Runs the LangGraph guide with two users, each in a browser.
 // @tier slow
-import { readdirSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { blocksOf } from "../../../link-ts/test/support/doc-examples.js";
@@ -14,6 +14,11 @@ import { frameworksPython, useListener } from "./listener.js";
 
 const GUIDE = "docs/guides/langgraph.md";
 const WORKER_GUIDE = "docs/guides/agents.md";
+const example = (name: string) =>
+  readFileSync(
+    join(import.meta.dirname, "../../../docs/examples/agent", name),
+    "utf8",
+  );
 const TABLES = [
   "checkpoints",
   "checkpoint_blobs",
@@ -38,8 +43,7 @@ test("checkpoints and memories are private, and are erased with their user", {
   });
 
   writeFileSync(join(server().folder, "agent.py"), agent);
-  const [echo = ""] = blocksOf(WORKER_GUIDE, "python");
-  const worker = echo.replace(/async def model.*?\n\n/s, call);
+  const worker = example("worker.py").replace(/async def model.*?\n\n/s, call);
   const env = {
     DATABASE_URL: url("assistant"),
     KALAM_URL: server().url,
@@ -54,8 +58,7 @@ test("checkpoints and memories are private, and are erased with their user", {
   onTestFinished(() => browser.close());
   async function signUp(user: string) {
     await root.query(createUser.replace("grace", user));
-    const html = blocksOf(GUIDE, "html")
-      .join()
+    const html = example("index.html")
       .replace("grace", user)
       .replace("kalam-link", "/browser.js")
       .replace("http://localhost:8080", server().url);
