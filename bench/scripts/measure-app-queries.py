@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the rate, CPU time, instructions and allocations of two applications' statements on KalamDB and PostgreSQL.
 
-It builds nothing, starts its own servers, and works only on Linux. docs/tools/bench.md describes the method.
+It builds nothing, starts its own servers, and works only on Linux. docs/internals/benchmark-scripts.md describes the method.
 """
 
 import signal
