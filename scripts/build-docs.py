@@ -18,7 +18,7 @@ EXTERNAL_PAGES = {
     ROOT / "CONTRIBUTING.md": "internals/contributing.md",
     ROOT / "link-ts/README.md": "sdk/kalam-link.md",
 }
-INDEX_ROW = re.compile(r"^\| \[(.+?)\]\((.+?\.md)\) \| (.+) \|$", re.MULTILINE)
+INDEX_ROW = re.compile(r"^\| \[(.+?)\]\((.+?\.md)\) \|(?: (.+) \|)?$", re.MULTILINE)
 # Code comes first, so that text in code that looks like a link stays unchanged.
 CODE_OR_LINK = re.compile(r"```.*?```|`[^`\n]*`|\]\(([\w./-]+)(?=[#)])", re.DOTALL)
 
