@@ -384,11 +384,29 @@ test("the screens", async () => {
   await page.setViewportSize({ width: 375, height: 812 });
   await page.reload();
   await click(page, "Menu");
+  await page.getByText("Your account").click();
+  await checkAccessibility(page);
+  expect(
+    await page
+      .locator("aside")
+      .evaluate((drawer) => drawer.scrollWidth - drawer.clientWidth),
+  ).toBe(0);
   await screenshot(page, "assistant-drawer");
   await page.getByRole("link", { name: "A weekend in Lisbon" }).click();
   await page.locator("aside").waitFor({ state: "hidden" });
   await answers(page, "Message 999");
   expect(received.size).toBe(50);
+
+  // An unsent question stays with its conversation.
+  await input.fill("Draft");
+  await page.goBack();
+  await answers(page, "Up.");
+  expect(await input.inputValue()).toBe("");
+  await page.goForward();
+  await answers(page, "Message 999");
+  expect(await input.inputValue()).toBe("Draft");
+
+  // Earlier messages load by the page.
   await click(page, "Show earlier messages");
   await answers(page, "Message 901");
   expect(await page.locator(".question, .answer").count()).toBe(100);

@@ -64,6 +64,7 @@ function Screen({
   const selected = route.get("conversation");
   const id = useMemo(() => selected ?? crypto.randomUUID(), [selected]);
   const current = rows.find((row) => row.id === id);
+  const drafts = useRef(new Map<string, string>()).current;
   const drawer = useRef<HTMLElement>(null);
   const link = (hash: string, isCurrent: boolean) => ({
     href: `#${hash}`,
@@ -73,7 +74,7 @@ function Screen({
   return (
     <div className="assistant">
       <aside id="drawer" popover="auto" ref={drawer}>
-        <h1>{document.title}</h1>
+        <strong>{document.title}</strong>
         <nav aria-label="Conversations">
           <a {...link("new", !current && !share)}>
             <Icon name="plus" /> New conversation
@@ -100,6 +101,7 @@ function Screen({
       </aside>
       <main>
         <header>
+          <h1 className="visually-hidden">{document.title}</h1>
           <IconButton icon="menu" label="Menu" popoverTarget="drawer" />
           {current ? (
             <Toolbar key={id} conversation={current} outbox={outbox} />
@@ -126,7 +128,12 @@ function Screen({
         {share ? (
           <SharedConversation key={share} id={share} />
         ) : (
-          <Conversation key={id} id={id} transport={transport} />
+          <Conversation
+            key={id}
+            id={id}
+            transport={transport}
+            drafts={drafts}
+          />
         )}
       </main>
     </div>

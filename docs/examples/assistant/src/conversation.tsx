@@ -8,7 +8,7 @@ import {
 } from "@assistant-ui/react";
 import type { KalamChatTransport } from "kalam-link/ai";
 import { useKalam, useLiveQuery, useSyncedChat } from "kalam-link/react";
-import { useState } from "react";
+import { useEffect, useState } from "react";
 import { attachmentAdapter, storeAttachments, textOf } from "./attachments";
 import {
   type AttachedFile,
@@ -24,9 +24,12 @@ const ADAPTERS = { attachments: attachmentAdapter };
 export function Conversation({
   id,
   transport,
+  drafts,
 }: {
   id: string;
   transport: KalamChatTransport;
+  /** The unsent text of each conversation that is not open. */
+  drafts: Map<string, string>;
 }) {
   const client = useKalam();
   const chat = useSyncedChat(useChat({ id, transport }), transport);
@@ -87,6 +90,11 @@ export function Conversation({
     onReload: () => chat.regenerate(),
     onCancel: chat.stop,
   });
+  useEffect(() => {
+    const { composer } = runtime.thread;
+    composer.setText(drafts.get(id) ?? "");
+    return () => void drafts.set(id, composer.getState().text);
+  }, [runtime, drafts, id]);
   // A failed answer shows its own error.
   const error = chat.rows.at(-1)?.status === "failed" ? undefined : chat.error;
   return (
