@@ -174,6 +174,11 @@ impl<'a> ExprScope<'a> {
                 }
                 if call.params.distinct && call.params.order_by.is_empty() {
                     sort_distinct_values(&mut call.func);
+                    // Without a sort key or a filter, DataFusion replaces DISTINCT with a GROUP BY.
+                    if call.func.name() == "array_agg" && call.params.filter.is_none() {
+                        let key = datafusion::logical_expr::lit(true);
+                        call.params.order_by.push(key.sort(true, false));
+                    }
                 }
             }
             Expr::WindowFunction(call) => {
