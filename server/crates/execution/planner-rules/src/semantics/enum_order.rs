@@ -26,6 +26,7 @@ use kalam_segment::arrow_types::DECLARED_METADATA;
 use kalam_sql::array_operation::ArrayOperation;
 use kalam_sql::functions::enums::{ENUM_LABEL, ENUM_POSITION, find_label};
 
+use super::functions::aggregates::sort_distinct_values;
 use super::functions::array_call::ArrayCall;
 use super::functions::scalar_function::{Kernel as _, sql_error};
 use super::functions::shared::scalar_function;
@@ -38,7 +39,7 @@ use crate::common::preserve_column_names::rewrite_expressions;
 type Enum = Option<Arc<EnumType>>;
 
 /// The functions that return their first argument from some row, or one of its elements.
-pub(super) const SELECTORS: [&str; 12] = [
+pub(super) const SELECTORS: [&str; 11] = [
     "any_value",
     "array_element",
     "first_value",
@@ -48,7 +49,6 @@ pub(super) const SELECTORS: [&str; 12] = [
     "max",
     "min",
     "array_most_frequent",
-    "json_sort_key",
     "list_argument",
     "nth_value",
 ];
@@ -258,7 +258,18 @@ impl Scope {
         if self.fold_case(expr)? {
             return Ok(());
         }
+        let has_order =
+            matches!(&*expr, Expr::AggregateFunction(call) if !call.params.order_by.is_empty());
+        sort_distinct_values(expr);
         match expr {
+            // Arrays of enums have no positions, so DISTINCT alone sorts them by their labels.
+            Expr::AggregateFunction(call)
+                if !has_order
+                    && call
+                        .params
+                        .order_by
+                        .iter()
+                        .any(|key| self.is_array(&key.expr)) => {}
             Expr::BinaryExpr(both) if is_ordering(both.op) => {
                 drop(self.order(vec![&mut both.left, &mut both.right])?)
             }

@@ -96,10 +96,7 @@ impl AnalyzerRule for FilteredArguments {
 
 fn filter_argument(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     let (filter, argument) = match &mut expr {
-        // With DISTINCT, the sort key must remain equal to the argument.
-        Expr::AggregateFunction(call)
-            if !call.params.distinct || call.params.order_by.is_empty() =>
-        {
+        Expr::AggregateFunction(call) => {
             (call.params.filter.as_deref(), call.params.args.first_mut())
         }
         Expr::WindowFunction(call) => (call.params.filter.as_deref(), call.params.args.first_mut()),
@@ -116,7 +113,18 @@ fn filter_argument(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr
     if !can_fail(value) || filter.is_volatile() {
         return Ok(Transformed::no(expr));
     }
+    let filter = filter.clone();
     *argument = when(filter.clone(), std::mem::take(argument)).end()?;
+    // With DISTINCT, the sort keys repeat the argument.
+    if let Expr::AggregateFunction(call) = &mut expr
+        && call.params.distinct
+    {
+        for key in &mut call.params.order_by {
+            if can_fail(&key.expr) {
+                key.expr = when(filter.clone(), std::mem::take(&mut key.expr)).end()?;
+            }
+        }
+    }
     Ok(Transformed::yes(expr))
 }
 

@@ -29,16 +29,13 @@ pub(super) fn correct_sort_keys(keys: &mut Vec<Sort>, schema: &DFSchema) {
 /// Corrects the keys of an aggregate or a window function.
 pub(super) fn correct_call_keys(expr: &mut Expr, schema: &DFSchema) {
     match expr {
-        // With DISTINCT, the sort keys must be the arguments.
-        Expr::AggregateFunction(call) if !call.params.distinct => {
-            correct_sort_keys(&mut call.params.order_by, schema)
-        }
-        Expr::AggregateFunction(call) if call.func.name() == "count" => {
+        Expr::AggregateFunction(call) if call.params.distinct && call.func.name() == "count" => {
             call.params
                 .args
                 .iter_mut()
                 .for_each(|value| use_length(value, schema));
         }
+        Expr::AggregateFunction(call) => correct_sort_keys(&mut call.params.order_by, schema),
         Expr::WindowFunction(call) => {
             let params = &mut call.params;
             params

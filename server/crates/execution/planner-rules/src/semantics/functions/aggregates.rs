@@ -8,18 +8,18 @@ mod float_extremes;
 mod intervals;
 mod percentile;
 mod sliding_frame;
+mod sorted_distinct;
 
 use std::cmp::Ordering;
 use std::sync::Arc;
 
 use arrow::array::ArrayRef;
-use arrow::compute::SortOptions;
 use arrow::datatypes::{DataType as ArrowType, FieldRef, Schema};
 use datafusion::common::{Result, ScalarValue, not_impl_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, GroupsAccumulator};
-use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr};
+use datafusion::physical_expr::PhysicalExpr;
 
 use crate::common::udf::forward_to_inner;
 use distinct_rows::DistinctRows;
@@ -27,6 +27,8 @@ use float_extremes::FloatExtremes;
 use intervals::IntervalAggregate;
 use percentile::Percentile;
 use sliding_frame::SlidingFrame;
+use sorted_distinct::SortedDistinct;
+pub(crate) use sorted_distinct::sort_distinct_values;
 
 /// Wraps `function` if every call of it needs a correction, and returns any other function unchanged.
 pub(super) fn corrected(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
@@ -62,14 +64,6 @@ pub(crate) fn correct_in_groups(
     if (matches!(name, "min" | "max") && argument.is_floating())
         || (is_distinct && lacks_distinct(name))
     {
-        *function = wrapped(Arc::clone(function));
-    }
-}
-
-/// Wraps the aggregate of a call with DISTINCT and without ORDER BY if it collects its values. PostgreSQL returns them sorted,
-/// and DataFusion in the order of a hash table.
-pub(crate) fn sort_distinct_values(function: &mut Arc<AggregateUDF>) {
-    if collects_values(function.name()) {
         *function = wrapped(Arc::clone(function));
     }
 }
@@ -120,12 +114,26 @@ impl AggregateUDFImpl for CorrectedAggregate {
     fn state_fields(&self, args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
         match args.is_distinct && lacks_distinct(self.name()) {
             true => Ok(DistinctRows::state_fields(args.name)),
+            false if args.is_distinct && collects_values(self.name()) => {
+                Ok(SortedDistinct::state_fields(args.name))
+            }
             false => self.inner.state_fields(args),
         }
     }
 
     fn order_sensitivity(&self) -> AggregateOrderSensitivity {
+        // `SortedDistinct` receives the sort keys, but needs no sorted input.
+        if collects_values(self.name()) {
+            return AggregateOrderSensitivity::Beneficial;
+        }
         self.inner.order_sensitivity()
+    }
+
+    fn with_beneficial_ordering(
+        self: Arc<Self>,
+        _: bool,
+    ) -> Result<Option<Arc<dyn AggregateUDFImpl>>> {
+        Ok(Some(self as Arc<dyn AggregateUDFImpl>))
     }
 
     fn is_descending(&self) -> Option<bool> {
@@ -149,13 +157,9 @@ impl AggregateUDFImpl for CorrectedAggregate {
             "percentile_cont" if !args.expr_fields[0].data_type().is_null() => {
                 Ok(Box::new(Percentile::new(&args)?))
             }
-            name if collects_values(name) => {
-                let ascending = SortOptions::new(false, false);
-                let order = [PhysicalSortExpr::new(Arc::clone(&args.exprs[0]), ascending)];
-                self.inner.accumulator(AccumulatorArgs {
-                    order_bys: &order,
-                    ..args
-                })
+            name if args.is_distinct && collects_values(name) => {
+                let call = AggregateCall::new(self.clone(), &args);
+                Ok(Box::new(SortedDistinct::new(call, &args)?))
             }
             "regr_r2" => Ok(Box::new(SpecialCase(
                 self.inner.accumulator(args)?,
@@ -257,6 +261,7 @@ struct AggregateCall {
     function: CorrectedAggregate,
     result: FieldRef,
     schema: Schema,
+    ignore_nulls: bool,
     arguments: Vec<Arc<dyn PhysicalExpr>>,
     argument_fields: Vec<FieldRef>,
 }
@@ -267,6 +272,7 @@ impl AggregateCall {
             function,
             result: Arc::clone(&args.return_field),
             schema: args.schema.clone(),
+            ignore_nulls: args.ignore_nulls,
             arguments: args.exprs.to_vec(),
             argument_fields: args.expr_fields.to_vec(),
         }
@@ -276,7 +282,7 @@ impl AggregateCall {
         self.function.accumulator(AccumulatorArgs {
             return_field: Arc::clone(&self.result),
             schema: &self.schema,
-            ignore_nulls: false,
+            ignore_nulls: self.ignore_nulls,
             order_bys: &[],
             is_reversed: false,
             name: self.function.name(),

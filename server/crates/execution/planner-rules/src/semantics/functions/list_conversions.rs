@@ -215,7 +215,8 @@ fn mode(values: &ArrayRef, descending: bool) -> Result<ScalarValue> {
     ScalarValue::try_from_array(&sorted, longest.map_or(0, |run| run.start))
 }
 
-/// A marker around the argument of `json_agg(DISTINCT x ORDER BY x)`. Type resolution removes it, or rejects JSON.
+/// A marker around the `to_json(x)` that `json_agg(DISTINCT x)` collects, so that `x` becomes the sort key. Type resolution
+/// removes it.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct JsonSortKey;
 

@@ -2,8 +2,7 @@
 //! FILTER and OVER, and its memory is accounted for.
 
 use datafusion::sql::sqlparser::ast::{
-    DataType, DuplicateTreatment, Expr, Function, FunctionArgumentClause, FunctionArguments,
-    SelectItem, SetExpr,
+    DataType, DuplicateTreatment, Expr, FunctionArguments, SelectItem, SetExpr,
 };
 
 use super::expression_builders::{as_json, call, call_parts, collect, take};
@@ -35,10 +34,7 @@ pub(super) fn is_json_aggregate(expr: &mut Expr) -> bool {
         },
         _ => call_parts(expr).is_some_and(|(name, mut arguments)| {
             match (name.as_str(), &mut arguments[..]) {
-                ("to_jsonb", [inner]) => {
-                    is_json_aggregate(inner)
-                        || call_parts(inner).is_some_and(|(name, _)| name == "array_agg")
-                }
+                ("to_jsonb", [inner]) => is_json_aggregate(inner),
                 _ => matches!(name.as_str(), "list_to_json_array" | "list_to_json_object"),
             }
         }),
@@ -62,37 +58,22 @@ pub(super) fn rewrite(expr: &mut Expr, name: &str) {
         return;
     };
     let (is_object, is_jsonb) = (name.contains("object"), name.starts_with("jsonb"));
-    if !is_object && mark_distinct_sort_keys(function) {
-        collect(function, call("json_sort_key", arguments));
-        *expr = call("to_jsonb", vec![take(expr)]);
-        return;
-    }
     let (item, joiner) = match (is_object, is_jsonb) {
         (true, _) => ("json_build_object", "list_to_json_object"),
         (false, true) => ("to_jsonb", "list_to_json_array"),
         (false, false) if name == "array_agg" => ("to_json", "list_to_compact_json_array"),
         (false, false) => ("to_json", "list_to_json_array"),
     };
-    collect(function, call(item, arguments));
+    let mut item = call(item, arguments);
+    if !is_object
+        && let FunctionArguments::List(list) = &function.args
+        && list.duplicate_treatment == Some(DuplicateTreatment::Distinct)
+    {
+        item = call("json_sort_key", vec![item]);
+    }
+    collect(function, item);
     *expr = as_json(call(joiner, vec![take(expr)]));
     if is_object && is_jsonb {
         *expr = call("to_jsonb", vec![take(expr)]);
     }
-}
-
-/// Marks the sort keys of a call with DISTINCT, and returns whether it has any. They must equal its argument, so that
-/// argument cannot be converted to JSON before it is collected.
-fn mark_distinct_sort_keys(function: &mut Function) -> bool {
-    let FunctionArguments::List(list) = &mut function.args else {
-        return false;
-    };
-    let (Some(DuplicateTreatment::Distinct), [FunctionArgumentClause::OrderBy(keys)]) =
-        (list.duplicate_treatment, &mut list.clauses[..])
-    else {
-        return false;
-    };
-    for key in keys {
-        key.expr = call("json_sort_key", vec![take(&mut key.expr)]);
-    }
-    true
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::tree_node::{Transformed, TreeNode as _};
-use datafusion::common::{Column, DFSchema, Result, ScalarValue, not_impl_err};
+use datafusion::common::{Column, DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::{InSubquery, SetComparison};
 use datafusion::logical_expr::{
     Case, Cast, Expr, ExprSchemable as _, LogicalPlan, Operator, Subquery, TryCast, binary_expr,
@@ -32,7 +32,7 @@ use crate::semantics::functions::aggregates::{correct_in_groups, sort_distinct_v
 use crate::semantics::functions::array_call::ArrayCall;
 use crate::semantics::functions::decimal_arithmetic::{DecimalOperator, decimal_type, digits_of};
 use crate::semantics::functions::scalar_function::Kernel as _;
-use crate::semantics::functions::shared::{self, holds_json, resolve_call};
+use crate::semantics::functions::shared::{self, resolve_call};
 use crate::semantics::json_concat::json_concat;
 use crate::semantics::sort_keys::correct_call_keys;
 use crate::workarounds::range_frames::correct_range_frame;
@@ -64,7 +64,8 @@ impl<'a> ExprScope<'a> {
         }
     }
 
-    pub fn resolve(&self, expr: Expr) -> Result<(Expr, TypeInfo)> {
+    pub fn resolve(&self, mut expr: Expr) -> Result<(Expr, TypeInfo)> {
+        sort_distinct_values(&mut expr);
         let mut parts = Vec::new();
         let resolved = as_operator(expr).map_children(|part| {
             let (part, typed) = self.resolve(part)?;
@@ -130,11 +131,6 @@ impl<'a> ExprScope<'a> {
             Expr::Case(case) => *parts = branches(case, parts)?,
             Expr::ScalarFunction(call) if ArrayCall::of(&call.func).is_some() => parts.clear(),
             Expr::ScalarFunction(call) if call.name() == "json_sort_key" => {
-                if holds_json(&call.args[0], &self.schema) {
-                    return not_impl_err!(
-                        "json_agg with both DISTINCT and ORDER BY on JSON values is not supported"
-                    );
-                }
                 return Ok(call.args.pop());
             }
             Expr::ScalarFunction(call) => {
@@ -171,14 +167,6 @@ impl<'a> ExprScope<'a> {
                 );
                 if let [argument] = &parts[..] {
                     correct_in_groups(&mut call.func, &argument.data_type, call.params.distinct);
-                }
-                if call.params.distinct && call.params.order_by.is_empty() {
-                    sort_distinct_values(&mut call.func);
-                    // Without a sort key or a filter, DataFusion replaces DISTINCT with a GROUP BY.
-                    if call.func.name() == "array_agg" && call.params.filter.is_none() {
-                        let key = datafusion::logical_expr::lit(true);
-                        call.params.order_by.push(key.sort(true, false));
-                    }
                 }
             }
             Expr::WindowFunction(call) => {

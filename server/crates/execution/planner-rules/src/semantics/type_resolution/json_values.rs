@@ -102,8 +102,7 @@ pub(super) fn resolve_call_keys(expr: &mut Expr, parts: &[TypeInfo]) {
         Expr::AggregateFunction(call) if call.params.distinct && call.func.name() == "count" => {
             (call.params.args.iter_mut().collect(), 0)
         }
-        // With DISTINCT, the sort keys must be the arguments.
-        Expr::AggregateFunction(call) if !call.params.distinct => {
+        Expr::AggregateFunction(call) => {
             let first = parts.len() - call.params.order_by.len();
             (
                 call.params
