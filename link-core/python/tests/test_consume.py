@@ -1,12 +1,14 @@
 """Consumers whose handlers run on threads."""
 
 import asyncio
+import ssl
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
 from conftest import until
-from kalam_link import KalamError, PermanentError, RetryError
+from kalam_link import AsyncClient, KalamError, PermanentError, RetryError
 
 
 @contextmanager
@@ -76,6 +78,29 @@ def test_a_failure_to_connect_is_logged(server, caplog):
 
     server.kill()
     asyncio.run(main())
+
+
+def test_an_untrusted_certificate_is_logged(tmp_path, caplog):
+    pem, context = tmp_path / "pem", ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=other -keyout -"
+    pem.write_bytes(subprocess.check_output(request.split()))
+    context.load_cert_chain(pem)
+
+    async def ignore(*arguments):
+        pass
+
+    async def main():
+        async with await asyncio.start_server(ignore, "127.0.0.1", 0, ssl=context) as untrusted:
+            url = f"https://127.0.0.1:{untrusted.sockets[0].getsockname()[1]}"
+            async with AsyncClient(url, user="root", password="unused") as client:
+                consumer = client.consume("news", "g", ignore)
+                running = asyncio.create_task(consumer.run())
+                await asyncio.to_thread(until, lambda: running.done() or "could not reach" in caplog.text)
+                consumer.stop()
+                await running
+
+    asyncio.run(main())
+    assert "certificate" in caplog.text
 
 
 def test_a_cancelled_handler_stops_at_its_next_call(root):

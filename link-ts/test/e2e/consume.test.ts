@@ -1,6 +1,10 @@
 // Tests topic consumers against a real server.
 import { spawnSync } from "node:child_process";
+import { once } from "node:events";
+import { createServer } from "node:https";
+import type { AddressInfo } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
+import { format } from "node:util";
 import {
   afterAll,
   beforeAll,
@@ -563,7 +567,7 @@ test("a handler chooses its retry delay, and knows its last attempt", async () =
 function captureErrorLog() {
   const log = vi.spyOn(console, "error").mockImplementation(() => {});
   onTestFinished(() => log.mockRestore());
-  return () => log.mock.calls.join();
+  return () => log.mock.calls.map((call) => format(...call)).join();
 }
 
 test("a consumer logs why it cannot connect, and keeps trying", async () => {
@@ -578,6 +582,28 @@ test("a consumer logs why it cannot connect, and keeps trying", async () => {
   );
   proxy.isRefusing = false;
   await groupHas("lag = 0");
+  await stop();
+});
+
+test("a consumer logs that it does not trust a certificate", async () => {
+  const request =
+    "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=other -keyout -";
+  const pem = spawnSync("openssl", request.split(" ")).stdout;
+  const untrusted = createServer({ key: pem, cert: pem });
+  await once(untrusted.listen(0, "127.0.0.1"), "listening");
+  const { port } = untrusted.address() as AddressInfo;
+  const remote = createClient({
+    url: `https://127.0.0.1:${port}`,
+    auth: Auth.basic("root", "unused"),
+  });
+  onTestFinished(async () => {
+    await remote.disconnect();
+    untrusted.close();
+  });
+  const logged = captureErrorLog();
+  const stop = startConsumer(() => {}, {}, remote);
+  await until(() => logged().includes("could not reach"), "the log line");
+  expect(logged()).toMatch(/certificate/i);
   await stop();
 });
 
