@@ -12,15 +12,19 @@ use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
 
+use super::subqueries::keep_correlated_filters::awaits_decorrelation;
 use crate::limits::filter_growth::keep_growing_conditions;
 
-/// Runs DataFusion's filter pushdown on any node other than a filter above such an aggregate, or one that would grow too much.
+/// Runs DataFusion's filter pushdown on any node other than a filter above such an aggregate, one that awaits
+/// decorrelation, or one that would grow too much.
 pub(crate) fn push_down(
     rule: &PushDownFilter,
     plan: LogicalPlan,
     config: &dyn OptimizerConfig,
 ) -> Result<Transformed<LogicalPlan>> {
-    if matches!(&plan, LogicalPlan::Filter(filter) if blocks_pushdown(&filter.input)) {
+    if matches!(&plan, LogicalPlan::Filter(filter) if blocks_pushdown(&filter.input))
+        || awaits_decorrelation(&plan)?
+    {
         return Ok(Transformed::no(plan));
     }
     if let LogicalPlan::Filter(filter) = &plan
