@@ -8,10 +8,13 @@ use std::sync::Arc;
 
 use kalam_engine::{ForeignKeyLink, ReadView, Table};
 use kalam_link_core::{SeqId, Value};
-use kalam_model::{ColumnId, OnDelete, OnPurge, Row, RowKey, Scope, TableNumber, TriggerEvent};
+use kalam_model::{
+    ColumnId, Constraint, ForeignKey, ForeignKeyViolation, OnDelete, OnPurge, Row, RowKey, Scope,
+    TableNumber, TriggerEvent,
+};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::constraint_checks::check_row;
-use kalam_query::write_set::constraint_checks::generate_columns;
+use kalam_query::write_set::constraint_checks::{foreign_key_rejection, generate_columns};
 use kalam_query::write_set::{FoundRow, SliceId, WriteBudget, WriteSet};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::error::constraint::ConstraintError;
@@ -47,13 +50,13 @@ pub(super) async fn expand(
     while let Some((parent, keys)) = deleted.pop() {
         for link in view.catalog.foreign_keys().referencing(parent) {
             let on_purge = cascade.overriding_action(link)?;
-            // An older foreign key must not block a purge.
-            let acts = link.on_delete.changes_children()
-                && (acts_first(link) || env.routines.deletes_purged_children);
-            if !acts && on_purge.is_none() {
+            if !link.on_delete.changes_children() && on_purge.is_none() {
                 continue;
             }
             let keys = cascade.parent_keys(link, &keys).await?;
+            if on_purge.is_none() && cascade.yields_to_older_key(link, &keys).await? {
+                continue;
+            }
             if !keys.is_empty() && (link.on_delete == OnDelete::Cascade || on_purge.is_some()) {
                 let children = cascade.delete_children(link, &keys, on_purge).await?;
                 deleted.push((link.child_number(), children));
@@ -93,20 +96,18 @@ pub(super) async fn expand(
     Ok(())
 }
 
-/// Returns whether no older foreign key handles the same references first. PostgreSQL runs them in the order of their
-/// creation, so the oldest one rejects the delete or leaves no children to the others. A deferred check comes last.
-fn acts_first(link: &ForeignKeyLink) -> bool {
-    let keys = || link.child.current().foreign_keys();
-    keys()
-        .find(|(constraint, _)| constraint.name == link.name)
-        .and_then(|(_, own)| {
-            keys().find(|(_, key)| {
-                (key.parent, &key.columns, &key.unique_columns)
-                    == (own.parent, &own.columns, &own.unique_columns)
-                    && (key.deferral.is_none() || key.on_delete.changes_children())
-            })
-        })
-        .is_none_or(|(first, _)| first.name == link.name)
+/// Returns the oldest foreign key with the same references, unless that is `link`. A deferred check comes last.
+fn older_key(link: &ForeignKeyLink) -> Option<(&Constraint, &ForeignKey)> {
+    let child = link.child.current();
+    let (_, own) = child
+        .foreign_keys()
+        .find(|(constraint, _)| constraint.name == link.name)?;
+    let oldest = child.foreign_keys().find(|(_, key)| {
+        (key.parent, &key.columns, &key.unique_columns)
+            == (own.parent, &own.columns, &own.unique_columns)
+            && (key.deferral.is_none() || key.on_delete.changes_children())
+    });
+    oldest.filter(|(constraint, _)| constraint.name != link.name)
 }
 
 /// The state of the cascades of one statement.
@@ -120,6 +121,30 @@ struct Cascade<'a, 'e> {
 }
 
 impl Cascade<'_, '_> {
+    /// Returns whether an older foreign key handles the children of `parents`, and fails if it forbids their delete. PostgreSQL
+    /// runs foreign keys in the order of their creation, whereas `apply` would cascade first. A purge is never blocked.
+    async fn yields_to_older_key(
+        &mut self,
+        link: &ForeignKeyLink,
+        parents: &[RowKey],
+    ) -> Result<bool, Error> {
+        let env = self.env;
+        let older = older_key(link).filter(|_| !env.routines.deletes_purged_children);
+        let Some((constraint, key)) = older else {
+            return Ok(false);
+        };
+        if !key.on_delete.changes_children() {
+            let (_, id) = self.open(link.child_number())?;
+            let mut children = self.children(link, parents).await?;
+            children.retain(|(key, _)| !self.write_set.is_deleted(id, key));
+            if !children.is_empty() {
+                let violation = ForeignKeyViolation::StillReferenced;
+                foreign_key_rejection(env, link.child_number(), &constraint.name, violation)?;
+            }
+        }
+        Ok(true)
+    }
+
     /// Returns the child table's ON_PURGE if it replaces the action of the foreign key for the rows of purged users.
     fn overriding_action(&self, link: &ForeignKeyLink) -> Result<Option<OnPurge>, Error> {
         let child = link.child.current();
