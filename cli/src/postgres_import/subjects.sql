@@ -106,11 +106,6 @@ UNION ALL
   SELECT name, format('users cannot read the view %s in the source, and views have no privileges here', name) FROM relations v, app_role a
   WHERE relkind = 'v' AND NOT (relnamespace IN (TABLE reachable_schemas) AND has_table_privilege(a.oid, v.oid, 'SELECT'))
 UNION ALL
-  -- PostgreSQL runs the older foreign key first, and KalamDB checks after all cascades.
-  SELECT t.name, format('the constraint %I blocks deletes in the source, but here %I takes precedence', blocking.conname, later.conname)
-  FROM pg_constraint blocking JOIN pg_constraint later USING (conrelid, conkey, confrelid) JOIN tables t ON t.oid = confrelid
-  WHERE blocking.oid < later.oid AND blocking.confdeltype IN ('a', 'r') AND later.confdeltype IN ('c', 'n')
-UNION ALL
   -- The bits 8 and 16 of `tgtype` are DELETE and UPDATE.
   SELECT parent, format('a cascade runs the %s as the owner of its table, but here as the user', object)
   FROM cascades JOIN triggers ON tgrelid = conrelid

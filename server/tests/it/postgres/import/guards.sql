@@ -180,7 +180,7 @@ CREATE POLICY nobody ON app.notes FOR INSERT;
 -- try: DELETE FROM app.notes
 -- try: SELECT * FROM app.notes ORDER BY id
 
--- closed: blocks deletes in the source
+-- open
 CREATE TABLE app.folders (id int PRIMARY KEY);
 CREATE TABLE app.files (folder int REFERENCES app.folders, CONSTRAINT again FOREIGN KEY (folder) REFERENCES app.folders ON DELETE CASCADE);
 INSERT INTO app.folders VALUES (1);
