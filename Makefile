@@ -76,9 +76,9 @@ TIER := fast
 # Only a development build reads this variable.
 test-one test-rust test-python test-js: export INSECURE_TEST_PASSWORD_HASHES := 1
 
-# The WebAssembly tests use one core, and the other clients' tests often wait.
+# The WebAssembly tests use one core, and the other clients' tests often wait. A background job ignores Ctrl-C by default.
 test: setup-js test-rust python-module
-	$(MAKE) test-wasm & $(MAKE) test-python test-js; status=$$?; wait $$! && exit $$status
+	env --default-signal=INT $(MAKE) test-wasm & $(MAKE) test-python test-js; status=$$?; wait $$! && exit $$status
 
 test-slow:
 	$(MAKE) TIER=slow test-rust test-js

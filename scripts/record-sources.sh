@@ -20,4 +20,4 @@ mapfile -t sources < <(sed -n '/^#/d; s/\\ / /g; s/:$//p' "$dependencies")
 checksums=$(sha256sum -- "${sources[@]}") || exit 0
 # rustc may have read either version of a file that changed meanwhile.
 for source in "${sources[@]}"; do [ "$source" -ot "$started" ] || exit 0; done
-printf '# sha256:%s\n# clone:%s\n' "${checksums//$'\n'/$'\n# sha256:'}" "$PWD" >>"$dependencies"
+printf '# sha256:%s\n# clone:%s\n' "${checksums//$'\n'/$'\n# sha256:'}" "$(pwd -P)" >>"$dependencies"
