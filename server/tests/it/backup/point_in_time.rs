@@ -239,15 +239,27 @@ async fn an_incremental_backup_does_not_read_the_copied_files_again() {
         format!("{NOTES}; INSERT INTO notes SELECT i, {body} FROM generate_series(1, 4000) s(i)");
     server.sql_ok(&fill).await;
     let server = server.stop_and_start_again().await;
-    back_up(&server.session(), &quoted(dir.path())).await;
     let read_bytes = || -> u64 {
         let counters = fs::read_to_string(format!("/proc/{}/io", server.pid())).unwrap();
         counters.split_whitespace().nth(1).unwrap().parse().unwrap()
     };
-    server.sql_ok("INSERT INTO notes VALUES (0, 'new')").await;
-    let before = read_bytes();
-    back_up(&server.session(), &quoted(dir.path())).await;
-    let read = read_bytes() - before;
+    let large_files = || {
+        let mut found = files(&server.data());
+        found.retain(|path| fs::metadata(path).is_ok_and(|file| file.len() > 1_000_000));
+        found
+    };
+    // RocksDB rewrites the rows' file once in the background, and the next backup must copy the new file.
+    let read = eventually("two backups of the same file", async || {
+        let copied = large_files();
+        back_up(&server.session(), &quoted(dir.path())).await;
+        let write = "UPDATE notes SET body = body || 'a' WHERE id = 1";
+        server.sql_ok(write).await;
+        let before = read_bytes();
+        back_up(&server.session(), &quoted(dir.path())).await;
+        let read = read_bytes() - before;
+        (copied.len() == 1 && large_files() == copied).then_some(read)
+    })
+    .await;
     assert!(read < 1_000_000, "{read} bytes were read, of 4 MB");
 }
 
