@@ -11,6 +11,7 @@ use arrow::row::{RowConverter, SortField};
 use datafusion::common::tree_node::TreeNode as _;
 use datafusion::common::utils::SingleRowListArrayBuilder;
 use datafusion::common::{Result, ScalarValue};
+use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison};
 use datafusion::logical_expr::function::AccumulatorArgs;
 use datafusion::logical_expr::{Accumulator, Expr, lit};
 use datafusion::physical_expr::expressions::Literal;
@@ -39,7 +40,7 @@ pub(crate) fn sort_distinct_values(expr: &mut Expr) {
             lit(true)
         };
         keys.push(key.sort(true, false));
-    } else if value.is_volatile() || keys.iter().any(|key| key.expr != *value) {
+    } else if !can_repeat(value) || keys.iter().any(|key| key.expr != *value) {
         // DataFusion's accumulator sorts by the value itself, and rejects any other key.
         return;
     }
@@ -58,18 +59,19 @@ fn written_argument(argument: &Expr) -> &Expr {
     argument
 }
 
-/// Returns whether a copy of `value` can be its sort key. DataFusion multiplies the rows for a repeated correlated subquery.
+/// Returns whether a copy of `value` has the same result, and so can be its sort key. `is_volatile` skips subqueries.
 fn can_repeat(value: &Expr) -> bool {
-    let has_subquery = value.exists(|part| {
-        Ok(matches!(
-            part,
-            Expr::ScalarSubquery(_)
-                | Expr::InSubquery(_)
-                | Expr::Exists(_)
-                | Expr::SetComparison(_)
-        ))
+    let is_volatile = value.exists(|part| match part {
+        Expr::ScalarSubquery(subquery)
+        | Expr::InSubquery(InSubquery { subquery, .. })
+        | Expr::Exists(Exists { subquery, .. })
+        | Expr::SetComparison(SetComparison { subquery, .. }) => {
+            let plan = &subquery.subquery;
+            plan.exists(|node| Ok(!node.expressions().iter().all(can_repeat)))
+        }
+        _ => Ok(part.is_volatile_node()),
     });
-    !value.is_volatile() && matches!(has_subquery, Ok(false))
+    matches!(is_volatile, Ok(false))
 }
 
 /// The accumulator that keeps one value for each sort key, and passes the values to the aggregate in order at the end.
