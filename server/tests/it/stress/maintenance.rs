@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use tokio::sync::Mutex;
 
 use super::database::{if_successful, until};
-use super::schema_changes::{reset_prices, verify_prices};
+use super::schema_changes::{convert, reset_prices, verify_prices};
 use super::traffic::{Rows, User, compare, number, parse_rows, select};
 use super::{Checked, Operation, Stress, expect_equal, operations};
 use crate::cluster::cold_tier::files;
@@ -202,7 +202,12 @@ async fn purge(stress: &Stress) -> Checked {
     );
     database.administer(&script).await?;
     stress.purged.borrow_mut().push(value);
-    Ok(())
+    let (mut prices, assignment) = (
+        stress.prices.lock().await,
+        format!(", ALTER author TYPE TEXT USING '{name}'"),
+    );
+    let is_converted = convert(stress, &mut prices, "posts", &assignment).await?;
+    expect_equal("a rewrite that assigns a purged owner", is_converted, false)
 }
 
 async fn write_for_all_users(stress: &Stress) -> Checked {

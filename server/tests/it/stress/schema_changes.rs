@@ -14,6 +14,7 @@ pub const OPERATIONS: &[Operation] = operations![
     change_key,
     change_indexes,
     change_constraints,
+    duplicate_foreign_key,
     drop_constrained_column,
     change_policies,
     change_triggers,
@@ -176,6 +177,12 @@ async fn change_constraints(stress: &Stress) -> Checked {
         ),
     )
     .await
+}
+
+/// The older key decides, so the deletes of posts must still cascade.
+async fn duplicate_foreign_key(stress: &Stress) -> Checked {
+    let script = "ALTER TABLE {t} ADD CONSTRAINT {n} FOREIGN KEY (id) REFERENCES posts; ALTER TABLE {t} DROP CONSTRAINT {n}";
+    change(stress, &["likes"], script).await
 }
 
 async fn drop_constrained_column(stress: &Stress) -> Checked {
