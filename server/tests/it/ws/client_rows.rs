@@ -86,6 +86,8 @@ impl ClientRows {
     /// Applies changes until the rows equal a SELECT's result, then applies any that are still in flight.
     pub async fn follow(&mut self, client: &mut Client, columns: &[&str], selected: &Value) {
         while !self.matches_select(columns, selected) {
+            // If the change never arrives, this is the last line of the test's output.
+            eprintln!("{}: waiting for {selected}", self.id);
             let message = client.next_of(&self.id).await;
             self.change(&message);
         }
