@@ -18,7 +18,7 @@ Two commands help you check a configuration:
 - `kalamdb-server --print-config` prints every setting with its value and source. Secrets are redacted.
 - `kalamdb-server --check-config` validates the configuration, reports any error and exits.
 
-<!-- Generated from the source. To update: KALAMDB_UPDATE_REFERENCE=1 cargo test -p kalam-serving config -->
+<!-- Generated from the source. To update: KALAMDB_UPDATE_REFERENCE=1 make test-one IN=--lib NAME=config:: -->
 ";
 
 /// Returns the text of `docs/reference/config.md`.
