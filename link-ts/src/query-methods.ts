@@ -352,7 +352,8 @@ export class Queries<D = any> {
    * Streams text, such as the tokens of a language model, into a column and returns the complete text. Chunks are
    * batched. The first write replaces the value, and later writes append the new text. Rejects with `NOT_FOUND` if no
    * row matches `where`. Temporary failures are retried for a minute, unless the client has never had an HTTP response.
-   * After a failed write or an abort, the call rejects when the next piece arrives.
+   * After a failed write or an abort, the call rejects when the next piece arrives or the pieces end. If `pieces` throws,
+   * the earlier text is stored, and the call then rejects with that error.
    *
    * A piece that is empty, `null` or `undefined` is skipped. Bytes, such as a Node stream's Buffers, are decoded as
    * UTF-8. Other values are converted to strings, but an object without its own `toString` fails with `INVALID_INPUT`.

@@ -5,6 +5,7 @@ import {
   type Statement,
   updateSet,
 } from "./build-statements.js";
+import { TIMEOUT_MAX_MS } from "./core-host.js";
 import { KalamError, unlessAborted } from "./errors.js";
 import { newRequestId } from "./request-id.js";
 import {
@@ -169,17 +170,22 @@ export async function writePieces(
     while (unsent && !isDone) {
       const tick = new Promise<void>((resolve) => {
         endPause = resolve;
-        batches.onTick(pauseMs, resolve);
+        batches.onTick(Math.min(pauseMs, TIMEOUT_MAX_MS), resolve);
       });
       if (written) await tick;
       if (!isDone) written = await write(take);
     }
     writing = undefined;
   };
+  const stopWriting = async () => {
+    isDone = true;
+    endPause();
+    await writing;
+  };
   try {
     for await (const piece of pieces) {
       signal?.throwIfAborted();
-      if (hasFailed) break;
+      if (hasFailed) await writing;
       const decoded = ArrayBuffer.isView(piece)
         ? decoder.decode(piece as Uint8Array, { stream: true })
         : String(piece ?? "");
@@ -196,11 +202,20 @@ export async function writePieces(
         hasFailed = true;
       });
     }
-  } finally {
-    isDone = true;
-    endPause();
-    await writing;
+    // Some model clients end their stream without an error when they are aborted.
+    signal?.throwIfAborted();
+    // Rejects a text that ends within a surrogate pair.
+    toCheckedParams([half]);
+  } catch (error) {
+    try {
+      await stopWriting();
+      if (unsent && !signal?.aborted) await write(take);
+    } catch {
+      // A failure to store the earlier text must not hide the first error.
+    }
+    throw error;
   }
-  unsent += half + decoder.decode();
+  await stopWriting();
+  unsent += decoder.decode();
   return unsent || !written ? write(take) : written;
 }

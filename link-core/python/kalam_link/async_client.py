@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import suppress
 from typing import Literal, TypeVar
 
 from ._native import Job
-from .base import BaseClient, BaseConsumer, BaseLiveQuery, RunWhile, logger, push, queue_of
+from .base import BaseClient, BaseConsumer, BaseLiveQuery, ChunkDecoder, RunWhile, logger, queue_of
 from .callbacks import check_callback, check_returned
+from .errors import KalamError
 from .parameters import bind
 from .results import Event, FileInfo, Result, parse_event, parse_file, parse_result
 from .values import Params, Row, encode_key
@@ -77,10 +79,19 @@ class AsyncClient(BaseClient):
     ) -> str:
         """See `Client.stream_into`."""
         writer = self._connection.stream_into(self._table(table), encode_key(key), column, pause)
+        decoder = ChunkDecoder()
         try:
             async for chunk in chunks:
-                if not push(writer, chunk):
+                if not writer.push(decoder.decode(chunk)):
                     break
+            else:
+                decoder.decode(None, is_last=True)
+        except Exception:
+            if decoder.has_text:
+                with suppress(KalamError):
+                    await wait_async(writer.finish())
+            raise
+        else:
             return await wait_async(writer.finish())
         finally:
             writer.abort()

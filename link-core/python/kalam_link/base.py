@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import copy
 import json
 import logging
@@ -10,7 +11,7 @@ import re
 from collections.abc import Callable, Sequence
 from typing import Generic, Literal, TypeVar
 
-from ._native import Connection, Feed, Job, TextWriter
+from ._native import Connection, Feed, Job
 from .callbacks import CallbackTypeError
 from .errors import PermanentError, RetryError
 from .results import LiveStatus, parse_live_rows
@@ -144,8 +145,17 @@ def queue_of(job: Job) -> tuple[str, int | None]:
     return message["user"], message["ordering_key"]
 
 
-def push(writer: TextWriter, chunk: object) -> bool:
-    """Adds a chunk, and returns false if a write has failed. `None` is ignored, because model APIs yield it."""
-    if not isinstance(chunk, str | None):
-        raise TypeError(f"a chunk has the type {type(chunk).__name__}, not str")
-    return writer.push(chunk or "")
+class ChunkDecoder:
+    """Turns the chunks of a stream into whole characters. A JSON API can split a surrogate pair between two chunks."""
+
+    def __init__(self) -> None:
+        self._utf16 = codecs.getincrementaldecoder("utf-16-le")()
+        self.has_text = False
+
+    def decode(self, chunk: object, *, is_last: bool = False) -> str:
+        """`None` is ignored, because model APIs yield it."""
+        if not isinstance(chunk, str | None):
+            raise TypeError(f"a chunk has the type {type(chunk).__name__}, not str")
+        text = self._utf16.decode((chunk or "").encode("utf-16-le", "surrogatepass"), is_last)
+        self.has_text |= bool(text)
+        return text

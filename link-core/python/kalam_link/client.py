@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from contextvars import ContextVar
 from typing import Literal, TypeVar
 
 from ._native import Call, Job
-from .base import BaseClient, BaseConsumer, BaseLiveQuery, RunWhile, logger, push, queue_of
+from .base import BaseClient, BaseConsumer, BaseLiveQuery, ChunkDecoder, RunWhile, logger, queue_of
 from .callbacks import check_callback, check_returned
 from .errors import KalamError
 from .parameters import bind
@@ -115,14 +116,26 @@ class Client(BaseClient):
     def stream_into(
         self, table: str, key: Mapping[str, object], column: str, chunks: Iterable[str | None], *, pause: float = 0.05
     ) -> str:
-        """Streams text into a column of the row with this key, with `pause` seconds between writes, and returns it."""
+        """Streams text into a column of the row with this key, with `pause` seconds between writes, and returns it.
+
+        If `chunks` raises an exception, the earlier text is stored, and the exception is then raised again.
+        """
         _check_cancellation()
         writer = self._connection.stream_into(self._table(table), encode_key(key), column, pause)
+        decoder = ChunkDecoder()
         try:
             for chunk in chunks:
                 _check_cancellation()
-                if not push(writer, chunk):
+                if not writer.push(decoder.decode(chunk)):
                     break
+            else:
+                decoder.decode(None, is_last=True)
+        except Exception:
+            if decoder.has_text:
+                with suppress(KalamError):
+                    _wait(writer.finish())
+            raise
+        else:
             return _wait(writer.finish())
         finally:
             writer.abort()

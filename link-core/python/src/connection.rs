@@ -198,7 +198,8 @@ impl Connection {
     ) -> PyResult<TextWriter> {
         self.outside_transaction("stream_into")?;
         let key = serde_json::from_str(key).map_err(invalid)?;
-        let pause = Duration::try_from_secs_f64(pause).map_err(invalid)?;
+        let pause = Duration::try_from_secs_f64(pause)
+            .map_err(|_| invalid("`pause` must be a finite, non-negative number of seconds"))?;
         let mut target = self
             .client
             .stream_into((&table.0, &table.1), key, column)

@@ -102,6 +102,33 @@ def test_a_bad_value_raises_a_clear_exception(root):
     assert root.query("SELECT * FROM notes").rows == []
 
 
+def test_a_stream_joins_surrogate_pairs_and_stores_the_text_before_an_error(server, root):
+    def failing(text):
+        yield from text
+        raise LookupError
+
+    async def failing_later(text):
+        for chunk in failing(text):
+            yield chunk
+
+    root.query("INSERT INTO notes (id) VALUES (1)")
+    assert root.stream_into("notes", {"id": 1}, "body", ["x\ud83d", None, "\ude00"]) == "x😀"
+    for stream, error, stored in [
+        (lambda: root.stream_into("notes", {"id": 1}, "body", failing("")), LookupError, "x😀"),
+        (lambda: root.stream_into("notes", {"id": 2}, "body", failing("no row")), LookupError, "x😀"),
+        (lambda: root.stream_into("notes", {"id": 1}, "body", failing("abcd")), LookupError, "abcd"),
+        (lambda: root.stream_into("notes", {"id": 1}, "body", ["e", "f\ud83d"]), UnicodeError, "ef"),
+        (
+            lambda: asyncio.run(server.async_client().stream_into("notes", {"id": 1}, "body", failing_later("gh"))),
+            LookupError,
+            "gh",
+        ),
+    ]:
+        with pytest.raises(error):
+            stream()
+        assert root.query("SELECT body FROM notes").rows == [{"body": stored}]
+
+
 def test_errors_have_codes(server, root):
     for call, code in [
         (lambda: root.query("SELECT * FROM nothing"), "TABLE_NOT_FOUND"),

@@ -110,6 +110,34 @@ test("a failed write or an abort closes the iterable, and its own errors are ret
   expect(closed).toBe(3);
 });
 
+test("the text before an error is stored, and a source that ends on an abort is no success", async () => {
+  const ada = service.as("ada");
+  await ada.insert("notes", { id: 27n });
+  const stream = (id: bigint, pieces: Iterable<string>) =>
+    ada.streamInto("notes", { id }, "body", pieces, { pauseMs: Infinity });
+  function* failing() {
+    yield* "abcd";
+    throw new Error("no model");
+  }
+  await expect(stream(27n, failing())).rejects.toThrow("no model");
+  expect(await bodyOf(27n)).toBe("abcd");
+  await expect(stream(404n, failing())).rejects.toThrow("no model");
+  await expect(stream(27n, ["e", "f\ud83d"])).rejects.toThrow("surrogate");
+  expect(await bodyOf(27n)).toBe("ef");
+
+  const stopping = new AbortController();
+  async function* stopped() {
+    yield "g";
+    await until(async () => (await bodyOf(27n)) === "g", "the piece");
+    stopping.abort();
+  }
+  await expect(
+    ada.streamInto("notes", { id: 27n }, "body", stopped(), {
+      signal: stopping.signal,
+    }),
+  ).rejects.toMatchObject({ name: "AbortError" });
+});
+
 test("only new text is sent, and a live query still has whole rows", async () => {
   const ada = createClient({
     url: server.url,
