@@ -96,6 +96,10 @@ const HARMLESS_WARNINGS: [&str; 2] = ["Tail prefetch size", "opened without uniq
 /// RocksDB's default of 16 costs more time than the little disk space it saves.
 const RESTART_INTERVAL: i32 = 8;
 
+/// Makes a memtable insert search from the previous insert into its slot, because the keys of one statement are usually close.
+/// The `rocksdb` crate has no setter for this option.
+const INSERT_HINT_PER_SLOT: &str = "memtable_insert_with_hint_prefix_extractor=capped:2";
+
 fn family_options(family: Family, options: &StoreOptions, cache: &Cache) -> Options {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(cache);
@@ -107,6 +111,10 @@ fn family_options(family: Family, options: &StoreOptions, cache: &Cache) -> Opti
     blocks.set_format_version(6);
     blocks.set_block_restart_interval(RESTART_INTERVAL);
     let mut settings = Options::default();
+    if matches!(family, Family::Rows | Family::Keys) {
+        let hinted = settings.get_options_from_string(INSERT_HINT_PER_SLOT);
+        settings = hinted.expect("RocksDB has this option");
+    }
     settings.set_compression_type(DBCompressionType::Lz4);
     settings.set_write_buffer_size(options.write_buffer_bytes / 2);
     settings.set_max_write_buffer_number(3);
