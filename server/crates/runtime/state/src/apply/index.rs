@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use kalam_model::{
-    AnalyzerVersion, ApplyResult, Feature, IndexDef, IndexEntry, IndexNumber, IndexOrigin,
-    IndexState, Rejection, Row, RowKey, Scope, SeqId, SeqRange, TableDef, TableKind, TableNumber,
-    Value,
+    AnalyzerVersion, ApplyResult, Feature, IndexDef, IndexEntry, IndexMethod, IndexNumber,
+    IndexOrigin, IndexState, Rejection, Row, RowKey, Scope, SeqId, SeqRange, TableDef, TableKind,
+    TableNumber, Value,
 };
 use kalam_store::index::{
     self, COMMAND_POSTINGS_MAX, IndexEntries, TEXT_BYTES_MAX, VALUES_BYTES_MAX, markers,
@@ -439,19 +439,25 @@ impl<'a> IndexWriter<'a> {
     /// Removes the entries of a row version. `old` is `None` if the row is in the cold tier and the command did not
     /// include it, in which case a sweep removes the entries later. A sweep also removes the postings of a large command.
     ///
-    /// If the `next` version is an append, it gets markers instead of postings. The caller must [add](Self::add) it next.
+    /// The caller must then [add](Self::add) the `next` version, which overwrites the entries whose values are unchanged. With
+    /// `marks_appends`, an append gets markers instead of postings.
     pub fn remove(
         &mut self,
         batch: &mut Batch,
         key: &RowKey,
         old: Option<&Row>,
         next: Option<(SeqId, &Row)>,
+        marks_appends: bool,
     ) -> Result<(), ApplyError> {
+        let (table, update) = (self.layouts.current(), old.zip(next));
         for (position, (index, entries)) in self.indexes.iter().enumerate() {
+            if update.is_some_and(|(old, (_, new))| has_same_entry(index, table, old, new)) {
+                continue;
+            }
             if index.method.analyzer().is_some() && !index.analyzer_version.is_first() {
                 let marker = entries.marker(batch, key)?;
-                if let Some((old, (seq, new))) = old.zip(next)
-                    && let Some(text) = appended_text(index, self.layouts.current(), old, new)
+                if let Some((old, (seq, new))) = update.filter(|_| marks_appends)
+                    && let Some(text) = appended_text(index, table, old, new)
                     && entries.mark(batch, marker.as_ref(), (key, seq), text)?
                 {
                     self.marked.push(position);
@@ -470,7 +476,7 @@ impl<'a> IndexWriter<'a> {
                 self.needs_sweep = true;
                 continue;
             };
-            let mut old_entries = index::entries_of(index, self.layouts.current(), old);
+            let mut old_entries = index::entries_of(index, table, old);
             for values in old_entries.by_ref().take(entries_max) {
                 self.postings.removals -= weight;
                 entries.remove(batch, &values, key);
@@ -496,6 +502,19 @@ impl<'a> IndexWriter<'a> {
         }
         Ok(())
     }
+}
+
+/// Returns whether two versions of a row are known to have the same key in a B-tree index.
+fn has_same_entry(index: &IndexDef, table: &TableDef, old: &Row, new: &Row) -> bool {
+    let is_same = index.method == IndexMethod::BTree
+        && index.declared.is_none()
+        && (index.positions(table)).all(|column| old.0[column] == new.0[column]);
+    let values = |row| index::values_of(index, table, row).bytes;
+    debug_assert!(
+        !is_same || values(old) == values(new),
+        "I15: equal values have different index entries"
+    );
+    is_same
 }
 
 /// Returns the new indexed text if it starts with the old one, and the update extends this or another text.

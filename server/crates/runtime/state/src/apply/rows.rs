@@ -199,8 +199,7 @@ impl<'a> SliceWriter<'a> {
         }
         let old = if reads_old_row {
             self.gained += u64::from(stored.is_none());
-            let next = self.detects_appends.then_some((seq, &row));
-            self.retire_version(batch, &key, old_seq, stored, cold_row, next)?
+            self.retire_version(batch, &key, old_seq, stored, cold_row, Some((seq, &row)))?
         } else {
             None
         };
@@ -276,7 +275,7 @@ impl<'a> SliceWriter<'a> {
     /// pending segment that will contain it (I14).
     ///
     /// Returns the old row if the table is watched. A hot row is decoded from storage, and a cold row is the one that
-    /// the command included. `next` is the version that replaces it, if that may be stored as an append.
+    /// the command included. `next` is the version that replaces it.
     fn retire_version(
         &mut self,
         batch: &mut Batch,
@@ -310,7 +309,7 @@ impl<'a> SliceWriter<'a> {
                 cold_row
             }
         };
-        self.indexes.remove(batch, key, old.as_ref(), next)?;
+        (self.indexes).remove(batch, key, old.as_ref(), next, self.detects_appends)?;
         self.has_incomplete_changes |= self.watched && old.is_none();
         Ok(old.filter(|_| self.watched))
     }
