@@ -190,6 +190,11 @@ impl WriteSet {
         &mut self.slices[id.0].authors
     }
 
+    /// Makes room for this many further rows.
+    pub fn reserve(&mut self, id: SliceId, rows: usize) {
+        self.slices[id.0].entries.reserve(rows);
+    }
+
     /// Adds a new row, which later lookups do not find. The engine or the overlay checks for duplicate keys.
     pub fn insert(&mut self, id: SliceId, row: Row) -> Result<PendingRowId, Error> {
         self.push(

@@ -40,8 +40,11 @@ const SINGLE_DELETES_MAX: usize = 1_024;
 /// More data than this gets a range delete even if it has few keys, because only then is its space reclaimed promptly.
 const SINGLE_DELETES_BYTES_MAX: usize = 256 << 10;
 
-/// The initial capacity of an encoded commit. It is enough for a typical row, with its key.
-const SMALL_COMMIT_BYTES: usize = 512;
+/// The spare capacity of an encoded commit, for its header and the records that follow a draft.
+const SPARE_COMMIT_BYTES: usize = 512;
+
+/// The encoded type, column family and lengths of a write.
+const WRITE_HEADER_BYTES: usize = 8;
 
 /// The options of point reads. `get_cf` would allocate them for each read.
 static READ_OPTIONS: LazyLock<ReadOptions> = LazyLock::new(ReadOptions::default);
@@ -337,7 +340,9 @@ impl Batch {
                 encoded.writes
             }
             None => {
-                let mut writes = WriteBatch::with_capacity_bytes(SMALL_COMMIT_BYTES);
+                let bytes = self.overlays.iter().map(Overlay::encoded_bytes);
+                let bytes = bytes.sum::<usize>() + SPARE_COMMIT_BYTES;
+                let mut writes = WriteBatch::with_capacity_bytes(bytes);
                 if sync == Sync::Yes {
                     mark_synced(&mut writes);
                 }
@@ -501,6 +506,12 @@ impl Batch {
 impl Overlay {
     fn has_writes(&self) -> bool {
         !self.entries.is_empty() || !self.deleted.is_empty()
+    }
+
+    fn encoded_bytes(&self) -> usize {
+        let entries = self.entries.iter();
+        let bytes = entries.map(|(key, value)| key.len() + value.as_ref().map_or(0, Vec::len));
+        bytes.sum::<usize>() + self.entries.len() * WRITE_HEADER_BYTES
     }
 
     /// If a deleted range hides the database's value for `key`, returns the end of that range.

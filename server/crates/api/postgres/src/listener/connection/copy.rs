@@ -7,9 +7,8 @@ use std::sync::Arc;
 use futures::TryFutureExt;
 use kalam_executor::TableRewrite;
 use kalam_executor::{InputRows, RequestReservation};
-use kalam_link_core::DataType;
 use kalam_link_core::http::SqlRequest;
-use kalam_link_core::quote;
+use kalam_link_core::{DataType, Value, quote};
 use kalam_model::Field;
 use kalam_sql::parse::copy::CopyStatement;
 use serde_json::Value as Json;
@@ -351,6 +350,13 @@ fn push_value(
     let json = match value {
         CopyValue::Text(text) if field.data_type == DataType::Text => {
             rows.push_text(&text);
+            return Ok(());
+        }
+        CopyValue::Text(text)
+            if field.data_type == DataType::BigInt
+                && let Ok(number) = text.parse() =>
+        {
+            rows.push(Value::BigInt(number));
             return Ok(());
         }
         CopyValue::Text(text) => parameters::to_json(Some(&text), pg_type)?,

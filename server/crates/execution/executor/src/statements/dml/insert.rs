@@ -129,6 +129,7 @@ pub(crate) async fn evaluate(
     let mut pending = PendingResult::new("Inserted", &plan.returning);
     match &plan.conflict {
         None => {
+            write_set.reserve(id, rows.len());
             for (index, row) in rows.into_iter().enumerate() {
                 triggers.queue_insert(env, write_set, &row)?;
                 insert(env, plan, write_set, id, &mut pending, row)
