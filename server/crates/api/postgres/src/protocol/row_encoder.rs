@@ -8,6 +8,7 @@ use kalam_executor::DataRowEncoder;
 use kalam_link_core::Value;
 use kalam_link_core::cell::uuid_text;
 use kalam_model::{DataType, DeclaredType, Field};
+use postgres_types::Type;
 
 use crate::protocol::Error;
 use crate::protocol::rows::{ResultStyle, cell_text, malformed_row, put_binary};
@@ -51,7 +52,7 @@ impl<'a> RowEncoder<'a> {
         self.failure.get().cloned()
     }
 
-    fn pg_type(&self, field: &Field) -> postgres_types::Type {
+    fn pg_type(&self, field: &Field) -> Type {
         types::column_type(field.data_type, self.style.declared_type(field))
     }
 
@@ -103,14 +104,14 @@ impl DataRowEncoder for RowEncoder<'_> {
             Value::Null => out.extend_from_slice(&NULL_LENGTH),
             Value::Text(text) if is_plain_text(field) => put(text.as_bytes(), out),
             Value::Text(_) => return false,
-            _ if has_own_syntax(field) => return false,
+            Value::Json(_) if has_own_syntax(field) => return false,
             _ if self.formats.is_binary(index) => {
                 let is_jsonb = || self.style.declared_type(field) == Some(&DeclaredType::Jsonb);
                 return with_length(out, |out| {
                     binary_value(field.data_type, value, is_jsonb, out)
                 });
             }
-            _ => return with_length(out, |out| text_value(field.data_type, value, out)),
+            _ => return text_value(field.data_type, value, out),
         }
         true
     }
@@ -172,27 +173,33 @@ fn with_length(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> Option<()>
     true
 }
 
+/// Appends a value's length and its text. Returns false, and appends nothing, if the value needs the conversion from JSON.
 #[inline]
-fn text_value(data_type: DataType, value: &Value, out: &mut Vec<u8>) -> Option<()> {
+fn text_value(data_type: DataType, value: &Value, out: &mut Vec<u8>) -> bool {
     use DataType as T;
-    let integer = |number: i64, out: &mut Vec<u8>| {
-        out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes())
+    let integer =
+        |number: i64, out: &mut Vec<u8>| put(itoa::Buffer::new().format(number).as_bytes(), out);
+    let time = |number: i64, pg_type: &Type, out: &mut Vec<u8>| {
+        with_length(out, |out| time::append(number, pg_type, out))
     };
     match (data_type, value) {
-        (T::Boolean, Value::Boolean(flag)) => out.push(if *flag { b't' } else { b'f' }),
+        (T::Boolean, Value::Boolean(flag)) => put(if *flag { b"t" } else { b"f" }, out),
         (T::SmallInt, Value::SmallInt(number)) => integer((*number).into(), out),
         (T::Int, Value::Int(number)) => integer((*number).into(), out),
         (T::BigInt, Value::BigInt(number)) => integer(*number, out),
-        (T::Timestamp | T::DateTime, Value::Timestamp(micros) | Value::DateTime(micros))
-        | (T::Time, Value::Time(micros)) => time::append(*micros, &types::pg_type(data_type), out)?,
-        (T::Date, Value::Date(days)) => {
-            time::append((*days).into(), &types::pg_type(data_type), out)?
+        (T::Timestamp, Value::Timestamp(micros) | Value::DateTime(micros)) => {
+            return time(*micros, &Type::TIMESTAMP, out);
         }
-        (T::Uuid, Value::Uuid(bytes)) => out.extend_from_slice(&uuid_text(bytes)),
-        (T::Json | T::File, Value::Json(json)) => out.extend_from_slice(json.as_bytes()),
-        _ => return None,
+        (T::DateTime, Value::Timestamp(micros) | Value::DateTime(micros)) => {
+            return time(*micros, &Type::TIMESTAMPTZ, out);
+        }
+        (T::Time, Value::Time(micros)) => return time(*micros, &Type::TIME, out),
+        (T::Date, Value::Date(days)) => return time((*days).into(), &Type::DATE, out),
+        (T::Uuid, Value::Uuid(bytes)) => put(&uuid_text(bytes), out),
+        (T::Json | T::File, Value::Json(json)) => put(json.as_bytes(), out),
+        _ => return false,
     }
-    Some(())
+    true
 }
 
 #[inline]
