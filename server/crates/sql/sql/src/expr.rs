@@ -444,53 +444,63 @@ impl TypedNode {
     }
 
     pub fn reads_row(&self) -> bool {
-        self.is_column() || self.children().into_iter().any(Self::reads_row)
+        self.is_column() || self.any_child(Self::reads_row)
     }
 
     /// Returns whether this node or one of its descendants satisfies `test`.
     pub fn contains(&self, test: &impl Fn(&Node) -> bool) -> bool {
-        test(&self.node) || self.children().into_iter().any(|part| part.contains(test))
+        test(&self.node) || self.any_child(|part| part.contains(test))
     }
 
     /// Returns the child nodes in source order.
     #[must_use]
     pub fn children(&self) -> Vec<&Self> {
-        match &self.node {
+        let mut children = Vec::new();
+        self.any_child(|child| {
+            children.push(child);
+            false
+        });
+        children
+    }
+
+    /// Tests the child nodes in source order, until one satisfies `test`. It allocates nothing, because every execution
+    /// of a prepared statement visits its expressions.
+    #[inline]
+    pub(crate) fn any_child<'a>(&'a self, mut test: impl FnMut(&'a Self) -> bool) -> bool {
+        let children: &[Self] = match &self.node {
             Node::Constant(_)
             | Node::Parameter { .. }
             | Node::NumberParameter(_)
             | Node::Column(_)
             | Node::Outer(_)
-            | Node::Seq => Vec::new(),
+            | Node::Seq => &[],
             Node::Cast { input, .. }
             | Node::AddInterval { input, .. }
             | Node::Negate(input)
             | Node::Not(input)
             | Node::IsNull(input)
-            | Node::Is { input, .. } => vec![&**input],
+            | Node::Is { input, .. } => return test(input),
             Node::Arithmetic { operands, .. }
             | Node::Concat(operands)
             | Node::Compare { operands, .. }
             | Node::IsDistinct(operands)
-            | Node::Like { operands, .. } => operands.iter().collect(),
-            Node::Between(operands) => operands.iter().collect(),
-            Node::And(operands) | Node::Or(operands) => operands.iter().collect(),
-            Node::InList { input, list } => std::iter::once(&**input).chain(list).collect(),
+            | Node::Like { operands, .. } => &**operands,
+            Node::Between(operands) => &**operands,
+            Node::And(operands) | Node::Or(operands) => operands,
+            Node::InList { input, list } => return test(input) || list.iter().any(test),
             Node::Case {
                 operand,
                 branches,
                 otherwise,
             } => {
-                let branches = branches.iter().flat_map(|(when, then)| [when, then]);
-                let operand = operand.as_deref().into_iter();
-                operand
-                    .chain(branches)
-                    .chain(std::iter::once(&**otherwise))
-                    .collect()
+                return operand.as_deref().is_some_and(&mut test)
+                    || branches.iter().any(|(when, then)| test(when) || test(then))
+                    || test(otherwise);
             }
-            Node::Call { arguments, .. } => arguments.iter().collect(),
-            Node::Shared(call) => call.arguments.iter().collect(),
-        }
+            Node::Call { arguments, .. } => arguments,
+            Node::Shared(call) => &call.arguments,
+        };
+        children.iter().any(test)
     }
 }
 

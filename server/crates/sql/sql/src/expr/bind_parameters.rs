@@ -332,5 +332,9 @@ fn check_constants(typed: &TypedNode) -> Result<(), Error> {
     if matches!(typed.node, Node::Case { .. }) {
         return Ok(());
     }
-    typed.children().into_iter().try_for_each(check_constants)
+    let mut failure = None;
+    typed.any_child(|child| {
+        (check_constants(child).map_err(|error| failure = Some(error))).is_err()
+    });
+    failure.map_or(Ok(()), Err)
 }

@@ -452,9 +452,5 @@ pub(super) fn is_foldable(typed: &TypedNode) -> bool {
     {
         return false;
     }
-    let parts = typed.children();
-    !parts.is_empty()
-        && parts
-            .iter()
-            .all(|part| matches!(part.node, Node::Constant(_)))
+    !typed.any_child(|part| !matches!(part.node, Node::Constant(_))) && typed.any_child(|_| true)
 }
