@@ -368,7 +368,10 @@ fn json_get(
         return Ok(Value::Null);
     };
     let document = context.budget.readable_json(&document);
-    json_value(&document, key)?.map_or(Ok(Value::Null), convert)
+    match json_value(&document, key)? {
+        Some(json) => convert(json),
+        None => Ok(Value::Null),
+    }
 }
 
 fn distance(

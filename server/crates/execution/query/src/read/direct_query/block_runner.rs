@@ -267,7 +267,9 @@ impl<'a> BlockRunner<'a> {
         let may_be_hidden = reader.checks_whole_rows();
         (self.budget).spend(if may_be_hidden { 0 } else { found.len() }, 0)?;
         let rows = reader.rows_of(found, self.budget.bytes_left()).await;
-        let rows = rows.map_err(unreadable)?.ok_or(Fallback::TooManyBytes)?;
+        let Some(rows) = rows.map_err(unreadable)? else {
+            return Err(Fallback::TooManyBytes.into());
+        };
         let visible = if may_be_hidden {
             rows.iter().flatten().count()
         } else {

@@ -160,8 +160,10 @@ impl<'a> Budget<'a> {
     }
 
     pub fn spend_steps(&mut self, steps: usize) -> Result<(), Fallback> {
-        if let Some(left) = &mut self.steps_left {
-            *left = left.checked_sub(steps).ok_or(Fallback::TooManyLookups)?;
+        match &mut self.steps_left {
+            Some(left) if *left < steps => return Err(Fallback::TooManyLookups),
+            Some(left) => *left -= steps,
+            None => {}
         }
         Ok(())
     }
