@@ -140,12 +140,14 @@ impl BoundQuery<'_> {
 
     /// Returns the first row of each group, or the one with the least [documents](GroupKeys::documents).
     fn one_row_per_group(&self, keys: &GroupKeys, rows: Vec<GroupedRow>) -> Result<Rows, Error> {
+        if keys.documents.is_empty() {
+            return Ok(first_rows(rows));
+        }
         let documents = |seq, row: &Row| self.eval_all(&keys.documents, seq, row).map(GroupKey);
         let mut chosen = Rows::new();
         for (group, seq, row) in rows {
             match chosen.get_mut(group) {
                 None => chosen.push((seq, row)),
-                Some(_) if keys.documents.is_empty() => {}
                 Some(least) => {
                     if documents(seq, &row)? < documents(least.0, &least.1)? {
                         *least = (seq, row);
@@ -298,6 +300,17 @@ impl BoundQuery<'_> {
             String::from_utf8(cell).expect("cells are UTF-8"),
         ))
     }
+}
+
+/// Returns the first row of each group.
+fn first_rows(rows: Vec<GroupedRow>) -> Rows {
+    let mut first = Vec::new();
+    for (group, seq, row) in rows {
+        if group == first.len() {
+            first.push((seq, row));
+        }
+    }
+    first
 }
 
 pub(super) fn compare_by(order: &[OrderColumn], a: &[Value], b: &[Value]) -> Ordering {
