@@ -96,6 +96,16 @@ fn fill_disk(db: &Path) -> Vec<std::path::PathBuf> {
         .collect()
 }
 
+/// Replaces the links with the empty files that a full disk would have left. One of them is the only log if a flush has
+/// finished before the first write failed, and a database without a log is rejected.
+#[cfg(target_os = "linux")]
+fn free_disk(links: &[std::path::PathBuf]) {
+    for link in links.iter().filter(|link| link.is_symlink()) {
+        std::fs::remove_file(link).unwrap();
+        std::fs::write(link, "").unwrap();
+    }
+}
+
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i12_a_full_disk_rejects_writes_and_loses_nothing() {
@@ -140,13 +150,7 @@ async fn i12_a_full_disk_rejects_writes_and_loses_nothing() {
     );
     assert_eq!(TestResponse::of(node.get("/livez")).await.status, 200);
 
-    let node = node
-        .restart_after(|_| {
-            links
-                .iter()
-                .for_each(|link| std::fs::remove_file(link).unwrap_or_default())
-        })
-        .await;
+    let node = node.restart_after(|_| free_disk(&links)).await;
     let rows = node.sql_ok("root", "SELECT count(*) FROM app.t").await;
     assert_eq!(
         rows["results"][0]["rows"], count,
