@@ -278,6 +278,17 @@ impl<'a> BoundQuery<'a> {
     /// Returns whether all conditions are true. Like AND, it stops only at one that is false.
     #[inline]
     fn holds(&self, conditions: &[ExprId], seq: SeqId, row: &Row) -> Result<bool, Error> {
+        Ok(conditions.is_empty() || self.evaluate_conditions(conditions, seq, row)?)
+    }
+
+    /// Separate from [`holds`](Self::holds), so that the loop of an aggregate without a filter never pays for a call.
+    #[inline]
+    fn evaluate_conditions(
+        &self,
+        conditions: &[ExprId],
+        seq: SeqId,
+        row: &Row,
+    ) -> Result<bool, Error> {
         let (values, mut holds) = (self.row_values(seq, row), true);
         for id in conditions {
             let condition = &self.exprs[id.0];

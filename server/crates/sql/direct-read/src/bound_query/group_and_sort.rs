@@ -209,7 +209,7 @@ impl BoundQuery<'_> {
     ) -> Result<Vec<Accumulator>, Error> {
         let mut input = Vec::with_capacity(rows.len());
         for grouped @ (_, seq, row) in rows {
-            if call.filter.is_empty() || self.holds(&call.filter, *seq, row)? {
+            if self.holds(&call.filter, *seq, row)? {
                 input.push(grouped);
             }
         }

@@ -116,7 +116,7 @@ impl BoundQuery<'_> {
         });
         for (_, (seq, row)) in &partition[total.rows.end..frame.end] {
             self.budget.spend(FRAME_ROW_COST)?;
-            if call.filter.is_empty() || self.holds(&call.filter, *seq, row)? {
+            if self.holds(&call.filter, *seq, row)? {
                 let value = self.input(call, *seq, row)?;
                 self.accumulate(call, &value, (*seq, row), &mut total.accumulator)?;
             }

@@ -332,9 +332,10 @@ fn check_constants(typed: &TypedNode) -> Result<(), Error> {
     if matches!(typed.node, Node::Case { .. }) {
         return Ok(());
     }
-    let mut failure = None;
+    let mut checked = Ok(());
     typed.any_child(|child| {
-        (check_constants(child).map_err(|error| failure = Some(error))).is_err()
+        checked = check_constants(child);
+        checked.is_err()
     });
-    failure.map_or(Ok(()), Err)
+    checked
 }
