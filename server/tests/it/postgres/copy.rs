@@ -42,6 +42,7 @@ async fn a_failed_import_writes_nothing_and_names_the_line() {
     let valid = String::from_iter((1..=2_500).map(|id| format!("{id},text\r\n")));
     for (last, code, line) in [
         ("x,a", "22P02", "line 2501"),
+        ("9223372036854775808,a", "22003", "line 2501"),
         (",a", "23502", "line 2501"),
         ("0", "22P04", "line 2501"),
         ("0,a\r-1,b", "22P04", "line 2501"),

@@ -2,6 +2,8 @@
 //!
 //! JSON has no dates, decimals or bytes. If a statement does not determine such a type itself, the placeholder gets a cast.
 
+use std::num::IntErrorKind;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -263,9 +265,18 @@ pub(crate) fn to_json(text: Option<&str>, pg_type: &Type) -> Result<Json, Error>
     }
     let json = match *pg_type {
         Type::BOOL => parse_bool(text).map(Json::from),
-        Type::INT2 | Type::INT4 | Type::INT8 | Type::OID => {
-            text.trim().parse::<i64>().ok().map(Json::from)
-        }
+        Type::INT2 | Type::INT4 | Type::INT8 | Type::OID => match text.trim().parse::<i64>() {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    IntErrorKind::PosOverflow | IntErrorKind::NegOverflow
+                ) =>
+            {
+                let message = format!("value \"{text:.60}\" is out of range for type {pg_type}");
+                return Err(Error::new(sqlstate::NUMERIC_VALUE_OUT_OF_RANGE, message));
+            }
+            parsed => parsed.ok().map(Json::from),
+        },
         Type::FLOAT4 | Type::FLOAT8 => float(text.trim()),
         Type::NUMERIC => text
             .trim()
