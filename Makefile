@@ -185,8 +185,8 @@ docs: setup-docs
 # The binaries for benchmarks. RocksDB is linked statically as in a release, because a shared library needs up to a fifth
 # more instructions.
 measure: setup-rust ui
-	ROCKSDB_STATIC=1 cargo build --locked --profile measure --package kalam-server --package kalam-bench --package kalam-python
-	@echo "built kalamdb-server, kalam-bench and the Python module in $(CARGO_TARGET_DIR)/measure"
+	ROCKSDB_STATIC=1 cargo build --locked --profile measure --package kalam-server --package kalam-cli --package kalam-bench --package kalam-python
+	@echo "built kalamdb-server, kalam, kalam-bench and the Python module in $(CARGO_TARGET_DIR)/measure"
 
 # Release binaries must run on other machines, so they link RocksDB statically. Setting RUSTFLAGS, even to an empty
 # value, removes the rpath to the prebuilt library.
