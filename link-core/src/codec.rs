@@ -15,7 +15,7 @@ mod transaction;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-pub(crate) use client::{authenticate_object, query_text};
+pub(crate) use client::{authenticate_object, encode_subscribe, query_text, subscribe_text};
 pub use client::{encode_client, text_of};
 pub use delta::{DELTA_SLOTS, DeltaDecoder, RowDelta};
 #[cfg(feature = "msgpack")]

@@ -389,7 +389,7 @@ fn unescape(inner: &str) -> Option<String> {
                 text.push_str(parts.next().unwrap_or_default());
             }
             Some('u') => {
-                let unit = u32::from_str_radix(part.get(1..5)?, 16).ok()?;
+                let unit = hexadecimal(part.get(1..5)?)?;
                 let mut tail = part.get(5..)?;
                 let mut code = unit;
                 if (0xd800..0xdc00).contains(&unit) {
@@ -397,7 +397,7 @@ fn unescape(inner: &str) -> Option<String> {
                         .next()?
                         .strip_prefix('u')
                         .filter(|_| tail.is_empty())?;
-                    let second = u32::from_str_radix(low.get(..4)?, 16).ok()?;
+                    let second = hexadecimal(low.get(..4)?)?;
                     if !(0xdc00..0xe000).contains(&second) {
                         return None;
                     }
@@ -421,6 +421,12 @@ fn unescape(inner: &str) -> Option<String> {
         }
     }
     Some(text)
+}
+
+/// Parses the digits of a `\u` escape. `from_str_radix` would add 200 bytes to the WebAssembly build.
+fn hexadecimal(digits: &str) -> Option<u32> {
+    let add = |unit: u32, digit: u8| Some(unit * 16 + char::from(digit).to_digit(16)?);
+    digits.bytes().try_fold(0, add)
 }
 
 /// Joins items with commas. `slice::join` would add more than a kilobyte to the WebAssembly build.

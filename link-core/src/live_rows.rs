@@ -222,6 +222,15 @@ impl LiveRows {
         self.rows.shown().iter()
     }
 
+    /// Returns the sum of the rows' `_seq` values, which tells the server whether any of them has changed.
+    pub(crate) fn seq_sum(&self) -> Option<u64> {
+        let mut sum = 0_u64;
+        for (_, row) in self.rows() {
+            sum = sum.wrapping_add(sort_key::row_seq(row)?.0);
+        }
+        Some(sum)
+    }
+
     /// Returns a counter that increases whenever the rows change.
     #[must_use]
     pub fn version(&self) -> u64 {

@@ -142,6 +142,13 @@ impl Subscription {
         }
     }
 
+    /// Returns the checksum of the rows at the resume point, if the session maintains them.
+    pub(crate) fn seq_sum(&self) -> Option<u64> {
+        self.resume_point()?;
+        let kept = self.rows.as_ref().filter(|kept| kept.is_settled())?;
+        kept.rows.seq_sum()
+    }
+
     fn forget_resume_point(&mut self) {
         self.resume = None;
         // The application's own starting point is invalid too.
@@ -156,12 +163,12 @@ impl Subscription {
         }
     }
 
-    /// Attaches to a new connection, and returns the message that starts or resumes the subscription.
+    /// Attaches to a new connection, and returns the request that starts or resumes the subscription.
     pub(crate) fn attach(
         &mut self,
         wire: SubscriptionId,
         seq: SeqSupport,
-    ) -> ClientMessage<Params> {
+    ) -> SubscriptionRequest<Params> {
         if self.order == LoadOrder::Window || seq == SeqSupport::None {
             self.forget_resume_point();
         }
@@ -179,9 +186,7 @@ impl Subscription {
             wire: wire.clone(),
             stage: Stage::Requested(load),
         };
-        ClientMessage::Subscribe {
-            subscription: self.message(wire, options),
-        }
+        self.message(wire, options)
     }
 
     /// Builds the subscription request. It is also used to check the message size in advance.

@@ -107,7 +107,7 @@ impl Link {
         host: Host,
     ) -> Self {
         let mut options = SessionOptions::new("");
-        options.urls = urls.lines().map(str::to_owned).collect();
+        options.urls = urls.split_terminator('\n').map(str::to_owned).collect();
         options.heartbeat = HeartbeatOptions::for_servers(options.urls.len());
         options.backoff = backoff(delay_first_ms, delay_max_ms, attempts_max);
         let mut session = Session::new(options, seed.to_bits());

@@ -24,10 +24,7 @@ pub fn text_of(message: &ClientMessage<Params>) -> String {
         ClientMessage::Authenticate(authenticate) => {
             return authenticate_object(authenticate).end();
         }
-        ClientMessage::Subscribe { subscription } => {
-            object.text("type", "subscribe");
-            object.raw("subscription", &subscription_object(subscription));
-        }
+        ClientMessage::Subscribe { subscription } => return subscribe_text(subscription, None),
         ClientMessage::NextBatch {
             subscription_id,
             last_seq_id,
@@ -82,6 +79,30 @@ fn protocol_object(protocol: &Protocol) -> String {
         features.push(']');
         object.raw("features", &features);
     }
+    object.end()
+}
+
+/// Encodes a `subscribe` message. `seq_sum` is the checksum of the rows that a resuming client has. It needs JSON, which
+/// the server accepts regardless of the negotiated serialization.
+pub(crate) fn encode_subscribe(
+    subscription: SubscriptionRequest<Params>,
+    seq_sum: Option<u64>,
+    serialization: Serialization,
+) -> Frame {
+    if cfg!(feature = "msgpack") && seq_sum.is_none() {
+        return encode_client(&ClientMessage::Subscribe { subscription }, serialization);
+    }
+    Frame::Text(subscribe_text(&subscription, seq_sum))
+}
+
+pub(crate) fn subscribe_text(
+    request: &SubscriptionRequest<Params>,
+    seq_sum: Option<u64>,
+) -> String {
+    let mut object = Object::new();
+    object.text("type", "subscribe");
+    object.raw("subscription", &subscription_object(request));
+    object.number("seq_sum", seq_sum);
     object.end()
 }
 

@@ -79,22 +79,26 @@ impl Session {
                 let wire = ack.subscription_id.clone();
                 self.with_subscription(&wire, |subscription, _| {
                     subscription.on_ack(ack, now);
-                    None
                 });
             }
             ServerMessage::InitialDataBatch {
                 subscription_id,
                 rows,
                 batch_control,
-            } => self.with_subscription(&subscription_id, |subscription, _| {
-                subscription.on_batch(rows, batch_control, now)
-            }),
+            } => {
+                let mut request = None;
+                self.with_subscription(&subscription_id, |subscription, _| {
+                    request = subscription.on_batch(rows, batch_control, now);
+                });
+                if let Some(request) = request {
+                    self.send(&request);
+                }
+            }
             ServerMessage::Change(change) => self.change(change, Commit::Ended, now),
             ServerMessage::PartialChange(change) => self.change(change, Commit::Continues, now),
             ServerMessage::Commit { subscription_id } => {
                 self.with_subscription(&subscription_id, |subscription, _| {
                     subscription.on_commit(now);
-                    None
                 })
             }
             ServerMessage::Resync {
@@ -102,7 +106,6 @@ impl Session {
                 reason,
             } => self.with_subscription(&subscription_id, |subscription, _| {
                 subscription.on_resync(reason, now);
-                None
             }),
             ServerMessage::Error {
                 subscription_id,
@@ -126,7 +129,6 @@ impl Session {
             if commit == Commit::Ended {
                 subscription.on_commit(now);
             }
-            None
         });
     }
 
@@ -151,10 +153,12 @@ impl Session {
     /// Sends a message if the connection is authenticated, and drops it otherwise.
     pub(super) fn send(&mut self, message: &ClientMessage<Params>) {
         if let Link::Ready(ready) = &self.link {
-            self.outputs.push_back(Output::Send {
-                connection: self.reconnect.connection,
-                frame: encode_client(message, ready.serialization),
-            });
+            self.send_frame(encode_client(message, ready.serialization));
         }
+    }
+
+    pub(super) fn send_frame(&mut self, frame: Frame) {
+        let connection = self.reconnect.connection;
+        self.outputs.push_back(Output::Send { connection, frame });
     }
 }

@@ -345,10 +345,7 @@ impl Session {
             message.raw("progress", "true");
         }
         // Always send JSON, which every server accepts regardless of the negotiated serialization.
-        self.outputs.push_back(Output::Send {
-            connection: self.reconnect.connection,
-            frame: Frame::Text(message.end()),
-        });
+        self.send_frame(Frame::Text(message.end()));
     }
 
     pub(super) fn auth_success(

@@ -5,9 +5,9 @@ use super::{
     NAME_BYTES_MAX, Output, QueryError, SUBSCRIPTIONS_MAX, Session, SessionEvent, SocketQuery,
     Subscribe, SubscriptionError, SubscriptionEvent,
 };
-use crate::codec::text_of;
+use crate::codec::{encode_subscribe, subscribe_text};
 use crate::ids::SubscriptionId;
-use crate::message::{ClientMessage, Params};
+use crate::message::ClientMessage;
 use crate::subscription::{SeqSupport, Subscription};
 use crate::time::Millis;
 
@@ -30,10 +30,7 @@ impl Session {
             subscription.request.options,
         );
         self.unsubscribe(&id);
-        let bytes = text_of(&ClientMessage::Subscribe {
-            subscription: subscription.message(id.clone(), options),
-        })
-        .len();
+        let bytes = subscribe_text(&subscription.message(id.clone(), options), None).len();
         let rejection = if !(1..=NAME_BYTES_MAX).contains(&id.as_str().len()) {
             Some(SubscriptionError::InvalidId)
         } else if self.subscriptions.len() >= SUBSCRIPTIONS_MAX {
@@ -69,13 +66,14 @@ impl Session {
         let Link::Ready(ready) = &self.link else {
             return;
         };
-        let seq = ready.seq;
+        let (seq, serialization) = (ready.seq, ready.serialization);
         if let Some(subscription) = self.subscriptions.get_mut(id)
             && subscription.is_pending()
         {
             let wire = self.wire_ids.assign(id);
-            let message = subscription.attach(wire, seq);
-            self.send(&message);
+            let request = subscription.attach(wire, seq);
+            let frame = encode_subscribe(request, subscription.seq_sum(), serialization);
+            self.send_frame(frame);
         }
     }
 
@@ -111,23 +109,23 @@ impl Session {
     pub(super) fn with_subscription(
         &mut self,
         wire: &SubscriptionId,
-        act: impl FnOnce(&mut Subscription, SeqSupport) -> Option<ClientMessage<Params>>,
+        act: impl FnOnce(&mut Subscription, SeqSupport),
     ) {
-        let Link::Ready(ready) = &self.link else {
-            return;
-        };
-        let seq = ready.seq;
-        let Some(name) = self.wire_ids.name(wire).cloned() else {
-            return;
-        };
-        let Some(subscription) = self.subscriptions.get_mut(&name) else {
-            return;
-        };
-        let message = act(subscription, seq);
-        self.emit_events(&name);
-        if let Some(message) = message {
-            self.send(&message);
+        if let Some((name, subscription, seq)) = self.find_attached(wire) {
+            act(subscription, seq);
+            self.emit_events(&name);
         }
+    }
+
+    fn find_attached(
+        &mut self,
+        wire: &SubscriptionId,
+    ) -> Option<(SubscriptionId, &mut Subscription, SeqSupport)> {
+        let Link::Ready(ready) = &self.link else {
+            return None;
+        };
+        let name = self.wire_ids.name(wire)?;
+        Some((name.clone(), self.subscriptions.get_mut(name)?, ready.seq))
     }
 
     pub(super) fn end_subscription(
@@ -138,7 +136,6 @@ impl Session {
     ) {
         self.with_subscription(wire, |subscription, _| {
             subscription.on_failed(error, now);
-            None
         });
         let Some(name) = self.wire_ids.name(wire).cloned() else {
             return;
@@ -209,9 +206,8 @@ impl Session {
 
     pub(super) fn send_queries(&mut self) {
         if let Link::Ready(ready) = &self.link {
-            let connection = self.reconnect.connection;
             for frame in self.queries.send(ready.serialization) {
-                self.outputs.push_back(Output::Send { connection, frame });
+                self.send_frame(frame);
             }
         }
     }

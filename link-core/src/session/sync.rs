@@ -1,7 +1,7 @@
 //! The `sync` exchange, with which a client learns that its live queries reflect all earlier commits.
 
+use super::Session;
 use super::state_machine::Link;
-use super::{Output, Session};
 use crate::codec::Frame;
 use crate::json::Object;
 
@@ -61,10 +61,7 @@ impl Session {
             let mut message = Object::new();
             message.text("type", "sync");
             message.number("id", Some(syncs.wanted));
-            self.outputs.push_back(Output::Send {
-                connection: self.reconnect.connection,
-                frame: Frame::Text(message.end()),
-            });
+            self.send_frame(Frame::Text(message.end()));
         }
     }
 }

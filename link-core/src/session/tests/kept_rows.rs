@@ -33,6 +33,17 @@ fn the_application_is_notified_when_rows_change() {
 }
 
 #[test]
+fn a_resume_has_the_checksum_of_complete_rows() {
+    let mut harness = live(&[1, 2]);
+    harness.reconnect();
+    assert_eq!(harness.sent().last().unwrap()["seq_sum"], 3);
+    harness.receive(&ack("s"));
+    harness.receive(&batch("s", &[11], true, Some(11)));
+    harness.reconnect();
+    assert_eq!(harness.sent().last().unwrap().get("seq_sum"), None);
+}
+
+#[test]
 fn c4_obsolete_rows_stay_until_the_next_snapshot_is_complete() {
     let mut harness = live(&[1, 2]);
     harness.receive(&resync("s"));

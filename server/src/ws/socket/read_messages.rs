@@ -32,6 +32,12 @@ enum SyncMessage {
     Sync { id: u64 },
 }
 
+/// The field of a `subscribe` message that [`ClientMessage`] lacks.
+#[derive(Deserialize)]
+struct RowChecksum {
+    seq_sum: Option<u64>,
+}
+
 /// The identifying part of the field `subscription`.
 #[derive(Deserialize)]
 struct SubscriptionIds {
@@ -126,7 +132,7 @@ impl Socket {
                         Err(message) => return self.conn.auth_failed(message),
                     }
                 }
-                self.conn.handle_message(message, Timestamp::now());
+                self.pass_to_conn(message, frame);
             }
             Err(error) => match serde_json::from_slice::<SyncMessage>(frame.as_bytes()) {
                 Ok(SyncMessage::Sync { id }) if self.conn.is_authenticated() => {
@@ -135,6 +141,23 @@ impl Socket {
                 _ => self.reject_undecodable(frame, &error),
             },
         }
+    }
+
+    /// Passes on a decoded message, together with the `seq_sum` that its frame has.
+    fn pass_to_conn(&mut self, message: ClientMessage, frame: &Frame) {
+        let mut seq_sum = None;
+        if let (ClientMessage::Subscribe { subscription }, Frame::Text(text)) = (&message, frame)
+            && self.conn.is_authenticated()
+            && subscription.id.is_valid()
+        {
+            let Ok(checksum) = serde_json::from_str::<RowChecksum>(text) else {
+                let message = "`seq_sum` must be an unsigned 64-bit integer";
+                return self.conn.reject_subscription(&subscription.id, message);
+            };
+            seq_sum = checksum.seq_sum;
+        }
+        self.conn
+            .handle_message_with(message, seq_sum, Timestamp::now());
     }
 
     /// Fails only the query or subscription if the message is valid JSON with a value that cannot be represented, such as

@@ -253,6 +253,16 @@ impl Conn {
 
     /// Handles a client message.
     pub fn handle_message(&mut self, message: ClientMessage, now: Timestamp) {
+        self.handle_message_with(message, None, now);
+    }
+
+    /// Handles a client message with its `seq_sum`, which only a `subscribe` has.
+    pub fn handle_message_with(
+        &mut self,
+        message: ClientMessage,
+        seq_sum: Option<u64>,
+        now: Timestamp,
+    ) {
         if self.auth.is_closed() {
             return;
         }
@@ -265,7 +275,7 @@ impl Conn {
             return self.close(close::POLICY, "authenticate first");
         }
         if self.check_rate_limit(now) {
-            self.dispatch(message, now);
+            self.dispatch(message, seq_sum, now);
         } else {
             self.reject_message(message);
         }
@@ -294,10 +304,10 @@ impl Conn {
         );
     }
 
-    fn dispatch(&mut self, message: ClientMessage, now: Timestamp) {
+    fn dispatch(&mut self, message: ClientMessage, seq_sum: Option<u64>, now: Timestamp) {
         match message {
             ClientMessage::Authenticate(authenticate) => self.authenticate(authenticate),
-            ClientMessage::Subscribe { subscription } => self.subscribe(subscription, now),
+            ClientMessage::Subscribe { subscription } => self.subscribe(subscription, seq_sum, now),
             ClientMessage::NextBatch {
                 subscription_id, ..
             } => self.next_batch(&subscription_id, now),

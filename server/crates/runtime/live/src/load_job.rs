@@ -51,6 +51,8 @@ pub(crate) struct SubscribeRequest {
     pub(crate) sql: Box<str>,
     pub(crate) params: Vec<serde_json::Value>,
     pub(crate) options: Option<SubscribeOptions>,
+    /// The sum of the seqs of the rows that a resuming client has.
+    pub(crate) seq_sum: Option<u64>,
 }
 
 /// The restart of a subscription whose client already has rows.

@@ -46,6 +46,34 @@ async fn i6_nothing_comes_when_nothing_changed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i6_a_checksum_avoids_the_deletes_of_other_rows() {
+    let (node, from) = board_with_resume_point().await;
+    let sql = "SELECT * FROM app.board WHERE n < 7";
+    let mut client = Client::open(&node, "root").await;
+    let sum: u64 = client
+        .subscribe("old", sql)
+        .await
+        .rows
+        .iter()
+        .map(seq)
+        .sum();
+    let subscription = json!({"id": "s", "sql": sql, "options": {"from": from, "batch_size": 1}});
+    let message =
+        |sum: Value| json!({"type": "subscribe", "subscription": subscription, "seq_sum": sum});
+    post(&node, [7, 6, 8, 0]).await;
+    root(&node, "STORAGE FLUSH TABLE app.board").await;
+    for (sum, deletes) in [(sum, ids([])), (sum + 1, ids([7, 8]))] {
+        let mut client = Client::open(&node, "root").await;
+        client.send(message(json!(sum))).await;
+        let load = client.load("s").await;
+        assert_eq!((load.column("id"), deleted(&load)), (ids([6, 0]), deletes));
+    }
+    client.send(message(json!(sum.to_string()))).await;
+    assert_eq!(client.code_of("s").await, "INVALID_SQL");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i6_each_changed_key_comes_once_in_its_latest_state() {
     let (node, from) = board_with_resume_point().await;
     for n in 10..15 {

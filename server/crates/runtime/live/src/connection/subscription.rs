@@ -227,7 +227,12 @@ impl Conn {
         }
     }
 
-    pub(super) fn subscribe(&mut self, request: SubscriptionRequest, now: Timestamp) {
+    pub(super) fn subscribe(
+        &mut self,
+        request: SubscriptionRequest,
+        seq_sum: Option<u64>,
+        now: Timestamp,
+    ) {
         let SubscriptionRequest {
             id,
             sql,
@@ -262,6 +267,7 @@ impl Conn {
             sql: sql.into(),
             params: params.unwrap_or_default(),
             options,
+            seq_sum,
         };
         self.begin(request, None, now);
     }
@@ -377,6 +383,7 @@ impl Conn {
             sql: registration.feed.sql().into(),
             params,
             options: Some(registration.subscriber.options),
+            seq_sum: None,
         };
         Some((request, registration))
     }

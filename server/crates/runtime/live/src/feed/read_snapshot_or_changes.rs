@@ -9,7 +9,6 @@ mod batch_builder;
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeSet, VecDeque, btree_map};
 use std::iter::Rev;
-use std::ops::Bound;
 use std::pin::pin;
 use std::sync::Weak;
 use std::task::{Context, Poll, Waker};
@@ -132,6 +131,14 @@ pub(crate) enum TableSnapshot {
 }
 
 impl TableSnapshot {
+    /// Returns the database's snapshot, unless this is a system table.
+    pub(crate) fn stored(&self) -> Option<Snapshot> {
+        match self {
+            Self::Stored(snapshot) => Some(snapshot.clone()),
+            Self::System(_) => None,
+        }
+    }
+
     /// Returns the seq of the newest change in the Raft group that owns the feed's slice.
     pub(crate) fn seq(&self, feed: &Feed) -> Result<SeqId, kalam_store::Error> {
         match self {
@@ -258,11 +265,20 @@ impl<'a> Rows<'a> {
         direction: Direction,
         scan_control: &'a ScanControl<'a>,
     ) -> Result<Self, LoadError> {
-        let after = load.progress.rows_after;
-        let range = (Bound::Excluded(after), Bound::Unbounded);
+        let seqs = SeqRange::ALL.after(load.progress.rows_after);
+        Self::within(feed, load, seqs, direction, scan_control)
+    }
+
+    fn within(
+        feed: &'a Feed,
+        load: &'a RowLoader,
+        seqs: SeqRange,
+        direction: Direction,
+        scan_control: &'a ScanControl<'a>,
+    ) -> Result<Self, LoadError> {
         let source = match &load.view {
             TableSnapshot::System(reading) => {
-                let rows = reading.rows.range(range);
+                let rows = reading.rows.range(seqs.first..=seqs.last);
                 match direction {
                     Direction::Forward => Source::System(rows),
                     Direction::Reverse => Source::SystemReverse(rows.rev()),
@@ -275,7 +291,7 @@ impl<'a> Rows<'a> {
                     reader(snapshot, feed, scan_control.now)
                 };
                 let listed = load.listed(&reader, feed, scan_control)?;
-                let rows = reader.rows_among(listed, SeqRange::ALL.after(after), direction)?;
+                let rows = reader.rows_among(listed, seqs, direction)?;
                 Source::Stored(Box::new(rows))
             }
         };
@@ -541,6 +557,31 @@ impl RowLoader {
             irrelevant += usize::from(!key_filter.allows_row(feed, &row));
         }
         Ok(irrelevant >= IRRELEVANT_CHANGES_MAX)
+    }
+
+    /// Returns whether the newest matching rows up to `last` have seqs that add up to `seq_sum`. Older rows may be left
+    /// out, as `last_rows` does. Gives up after `scanned_max` rows.
+    pub(crate) fn has_seq_sum(
+        &self,
+        feed: &Feed,
+        last: SeqId,
+        mut seq_sum: u64,
+        scanned_max: usize,
+        scan_control: &ScanControl<'_>,
+    ) -> Result<bool, LoadError> {
+        let seqs = SeqRange::new(SeqId::ZERO, last);
+        let mut rows = Rows::within(feed, self, seqs, Direction::Reverse, scan_control)?;
+        let mut left = scanned_max;
+        while seq_sum != 0
+            && left > 0
+            && let Some((seq, row)) = rows.next()?
+        {
+            left -= 1;
+            if feed.matches(&row, seq)? {
+                seq_sum = seq_sum.wrapping_sub(seq.0);
+            }
+        }
+        Ok(seq_sum == 0)
     }
 
     /// Returns whether [`next_batch`](Self::next_batch) can find all rows that the client must remove (I6).

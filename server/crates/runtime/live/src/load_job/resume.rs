@@ -1,6 +1,6 @@
 //! Decides whether a subscription can resume from a sequence number or needs a resync (I6).
 
-use kalam_link_core::message::ResyncReason;
+use kalam_link_core::message::{ResyncReason, SKIP_UNCHANGED_HINT};
 use kalam_model::{GroupId, PolicyPurpose, SeqId};
 use kalam_state::{Error, Permissions};
 use kalam_store::{Slice, Snapshot, raft_groups, system_records};
@@ -11,6 +11,9 @@ use crate::feed::read_snapshot_or_changes::{
 };
 use crate::feed::sent_rows::SentRows;
 use crate::seq_gaps;
+
+/// The number of rows that a resume may scan to avoid sending one delete.
+const SCANNED_ROWS_PER_DELETE: usize = 100;
 
 /// Returns the reason why the changes since `from` cannot be determined, if there is one (I6).
 pub(crate) fn cannot_resume(
@@ -50,6 +53,27 @@ pub(crate) fn cannot_resume(
             None
         },
     )
+}
+
+/// Returns a load of the matching rows after `from`, if the resume needs none of its `deletes`. That is so if the
+/// newest matching rows up to `from` have the client's `seq_sum`, because then no row of the client has changed.
+pub(super) fn load_without_deletes(
+    feed: &Feed,
+    snapshot: Snapshot,
+    from: SeqId,
+    seq_sum: u64,
+    deletes: usize,
+    scan_control: &ScanControl<'_>,
+) -> Result<Option<RowLoader>, LoadError> {
+    // The sum omits a STREAM table's older rows, and has outdated seqs if updates were skipped.
+    if deletes == 0 || feed.ttl_seconds().is_some() || feed.sql().ends_with(SKIP_UNCHANGED_HINT) {
+        return Ok(None);
+    }
+    let mut load = RowLoader::all(feed, TableSnapshot::Stored(snapshot))?;
+    let scanned_max = deletes * SCANNED_ROWS_PER_DELETE;
+    let is_unchanged = load.has_seq_sum(feed, from, seq_sum, scanned_max, scan_control)?;
+    load.progress.rows_after = from;
+    Ok(is_unchanged.then_some(load))
 }
 
 /// Returns whether a resume would send more deletes than one batch holds, and more than the result has rows. The two are

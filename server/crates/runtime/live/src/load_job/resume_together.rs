@@ -62,7 +62,8 @@ impl LoadJob {
                 let context = job.context(pause, clock);
                 // Every subscription has joined its feed by now (I6).
                 let snapshot: &Snapshot = snapshot.get_or_insert_with(|| context.snapshot());
-                match context.resume_in(snapshot, &registration, &mut quiet) {
+                let seq_sum = job.resume_request()?.seq_sum;
+                match context.resume_in(snapshot, &registration, seq_sum, &mut quiet) {
                     Ok(progress) => progress.map(|(frames, next)| LoadOutcome::Subscribed {
                         registration,
                         frames,
@@ -126,12 +127,13 @@ impl JobContext<'_> {
         &self,
         snapshot: &Snapshot,
         registration: &FeedRegistration,
+        seq_sum: Option<u64>,
         quiet: &mut QuietSlices,
     ) -> Result<Option<Progress>, SubscriptionFailure> {
         let (feed, subscriber) = (&registration.feed, &registration.subscriber);
         let slice = &feed.key.slice;
         if is_system_table(slice.table()) {
-            return self.start(registration, self.table_snapshot(feed)?, None);
+            return self.start(registration, self.table_snapshot(feed)?, None, None);
         }
         let view = TableSnapshot::Stored(snapshot.clone());
         let depends_only_on_slice = feed.table().def.policies.is_none()
@@ -140,7 +142,7 @@ impl JobContext<'_> {
             && !feed.is_window()
             && feed.is_current(&self.live.catalog());
         let Some(from) = subscriber.options.from.filter(|_| depends_only_on_slice) else {
-            return self.start(registration, view, None);
+            return self.start(registration, view, None, seq_sum);
         };
         let last = match quiet.entry((Arc::clone(slice), feed.key.schema_version, from)) {
             Entry::Occupied(known) => *known.get(),
@@ -151,7 +153,7 @@ impl JobContext<'_> {
             }
         };
         let Some(seq) = last else {
-            return self.start(registration, view, None);
+            return self.start(registration, view, None, seq_sum);
         };
         let empty = LoadBatch {
             removed: Vec::new(),

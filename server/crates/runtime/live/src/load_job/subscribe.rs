@@ -11,7 +11,10 @@ use kalam_state::Table;
 use kalam_store::Slice;
 
 use super::read_batches::live_after;
-use super::resume::{cannot_resume, is_reload_cheaper, permissions_changed_since, resync_message};
+use super::resume::{
+    cannot_resume, is_reload_cheaper, load_without_deletes, permissions_changed_since,
+    resync_message,
+};
 use super::{
     JobContext, LoadOutcome, NextAction, Progress, Resync, SubscribeRequest, SubscriptionFailure,
 };
@@ -33,7 +36,9 @@ impl JobContext<'_> {
         loop {
             let registration = self.register(slot, request)?;
             let view = self.table_snapshot(&registration.feed)?;
-            if let Some((frames, next)) = self.start(&registration, view, resync)? {
+            if let Some((frames, next)) =
+                self.start(&registration, view, resync, request.seq_sum)?
+            {
                 return Ok(LoadOutcome::Subscribed {
                     registration,
                     frames,
@@ -76,6 +81,7 @@ impl JobContext<'_> {
         registration: &FeedRegistration,
         view: TableSnapshot,
         resync: Option<Resync>,
+        seq_sum: Option<u64>,
     ) -> Result<Option<Progress>, SubscriptionFailure> {
         let (feed, options) = (&registration.feed, registration.subscriber.options);
         // A feed that is created after the outdated feeds of an altered table were closed gets no notification. The
@@ -84,11 +90,8 @@ impl JobContext<'_> {
         if !feed.is_current(&self.live.catalog()) || !self.is_policy_current(feed, &view)? {
             return Ok(None);
         }
-        let snapshot = match &view {
-            TableSnapshot::Stored(snapshot) => Some(snapshot.clone()),
-            TableSnapshot::System(_) => None,
-        };
-        let (frames, next) = self.first_batch(registration, view, options, resync)?;
+        let snapshot = view.stored();
+        let (frames, next) = self.first_batch(registration, view, resync, seq_sum)?;
         // A resume sends a delete for each changed row that fails the filter, because an older version may have matched.
         if let (Some(sent), Some(snapshot)) = (options.from, snapshot)
             && frames.len() > DELETES_MAX
@@ -99,7 +102,7 @@ impl JobContext<'_> {
             let reason = ResyncReason::BelowResumeFloor;
             let (view, resync) = (TableSnapshot::Stored(snapshot), Resync { reason, sent });
             return self
-                .first_batch(registration, view, options, Some(resync))
+                .first_batch(registration, view, Some(resync), None)
                 .map(Some);
         }
         Ok(Some((frames, next)))
@@ -216,10 +219,11 @@ impl JobContext<'_> {
         &self,
         registration: &FeedRegistration,
         view: TableSnapshot,
-        options: SubscribeOptions,
         resync: Option<Resync>,
+        seq_sum: Option<u64>,
     ) -> Result<Progress, SubscriptionFailure> {
         let (feed, subscriber) = (&registration.feed, &registration.subscriber);
+        let options = subscriber.options;
         let mut frames = Vec::new();
         let mut from = options.from;
         let sent = resync.map(|resync| resync.sent).or(from);
@@ -253,6 +257,9 @@ impl JobContext<'_> {
             load.window(feed, &self.scan_control)?;
             return Ok((frames, live_after(load)));
         }
+        let checksum = from
+            .zip(seq_sum)
+            .and_then(|pair| Some((pair, view.stored()?)));
         let mut load = match from {
             Some(seq) => RowLoader::since(feed, view, seq)?,
             None => RowLoader::all(feed, view)?,
@@ -277,8 +284,15 @@ impl JobContext<'_> {
                 subscriber.sent_rows.start();
             }
         }
+        let (mut batch, mut next) = self.batch(subscriber, feed, Box::new(load), 0)?;
+        let deletes = batch.len().saturating_sub(1);
+        if let Some(((from, seq_sum), snapshot)) = checksum
+            && let Some(load) =
+                load_without_deletes(feed, snapshot, from, seq_sum, deletes, &self.scan_control)?
+        {
+            (batch, next) = self.batch(subscriber, feed, Box::new(load), 0)?;
+        }
         // The acknowledgement carries the server time, so it is built after the rows are read.
-        let (batch, next) = self.batch(subscriber, feed, Box::new(load), 0)?;
         frames.push(self.ack(feed, subscriber, BatchControl::new(0, true, None)));
         frames.extend(batch);
         Ok((frames, next))

@@ -68,6 +68,40 @@ fn i6_a_reconnect_to_a_quiet_room_takes_less_than_2_kb() {
 }
 
 #[test]
+fn i6_a_resume_omits_its_deletes_only_if_no_row_of_the_client_has_changed() {
+    let mut fixture = Fixture::new();
+    let [first, from] = [1, 2].map(|id| {
+        fixture.insert([id]);
+        fixture.applier.last_seq()
+    });
+    let resume_with = |fixture: &Fixture, seq_sum: u64, sent: &[&str]| {
+        let mut client = fixture.client();
+        let sql = "SELECT * FROM notes WHERE n < 5";
+        let subscription = json!({"id": "s", "sql": sql, "options": {"from": from}});
+        let subscription = serde_json::from_value(subscription).unwrap();
+        let message = ClientMessage::Subscribe { subscription };
+        (client.conn).handle_message_with(message, Some(seq_sum), START);
+        client.drain();
+        assert!(resume(&mut client) < 2_000);
+        client.assert_sent(sent);
+    };
+    let both = first.0 + from.0;
+    fixture.insert([7, 3]);
+    resume_with(&fixture, both, &["ack", "3"]);
+    // A client that has used `last_rows` lacks the oldest rows, but no others.
+    resume_with(&fixture, from.0, &["ack", "3"]);
+    resume_with(&fixture, first.0, &["ack", "-7", "3"]);
+    fixture.insert(10..1_300);
+    resume_with(&fixture, both, &["ack", "3"]);
+    fixture.write(vec![Mutation::Update {
+        old_seq: first,
+        old: None,
+        row: Row(vec![Value::BigInt(1), Value::BigInt(9)]),
+    }]);
+    resume_with(&fixture, both, &["BelowResumeFloor", "ack", "2", "3"]);
+}
+
+#[test]
 fn i6_progress_omits_a_subscription_that_is_behind() {
     let mut fixture = Fixture::new();
     let mut client = fixture.client();

@@ -224,9 +224,12 @@ impl Socket {
             Some("sync") => self
                 .conn
                 .handle_sync(message["id"].as_u64().unwrap(), Timestamp::now()),
-            _ => self
-                .conn
-                .handle_message(serde_json::from_value(message).unwrap(), Timestamp::now()),
+            _ => {
+                let seq_sum = message["seq_sum"].as_u64();
+                let message = serde_json::from_value(message).unwrap();
+                self.conn
+                    .handle_message_with(message, seq_sum, Timestamp::now());
+            }
         }
     }
 

@@ -571,7 +571,9 @@ impl testing::Peer for SimulatedServer {
         {
             link.conn.frame_received(time);
             let message = decode_client(&frame, link.conn.serialization()).unwrap();
-            link.conn.handle_message(message, time);
+            let json = serde_json::from_slice::<serde_json::Value>(frame.as_bytes());
+            let seq_sum = json.ok().and_then(|json| json["seq_sum"].as_u64());
+            link.conn.handle_message_with(message, seq_sum, time);
             self.drain(connection, Cause::Message, now);
         }
     }
