@@ -334,7 +334,8 @@ impl Auth {
             .insert(family.to_owned(), until);
     }
 
-    /// Removes expired and unused tokens from the cache, and revoked sessions that no cached token can refer to.
+    /// Removes expired and unused tokens from the cache, and revoked sessions that no cached token can refer to. An unused token's
+    /// account is evicted too, so that memory use follows the number of active users.
     pub fn evict_expired(&self, now: Timestamp) {
         let used_since = now.minus_ms(VERIFIED_IDLE_MS);
         {
@@ -343,7 +344,11 @@ impl Auth {
             let revoked = self.revoked_sessions.read();
             self.verified.retain(|_, verified| {
                 let claims = &verified.claims;
-                verified.seen_until.load(Ordering::Relaxed) > used_since.0
+                let is_used = verified.seen_until.load(Ordering::Relaxed) > used_since.0;
+                if !is_used {
+                    self.engine.users().evict(&claims.user);
+                }
+                is_used
                     && claims.check_expiry(now).is_ok()
                     && !revoked.contains_key(claims.family())
             });

@@ -116,6 +116,11 @@ impl Users {
         })
     }
 
+    /// Removes the account from the cache.
+    pub fn evict(&self, id: &UserId) {
+        self.state.users.invalidate(id);
+    }
+
     /// Returns the account, unless it does not exist or is deleted.
     pub fn active(&self, id: &UserId) -> Result<Option<Arc<UserRecord>>, Error> {
         Ok(self.get(id)?.filter(|user| user.deleted_at.is_none()))

@@ -52,7 +52,7 @@ impl UserCache {
         self.users.clear();
     }
 
-    pub(super) fn invalidate(&self, id: &UserId) {
+    pub fn invalidate(&self, id: &UserId) {
         let mut changes = self.changes.lock();
         *changes += 1;
         self.users.remove(id);

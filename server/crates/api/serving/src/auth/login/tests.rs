@@ -61,10 +61,15 @@ async fn logout_revokes_tokens_issued_with_a_longer_lifetime() {
 async fn an_unused_token_leaves_the_cache_and_stays_valid() {
     let (_dir, auth, session) = logged_in().await;
     let (token, now) = (session.access.token.as_str(), Timestamp::now());
+    let account = Arc::downgrade(&auth.authenticate_local_token(token).unwrap().user);
+    let is_cached = || {
+        let id = &auth.tokens.verify(token).unwrap().user;
+        Arc::as_ptr(&auth.engine.users().get(id).unwrap().unwrap()) == account.as_ptr()
+    };
     auth.evict_expired(now);
-    assert!(auth.verified.contains_key(token));
+    assert!(auth.verified.contains_key(token) && is_cached());
     auth.evict_expired(now.plus_ms(10 * 60_000));
-    assert!(!auth.verified.contains_key(token));
+    assert!(!auth.verified.contains_key(token) && !is_cached());
     assert!(auth.authenticate_local_token(token).is_ok());
 }
 
