@@ -62,6 +62,7 @@ pub enum ErrorKind {
     DuplicateFunction,
     InvalidDatetimeFormat,
     FeatureNotSupported,
+    InvalidColumnReference,
     /// An unknown kind from a newer server.
     #[serde(other)]
     Unknown,
@@ -92,6 +93,7 @@ impl ErrorKind {
             Self::DuplicateFunction => "42723",
             Self::InvalidDatetimeFormat => "22007",
             Self::FeatureNotSupported => "0A000",
+            Self::InvalidColumnReference => "42P10",
             Self::Unknown => return None,
         })
     }

@@ -82,6 +82,7 @@ async fn a_failed_import_writes_nothing_and_names_the_line() {
     ] {
         assert_eq!(client.code(sql).await, "0A000", "{sql}");
     }
+    assert_eq!(client.code("COPY t (id, ID) FROM STDIN").await, "42701");
     node.stop().await;
 }
 

@@ -64,6 +64,7 @@ pub use semantics::untyped_casts::without_untyped_cast;
 pub use semantics::uuid_embedding_literals::{CHOICE_FUNCTIONS, normalize_literals};
 pub use workarounds::align_recursive_cte_metadata::align_recursive_cte_metadata;
 pub use workarounds::except_intersect_all::number_duplicates;
+pub use workarounds::failed_limits::evaluate_limits;
 pub use workarounds::functional_dependencies::DependencyPlanner;
 pub use workarounds::lateral_unnest::flatten_lateral_unnests;
 pub use workarounds::remove_repeated_sort_keys::remove_repeated_sort_keys;

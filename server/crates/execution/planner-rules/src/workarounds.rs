@@ -10,6 +10,7 @@
 pub(crate) mod align_recursive_cte_metadata;
 mod barrier;
 pub(crate) mod except_intersect_all;
+pub(crate) mod failed_limits;
 pub(crate) mod functional_dependencies;
 pub(crate) mod hide_outer_join_constants;
 pub(crate) mod keep_filter_above_aggregate;

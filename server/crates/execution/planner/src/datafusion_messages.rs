@@ -41,7 +41,7 @@ const TYPES: [(&str, &str); 20] = [
 ];
 
 /// Patterns of messages with their replacements and kinds. The first match applies.
-const REWORDINGS: [(&str, &str, Option<ErrorKind>); 19] = [
+const REWORDINGS: [(&str, &str, Option<ErrorKind>); 22] = [
     (
         r"(?i)(?:scalar subquery returned more than one row|more than one row returned by a subquery)",
         "more than one row returned by a subquery used as an expression",
@@ -114,6 +114,21 @@ const REWORDINGS: [(&str, &str, Option<ErrorKind>); 19] = [
         Some(ErrorKind::GroupingError),
     ),
     (
+        r"SELECT DISTINCT ON expressions must match initial ORDER BY",
+        "SELECT DISTINCT ON expressions must match initial ORDER BY expressions",
+        Some(ErrorKind::InvalidColumnReference),
+    ),
+    (
+        r"For SELECT DISTINCT, ORDER BY expressions (.*) must appear",
+        "for SELECT DISTINCT, ORDER BY expressions $1 must appear in select list",
+        Some(ErrorKind::InvalidColumnReference),
+    ),
+    (
+        r"Order by column out of bounds, specified: (\d+)",
+        "ORDER BY position $1 is not in the select list",
+        Some(ErrorKind::InvalidColumnReference),
+    ),
+    (
         r"^Inconsistent metadata across values list",
         "the rows of VALUES have different types in one column",
         None,
@@ -158,7 +173,12 @@ const FAILED_CASTS: [(&str, ErrorKind); 4] = [
 ];
 
 /// Patterns for features that DataFusion does not implement, each with our name for the feature and a hint.
-const UNSUPPORTED: [(&str, &str, Option<&str>); 7] = [
+const UNSUPPORTED: [(&str, &str, Option<&str>); 8] = [
+    (
+        r"^Unsupported (LIMIT|OFFSET) expression",
+        "this expression in $1",
+        Some("compute the number first, and pass it as a parameter"),
+    ),
     (
         r"logical expression OuterReferenceColumn",
         "this use of an outer column in a LATERAL or correlated subquery",

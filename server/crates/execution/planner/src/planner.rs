@@ -14,7 +14,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use kalam_arrow_results::ResultConsumer;
 use kalam_model::{Field, ViewDef};
 use kalam_planner_rules::{
-    aggregate_functions, cancellation, limit_sort_orders, memory, parameter_count,
+    aggregate_functions, cancellation, evaluate_limits, limit_sort_orders, memory, parameter_count,
     reduced_batch_rows, short_circuit_plan,
 };
 use kalam_query_runtime::output::json_encoding::fields_of;
@@ -234,7 +234,8 @@ fn physical(
         task.handle
             .block_on(planner.create_physical_plan(&plan, state))
     };
-    let physical = planned(state)?;
+    let physical = planned(state)
+        .or_else(|error| evaluate_limits(&plan, state.execution_props()).and(Err(error)))?;
     let Some(rows) = reduced_batch_rows(&physical, state.config().batch_size())? else {
         return Ok((physical, TaskContext::from(state)));
     };

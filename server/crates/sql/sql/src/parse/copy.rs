@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use kalam_link_core::quote;
 use sqlparser::tokenizer::Token;
 
+use super::dml::check_distinct;
 use super::session::value;
 use super::{canonical_query, checked_query};
 use crate::error::Error;
@@ -57,10 +58,12 @@ pub(super) fn statement(input: &mut TokenReader<'_>) -> Result<CopyStatement, Er
             Vec::from_iter(table.namespace.into_iter().chain([table.name]).map(quoted)).join(".");
         let mut columns = "*".to_owned();
         if input.eat_token(&Token::LParen) {
-            columns = input
-                .comma_separated(|input| input.name("the name of a column").map(quoted))?
-                .join(", ");
+            let names = input.comma_separated(|input| input.name("the name of a column"))?;
             input.expect_token(&Token::RParen)?;
+            if input.is("FROM") {
+                check_distinct(&names)?;
+            }
+            columns = Vec::from_iter(names.into_iter().map(quoted)).join(", ");
         }
         (format!("SELECT {columns} FROM {table}"), Some(table))
     };
