@@ -60,6 +60,10 @@ static BEFORE_ALL: extern "C" fn() = use_small_pages;
 /// connections is spread over twice as many pages.
 const FREE_MEMORY_KEPT_MS: std::ffi::c_long = 10;
 
+/// The delay after which an idle blocking thread exits. Tokio wakes these threads in turn, so with its default of ten seconds a
+/// trickle of work keeps all threads of a burst alive. Each has its own allocator pages, which fragments the heap.
+const IDLE_THREAD_KEPT: Duration = Duration::from_millis(500);
+
 /// `mi_option_purge_delay` from mimalloc.h, which the bindings do not export.
 const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
 
@@ -140,6 +144,7 @@ fn run(args: &Args) -> Result<(), Error> {
         .enable_all()
         .thread_name("kalamdb")
         .thread_stack_size(STACK_BYTES)
+        .thread_keep_alive(IDLE_THREAD_KEPT)
         .build()
         .map_err(Error::Thread)?;
     runtime.block_on(serve(config))
