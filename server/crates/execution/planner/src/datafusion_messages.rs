@@ -41,7 +41,7 @@ const TYPES: [(&str, &str); 20] = [
 ];
 
 /// Patterns of messages with their replacements and kinds. The first match applies.
-const REWORDINGS: [(&str, &str, Option<ErrorKind>); 22] = [
+const REWORDINGS: [(&str, &str, Option<ErrorKind>); 25] = [
     (
         r"(?i)(?:scalar subquery returned more than one row|more than one row returned by a subquery)",
         "more than one row returned by a subquery used as an expression",
@@ -119,13 +119,28 @@ const REWORDINGS: [(&str, &str, Option<ErrorKind>); 22] = [
         Some(ErrorKind::InvalidColumnReference),
     ),
     (
-        r"For SELECT DISTINCT, ORDER BY expressions (.*) must appear",
-        "for SELECT DISTINCT, ORDER BY expressions $1 must appear in select list",
+        r"For SELECT DISTINCT, ORDER BY expressions .* must appear",
+        "for SELECT DISTINCT, ORDER BY expressions must appear in select list",
         Some(ErrorKind::InvalidColumnReference),
     ),
     (
         r"Order by column out of bounds, specified: (\d+)",
         "ORDER BY position $1 is not in the select list",
+        Some(ErrorKind::InvalidColumnReference),
+    ),
+    (
+        r"Order by index starts at 1",
+        "ORDER BY position 0 is not in the select list",
+        Some(ErrorKind::InvalidColumnReference),
+    ),
+    (
+        r"Cannot find column with position (\S+) in SELECT clause",
+        "position $1 is not in the select list",
+        Some(ErrorKind::InvalidColumnReference),
+    ),
+    (
+        r"In an aggregate with DISTINCT, ORDER BY expressions must appear",
+        "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list",
         Some(ErrorKind::InvalidColumnReference),
     ),
     (
