@@ -60,16 +60,16 @@ static BEFORE_ALL: extern "C" fn() = use_small_pages;
 /// connections is spread over twice as many pages.
 const FREE_MEMORY_KEPT_MS: std::ffi::c_long = 10;
 
-/// The delay after which an idle blocking thread exits. Tokio wakes these threads in turn, so with its default of ten seconds a
-/// trickle of work keeps all threads of a burst alive. Each has its own allocator pages, which fragments the heap.
-const IDLE_THREAD_KEPT: Duration = Duration::from_millis(500);
-
 /// `mi_option_purge_delay` from mimalloc.h, which the bindings do not export.
 const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
 
 /// How often free memory is returned to the OS. The allocator only does this while it is active, so after a burst it
 /// would keep the memory until the next one.
 const MEMORY_RETURNED_EVERY: Duration = Duration::from_secs(2);
+
+/// The delay after which an idle blocking thread exits. Tokio wakes these threads in turn, so with its default of ten seconds,
+/// light load keeps all threads of a burst alive. Each thread has its own allocator pages, so many threads fragment the heap.
+const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_millis(500);
 
 /// Returns free memory to the OS. With `all`, this includes memory that was freed only recently.
 fn return_memory(all: bool) {
@@ -144,7 +144,7 @@ fn run(args: &Args) -> Result<(), Error> {
         .enable_all()
         .thread_name("kalamdb")
         .thread_stack_size(STACK_BYTES)
-        .thread_keep_alive(IDLE_THREAD_KEPT)
+        .thread_keep_alive(BLOCKING_THREAD_KEEP_ALIVE)
         .build()
         .map_err(Error::Thread)?;
     runtime.block_on(serve(config))
