@@ -13,11 +13,11 @@ SETUP := setup-rust setup-tests setup-postgres setup-clients setup-js setup-ui s
 # the compiled crates.
 BUILD := cargo build --locked --workspace --examples --bin kalamdb-server --bin kalam
 
-.PHONY: setup $(SETUP) setup-image test-image ui build run cluster shell assistant chat notes editor sensors test test-slow test-long test-one build-tests test-rust test-wasm python-module test-python test-js check check-rust lint-rust check-js docs measure release dist
+.PHONY: setup $(SETUP) setup-buildah setup-image test-build-context test-image ui build run cluster shell assistant chat notes editor sensors test test-slow test-long test-one build-tests test-rust test-wasm python-module test-python test-js check check-rust lint-rust check-js docs measure release dist
 
 setup: $(SETUP)
 
-$(SETUP) setup-image: setup-%:
+$(SETUP) setup-buildah setup-image: setup-%:
 	@scripts/setup.sh $*
 
 # A failed build must not leave a target that looks up to date.
@@ -91,6 +91,10 @@ test-long:
 test-one: IN ?= --test it
 test-one: setup-rust setup-tests setup-postgres ui
 	cargo nextest run --workspace --locked --run-ignored all $(IN) $(or $(NAME),$(error usage: make test-one NAME=part_of_a_name))
+
+# Runs the set-up of the Dockerfile's first stage on the files that .dockerignore lets through.
+test-build-context: setup-buildah
+	packaging/test-build-context.sh
 
 # Tests the container image with a development build.
 test-image: setup-image build

@@ -9,6 +9,7 @@
 #   scripts/setup.sh js         the dependencies of the npm packages and their tests
 #   scripts/setup.sh ui         only the tools that build kalam-link and the Admin UI
 #   scripts/setup.sh docs       the tools that build the documentation site
+#   scripts/setup.sh buildah    the tool that exports the build context of the container image
 #   scripts/setup.sh image      the tools that test the container image
 #   scripts/setup.sh wasm       only the tools that compile kalam-link's WebAssembly; installs no system packages
 set -euo pipefail
@@ -64,6 +65,7 @@ missing_packages() {
         has ip || echo iproute2
         has nft || echo nftables
     fi
+    if [ "$part" = buildah ]; then missing buildah; fi
     if [ "$part" = image ]; then
         missing buildah
         [ -e /usr/sbin/debootstrap ] || echo debootstrap

@@ -37,7 +37,7 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
-      - run: make test-wasm
+      - run: make test-wasm test-build-context
 
   js:
     runs-on: ubuntu-latest
