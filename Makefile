@@ -8,16 +8,17 @@ export NEXTEST_TEST_THREADS ?= $(shell expr $$(getconf _NPROCESSORS_ONLN) + 1)
 
 WASM := wasm32-unknown-unknown
 SETUP := setup-rust setup-tests setup-postgres setup-clients setup-js setup-ui setup-docs
+OPTIONAL_SETUP := setup-buildah setup-image setup-audit
 
 # With `--workspace --examples`, Cargo enables the same dependency features as for `make test`, so both commands share
 # the compiled crates.
 BUILD := cargo build --locked --workspace --examples --bin kalamdb-server --bin kalam
 
-.PHONY: setup $(SETUP) setup-buildah setup-image test-build-context test-image ui build run cluster shell assistant chat notes editor sensors test test-slow test-long test-one build-tests test-rust test-wasm python-module test-python test-js check check-rust lint-rust check-js docs measure release dist
+.PHONY: setup $(SETUP) $(OPTIONAL_SETUP) audit test-build-context test-image ui build run cluster shell assistant chat notes editor sensors test test-slow test-long test-one build-tests test-rust test-wasm python-module test-python test-js check check-rust lint-rust check-js docs measure release dist
 
 setup: $(SETUP)
 
-$(SETUP) setup-buildah setup-image: setup-%:
+$(SETUP) $(OPTIONAL_SETUP): setup-%:
 	@scripts/setup.sh $*
 
 # A failed build must not leave a target that looks up to date.
@@ -181,6 +182,11 @@ check-js: setup-rust setup-js $(LINK)
 	npm run --silent --workspace kalam-link check
 	npm run --silent --workspace ui check
 	npm run --silent --workspace kalam-postgres-clients check
+
+# Checks the dependencies for security advisories, and the crates for their licenses. The result changes without a commit,
+# so only the scheduled workflow runs it.
+audit: setup-audit
+	cargo deny --locked check advisories licenses sources; status=$$?; npm audit && exit $$status
 
 docs: setup-docs
 	scripts/build-docs.py

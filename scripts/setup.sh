@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the missing build dependencies of KalamDB. Changes nothing if they are all installed.
 # Supports Debian and Ubuntu. On other systems, it prints what to install.
-#   scripts/setup.sh            everything
+#   scripts/setup.sh            everything except the parts buildah, image and audit
 #   scripts/setup.sh rust       the dependencies of the server and the CLI
 #   scripts/setup.sh tests      the tools of the Rust tests, except PostgreSQL
 #   scripts/setup.sh postgres   the PostgreSQL binaries, with which tests compare results
@@ -11,6 +11,7 @@
 #   scripts/setup.sh docs       the tools that build the documentation site
 #   scripts/setup.sh buildah    the tool that exports the build context of the container image
 #   scripts/setup.sh image      the tools that test the container image
+#   scripts/setup.sh audit      the tools that check the dependencies for advisories and licenses
 #   scripts/setup.sh wasm       only the tools that compile kalam-link's WebAssembly; installs no system packages
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -22,6 +23,7 @@ NPM_INSTALLED=10
 WASM_PACK=0.14.0
 NEXTEST=0.9.132
 MDBOOK=0.5.2
+CARGO_DENY=0.19.0
 cache=$HOME/.cache/kalamdb
 node_home=$cache/node
 cargo_bin=${CARGO_HOME:-$HOME/.cargo}/bin
@@ -73,7 +75,7 @@ missing_packages() {
         /usr/bin/python3 -c 'import yaml' 2>/dev/null || echo python3-yaml
     fi
     missing python3
-    if wants js || wants ui; then
+    if wants js || wants ui || [ "$part" = audit ]; then
         has node || echo nodejs
         has npm || echo npm
     fi
@@ -313,6 +315,11 @@ fi
 
 if wants docs; then
     need_tool mdbook "$MDBOOK"
+fi
+
+if [ "$part" = audit ]; then
+    need_toolchain
+    need_tool cargo-deny "$CARGO_DENY"
 fi
 
 if wants postgres; then

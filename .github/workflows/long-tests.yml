@@ -8,14 +8,21 @@ permissions:
   contents: read
 
 jobs:
+  audit:
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v7
+      - run: make audit
+
   test-long:
     runs-on: ubuntu-latest
     timeout-minutes: 240
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       # The partition test needs root to create network namespaces.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" prlimit --nofile=65536 make test-long
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: test-times

@@ -22,7 +22,7 @@ jobs:
   version:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
       - if: github.event_name == 'push'
         run: packaging/release-notes.sh "$GITHUB_REF_NAME"
@@ -43,7 +43,7 @@ jobs:
     env:
       PROCESSOR: ${{ matrix.processor }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
       - name: Build in Debian 12
         run: |
@@ -63,12 +63,12 @@ jobs:
           sudo packaging/test-packed.sh deb dist/files/*.deb
           docker compose -f - config --quiet <docker/run/single/docker-compose.yml
           KALAMDB_CLUSTER_SECRET=unused docker compose -f docker/run/cluster/docker-compose.yml config --quiet
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: files-linux-${{ matrix.processor }}
           path: dist/files
           overwrite: true
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: image-${{ matrix.processor }}
           path: dist/image-*.tar
@@ -79,10 +79,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
       - run: make ui
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ui
           path: |
@@ -100,15 +100,15 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 240
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
       - run: rustup toolchain install
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: { name: ui }
       - run: packaging/build.sh dist/programs
       - run: packaging/archive.sh dist/programs macos-${{ matrix.processor }} dist/files
       - run: packaging/test-packed.sh archive dist/files
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: files-macos-${{ matrix.processor }}
           path: dist/files
@@ -119,19 +119,19 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
       - run: make check-js
       - run: mkdir -p dist/files && npm pack --workspace link-ts --pack-destination dist/files
       - run: cargo publish --workspace --locked --allow-dirty --dry-run
-      - uses: anchore/sbom-action@v0
+      - uses: anchore/sbom-action@v0.24.0
         with:
           file: Cargo.lock
           format: cyclonedx-json
           output-file: dist/files/kalamdb.cdx.json
           upload-artifact: false
           upload-release-assets: false
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: files-clients
           path: dist/files
@@ -146,16 +146,16 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with: { python-version: "3.10" }
       - uses: PyO3/maturin-action@v1
         with:
           args: --release --manifest-path link-core/python/Cargo.toml --out dist/wheels
           manylinux: "2_28"
       - run: python -m pip install --no-index dist/wheels/*.whl && python -c "import kalam_link"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: files-wheel-${{ matrix.runner }}
           path: dist/wheels
@@ -170,9 +170,9 @@ jobs:
       contents: read
       packages: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: { pattern: image-*, merge-multiple: true }
       - env:
           TOKEN: ${{ github.token }}
@@ -186,9 +186,9 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: { pattern: files-*, merge-multiple: true, path: dist/files }
       - env:
           GH_TOKEN: ${{ github.token }}
@@ -206,12 +206,12 @@ jobs:
       # Trusted publishing: npm exchanges the job's OIDC token for a short-lived one.
       id-token: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
       # Trusted publishing needs npm 11.5.1, which Node 24 includes.
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with: { node-version: 24 }
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: { name: files-clients, path: dist/files }
       - run: packaging/publish.sh npm ./dist/files/*.tgz "$CHANNEL"
 
@@ -221,7 +221,7 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: { pattern: files-wheel-*, merge-multiple: true, path: dist }
       - uses: pypa/gh-action-pypi-publish@release/v1
         with: { skip-existing: true }
@@ -230,7 +230,7 @@ jobs:
     needs: publish-files
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
       - run: rustup toolchain install
       - env:
