@@ -3,6 +3,7 @@
 ARG RUST_IMAGE=docker.io/library/rust:1.95.0-slim-bookworm
 ARG DEBIAN_IMAGE=docker.io/library/debian:bookworm-slim
 # An image whose root directory has the output of packaging/build.sh. By default, the binaries are built here.
+# Debian 12's Buildah and Podman need `--build-arg PROGRAMS_IMAGE=programs` for that, because they skip the stages otherwise.
 ARG PROGRAMS_IMAGE=programs
 
 FROM ${RUST_IMAGE} AS ui

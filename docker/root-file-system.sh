@@ -32,5 +32,5 @@ install -m 644 /etc/os-release etc/os-release
 printf 'root:x:0:0::/:/bin/sh\nkalamdb:x:%s:%s::/data:/bin/sh\n' $ACCOUNT $ACCOUNT >etc/passwd
 printf 'root:x:0:\nkalamdb:x:%s:\n' $ACCOUNT >etc/group
 install -d -m 1777 tmp
-# A new volume inherits its owner and mode from this directory.
-install -d -m 700 -o $ACCOUNT -g $ACCOUNT data
+# A new volume inherits its owner and mode from its mount point. /mnt is for any further volume.
+install -d -m 700 -o $ACCOUNT -g $ACCOUNT data backups mnt

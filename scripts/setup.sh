@@ -24,6 +24,7 @@ WASM_PACK=0.14.0
 NEXTEST=0.9.132
 MDBOOK=0.5.2
 CARGO_DENY=0.19.0
+DOCKER_COMPOSE=5.5.1
 cache=$HOME/.cache/kalamdb
 node_home=$cache/node
 cargo_bin=${CARGO_HOME:-$HOME/.cargo}/bin
@@ -69,10 +70,10 @@ missing_packages() {
     fi
     if [ "$part" = buildah ]; then missing buildah; fi
     if [ "$part" = image ]; then
-        missing buildah
-        [ -e /usr/sbin/debootstrap ] || echo debootstrap
+        missing buildah podman crun
+        for helper in netavark aardvark-dns; do [ -e "/usr/lib/podman/$helper" ] || echo "$helper"; done
+        for tool in debootstrap iptables; do [ -e "/usr/sbin/$tool" ] || echo "$tool"; done
         has ip || echo iproute2
-        /usr/bin/python3 -c 'import yaml' 2>/dev/null || echo python3-yaml
     fi
     missing python3
     if wants js || wants ui || [ "$part" = audit ]; then
@@ -315,6 +316,13 @@ fi
 
 if wants docs; then
     need_tool mdbook "$MDBOOK"
+fi
+
+if [ "$part" = image ]; then
+    # Debian 12 has only Compose 1, which cannot read the files.
+    [ -x "$cache/docker-compose-$DOCKER_COMPOSE/bin/docker-compose" ] || scripts/prebuilt.sh docker-compose "$DOCKER_COMPOSE" ||
+        fail "no prebuilt Docker Compose is available: install micromamba, then try again"
+    ln -sf "docker-compose-$DOCKER_COMPOSE/bin/docker-compose" "$cache/docker-compose"
 fi
 
 if [ "$part" = audit ]; then

@@ -62,7 +62,7 @@ jobs:
           packaging/test-packed.sh image "kalamdb:$PROCESSOR"
           sudo packaging/test-packed.sh deb dist/files/*.deb
           docker compose -f - config --quiet <docker/run/single/docker-compose.yml
-          KALAMDB_CLUSTER_SECRET=unused docker compose -f docker/run/cluster/docker-compose.yml config --quiet
+          docker compose -f - config --quiet <docker/run/cluster/docker-compose.yml
       - uses: actions/upload-artifact@v7
         with:
           name: files-linux-${{ matrix.processor }}
@@ -194,6 +194,7 @@ jobs:
           GH_TOKEN: ${{ github.token }}
         run: |
           cp install.sh docker/run/single/docker-compose.yml dist/files
+          cp docker/run/cluster/docker-compose.yml dist/files/docker-compose.cluster.yml
           (cd dist/files && sha256sum -- *) >dist/SHA256SUMS
           packaging/release-notes.sh "$GITHUB_REF_NAME" >dist/notes.md
           packaging/publish.sh files dist/notes.md dist/SHA256SUMS dist/files/*

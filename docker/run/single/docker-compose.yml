@@ -1,5 +1,7 @@
 # Show the root password:  docker exec kalamdb cat /data/root-credential
 # Open a SQL shell:        docker exec -it kalamdb kalam
+#
+# Save the root password, because backups lack that file. To back up and restore, see docs/operations/runbooks/containers.md.
 name: kalamdb
 
 services:
@@ -20,8 +22,12 @@ services:
       # A JSON array of OIDC providers.
       - KALAMDB_OIDC_PROVIDERS
       - KALAMDB_SECURITY_ALLOWED_ORIGINS=${KALAMDB_SECURITY_ALLOWED_ORIGINS:-http://localhost:*,http://127.0.0.1:*}
+      - KALAMDB_BACKUP_DIRECTORY=/backups
+      - KALAMDB_BACKUP_CONTINUOUS=${KALAMDB_BACKUP_CONTINUOUS:-true}
     volumes:
       - data:/data
+      # A directory on another disk keeps the backups when this disk fails, and after `docker compose down --volumes`.
+      - ${KALAMDB_BACKUP_VOLUME:-backups}:/backups
     read_only: true
     tmpfs:
       - /tmp
@@ -32,4 +38,5 @@ services:
     restart: unless-stopped
 
 volumes:
+  backups:
   data:

@@ -17,22 +17,26 @@ services:
       KALAMDB_MAIL_FROM: ${MAIL_FROM:?}
       # Docker's networks. Other hosts reach the server only through the proxy.
       KALAMDB_SERVER_TRUSTED_PROXIES: 10.0.0.0/8,172.16.0.0/12,192.168.0.0/16
+      KALAMDB_BACKUP_DIRECTORY: /backups
+      KALAMDB_BACKUP_CONTINUOUS: ${KALAMDB_BACKUP_CONTINUOUS:-true}
     # The Admin UI, for an SSH tunnel.
     ports: ["127.0.0.1:8080:8080"]
     volumes:
       - data:/data
+      - ${KALAMDB_BACKUP_VOLUME:-backups}:/backups
       - ./server.toml:/project/server.toml:ro
     restart: unless-stopped
 
   setup:
     <<: *kalamdb
-    entrypoint: [sh, /project/setup.sh, /project/migrations, /data/worker.env]
+    entrypoint: [sh, /project/setup.sh, /project/migrations, /mnt/worker.env]
     environment:
       KALAM_URL: http://kalamdb:8080
       KALAM_USER: root
       KALAM_PASSWORD: ${ROOT_PASSWORD:?}
     volumes:
-      - key:/data
+      - setup:/data
+      - key:/mnt
       - ./deploy/setup.sh:/project/setup.sh:ro
       - ./migrations:/project/migrations:ro
     healthcheck: { disable: true }
@@ -64,6 +68,8 @@ services:
     restart: unless-stopped
 
 volumes:
+  backups:
   certificates:
   data:
   key:
+  setup:
