@@ -3,6 +3,7 @@
 mod export;
 mod missing_files;
 mod restore;
+mod restore_tables;
 
 use serde_json::Value;
 

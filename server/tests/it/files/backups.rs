@@ -99,13 +99,12 @@ async fn the_restore_of_a_user_copies_only_the_files_that_differ() {
     wait_for_stored(&node.data(), 3).await;
 
     for counts in [["109", "1", "1"], ["0"; 3]] {
-        let result = root
-            .sql(&format!(
-                "RESTORE USER 'ann' FROM '{}'",
-                dir.path().display()
-            ))
-            .await;
-        assert_eq!(result[0].as_array().unwrap()[1..4], counts.map(Value::from));
+        for clause in ["TABLES (docs) DRY RUN", ""] {
+            let path = dir.path().display();
+            let restore = format!("RESTORE USER 'ann' FROM '{path}' {clause}");
+            let result = root.sql(&restore).await;
+            assert_eq!(result[0].as_array().unwrap()[1..4], counts.map(Value::from));
+        }
         wait_for_stored(&node.data(), 111).await;
         assert_eq!(ann.contents().await, saved);
     }

@@ -9,14 +9,14 @@ use crate::ws::test_client::Client;
 
 const NOTES: &str = "SELECT * FROM notes ORDER BY id";
 
-async fn back_up(node: &TestNode) -> TempDir {
+pub(super) async fn back_up(node: &TestNode) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     let sql = format!("BACKUP DATABASE TO '{}'", dir.path().display());
     node.sql_ok("root", &sql).await;
     dir
 }
 
-fn statement(user: &str, dir: &TempDir) -> String {
+pub(super) fn statement(user: &str, dir: &TempDir) -> String {
     format!("RESTORE USER '{user}' FROM '{}'", dir.path().display())
 }
 

@@ -41,6 +41,11 @@ pub enum UserDataError {
     UserDropped { user: UserId },
     #[error("cannot restore the rows of `{table}`: {reason}")]
     Violation { table: TableId, reason: String },
+    #[error("cannot restore the rows of `{table}`: {reason}")]
+    NotRestorable {
+        table: TableId,
+        reason: &'static str,
+    },
     #[error("`{table}` was altered or dropped during the restore: repeat the statement")]
     TableChanged { table: TableId },
     #[error("the job was cancelled")]
@@ -85,7 +90,7 @@ impl UserDataError {
             Self::ExportFile(_) => ErrorCode::StorageUnavailable,
             Self::ExportUnreachable { .. } => ErrorCode::ClusterUnavailable,
             Self::NotInBackup { .. } => ErrorCode::NotFound,
-            Self::UserDropped { .. } => ErrorCode::InvalidInput,
+            Self::UserDropped { .. } | Self::NotRestorable { .. } => ErrorCode::InvalidInput,
             Self::Violation { .. } => ErrorCode::ConstraintViolation,
             Self::TableChanged { .. } | Self::Conflict => ErrorCode::Conflict,
             Self::Cancelled => ErrorCode::SqlExecutionError,

@@ -2,13 +2,16 @@
 //!
 //! `table_pair` matches a table with its version in the backup. `check_rows` and `check_references` read all of the
 //! user's rows in the backup before anything changes. `write_differences` then changes the rows that differ, with
-//! ordinary write commands that `plan_command` and `related_rows` put together.
+//! ordinary write commands that `plan_command` and `related_rows` put together. `select_tables` applies the TABLES clause,
+//! and `count_differences` replaces the writes in a dry run.
 
 mod check_references;
 mod check_rows;
+mod count_differences;
 mod plan_command;
 mod related_rows;
 mod restored_files;
+mod select_tables;
 mod serial_counters;
 mod table_pair;
 mod write_differences;
@@ -16,7 +19,8 @@ mod write_differences;
 use std::sync::Arc;
 
 use kalam_engine::{Engine, Job, JobKind, JobStatus, JobSummary, ReadView};
-use kalam_model::{BackupSource, Timestamp, UserId};
+use kalam_model::{BackupSource, TableId, Timestamp, UserId};
+use kalam_sql::parse::user_data::RestoreMode;
 use kalam_store::Snapshot;
 use kalam_store::system_records::USERS;
 use serde_json::json;
@@ -24,7 +28,9 @@ use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
 
 use self::plan_command::RowCounts;
+use self::select_tables::{Selection, SkippedTable};
 use self::serial_counters::UsedSerial;
+use self::table_pair::TablePair;
 use self::write_differences::DifferenceWriter;
 use crate::jobs::Backups;
 use crate::user_data_error::UserDataError;
@@ -40,6 +46,9 @@ pub struct UserRestore {
     pub backups: Arc<Backups>,
     pub user: UserId,
     pub source: BackupSource,
+    /// The tables to restore. If the list is empty, all USER tables are restored.
+    pub tables: Vec<TableId>,
+    pub mode: RestoreMode,
 }
 
 impl Default for UserRestores {
@@ -55,8 +64,12 @@ impl UserRestores {
     pub fn start(&self, restore: UserRestore, tasks: &TaskTracker) -> Result<Job, UserDataError> {
         let jobs = restore.engine.cold().jobs();
         jobs.check_capacity()?;
-        let parameters =
-            json!({"user": restore.user, "source": restore.source.location.to_string()});
+        let parameters = json!({
+            "user": restore.user,
+            "source": restore.source.location.to_string(),
+            "tables": Vec::from_iter(restore.tables.iter().map(ToString::to_string)),
+            "dry_run": restore.mode == RestoreMode::DryRun,
+        });
         let job = jobs.add(JobKind::Restore, parameters)?;
         tasks.spawn(run_in_turn(restore, job.clone(), Arc::clone(&self.turn)));
         Ok(job)
@@ -96,9 +109,15 @@ impl UserRestore {
             return Err(UserDataError::NotInBackup { user });
         }
         let (pairs, skipped) = table_pair::match_tables(&self.engine, backup, &self.user)?;
+        let Selection {
+            pairs,
+            skipped,
+            omitted,
+        } = select_tables::select(pairs, skipped, &self.tables)?;
         let mut warnings = Vec::new();
         for pair in &pairs {
-            warnings.extend(pair.warning()?);
+            let table = &pair.table.def.id;
+            warnings.extend(pair.warning()?.map(|text| format!("{table} ({text})")));
         }
         let pairs = related_rows::sort_parents_first(pairs, &self.engine.catalog());
         let (mut total_rows, mut serials) = (0_u64, Vec::new());
@@ -107,7 +126,16 @@ impl UserRestore {
             total_rows += check_rows::check(pair, &self.engine.snapshot(), &mut used, job)?;
             serials.extend(used);
         }
-        check_references::check(&pairs, &ReadView::now(&self.engine), &self.user, job)?;
+        check_references::check(
+            &pairs,
+            &omitted,
+            &ReadView::now(&self.engine),
+            &self.user,
+            job,
+        )?;
+        if self.mode == RestoreMode::DryRun {
+            return self.count_differences(&pairs, &skipped, &warnings, job);
+        }
         let report = |counts: &RowCounts, compared_rows: u64| {
             job.update(|info| {
                 info.progress = compared_rows as f64 / total_rows.max(1) as f64;
@@ -122,9 +150,42 @@ impl UserRestore {
             .try_for_each(|serial| serial.advance(&self.engine));
         restored.and(advanced)
     }
+
+    /// Stores the summary that the restore would have, with the additional list `tables`.
+    fn count_differences(
+        &self,
+        pairs: &[TablePair],
+        skipped: &[SkippedTable],
+        warnings: &[String],
+        job: &Job,
+    ) -> Result<(), UserDataError> {
+        let (mut total, mut tables) = (RowCounts::default(), Vec::new());
+        for pair in pairs {
+            let counts = count_differences::count(&self.engine, pair, job)?;
+            total.add(counts);
+            tables.push(json!({
+                "table_name": pair.table.def.id.to_string(),
+                "inserted": counts.inserted,
+                "updated": counts.updated,
+                "deleted": counts.deleted,
+                "warning": pair.warning()?,
+            }));
+        }
+        let entry = |one: &SkippedTable| json!({"table_name": one.table.to_string(), "skipped": one.reason});
+        tables.extend(skipped.iter().map(entry));
+        tables.sort_by(|a, b| a["table_name"].as_str().cmp(&b["table_name"].as_str()));
+        let mut summary = summary(&total, skipped, warnings);
+        summary.result["tables"] = tables.into();
+        summary
+            .message
+            .insert_str(0, "nothing was written; a restore would report ");
+        job.update(|info| info.summary = Some(summary));
+        Ok(())
+    }
 }
 
-fn summary(counts: &RowCounts, skipped: &[String], warnings: &[String]) -> JobSummary {
+fn summary(counts: &RowCounts, skipped: &[SkippedTable], warnings: &[String]) -> JobSummary {
+    let skipped = Vec::from_iter(skipped.iter().map(ToString::to_string));
     let RowCounts {
         inserted,
         updated,

@@ -109,6 +109,7 @@ fn fixed_columns(statement: &Statement) -> &'static [(&'static str, DataType)] {
         C::Backups => &backups::SHOW_COLUMNS,
         C::Exports => user_data::EXPORT_COLUMNS,
         C::UserRestore => user_data::RESTORE_COLUMNS,
+        C::UserRestoreDryRun => user_data::DRY_RUN_COLUMNS,
         C::StorageCheck => cold_tier::storage_check::COLUMNS,
         C::StorageJobs => cold_tier::JOB_COLUMNS,
         C::Membership => cluster::membership::COLUMNS,

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use kalam_backup::{ExportFilter, ExportRecord, Exports, UserDataError, UserRestore};
-use kalam_engine::JobStatus;
+use kalam_engine::{JobStatus, JobSummary};
 use kalam_link_core::{DataType, Value};
-use kalam_model::{BackupSource, UserId, UserRecord};
+use kalam_model::{TableId, TableKind, UserId, UserRecord};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
+use kalam_query_runtime::names::table_lookup;
 use kalam_query_runtime::output::result::StatementResult;
-use kalam_query_runtime::system::unsigned;
-use kalam_sql::parse::user_data::UserDataStatement;
+use kalam_query_runtime::system::{optional_text, unsigned};
+use kalam_sql::parse::user_data::{RestoreMode, RestoreRows, UserDataStatement};
+use kalam_sql::statement::TableRef;
 
 use super::users;
 
@@ -34,6 +36,15 @@ pub(super) const RESTORE_COLUMNS: &[(&str, DataType)] = &[
     ("warnings", DataType::Text),
 ];
 
+pub(super) const DRY_RUN_COLUMNS: &[(&str, DataType)] = &[
+    ("table_name", DataType::Text),
+    ("inserted", DataType::BigInt),
+    ("updated", DataType::BigInt),
+    ("deleted", DataType::BigInt),
+    ("skipped", DataType::Text),
+    ("warning", DataType::Text),
+];
+
 pub(crate) async fn run(
     env: &StatementEnv<'_>,
     statement: &UserDataStatement,
@@ -41,7 +52,7 @@ pub(crate) async fn run(
     match statement {
         UserDataStatement::Export { user } => export(env, user.as_deref()).await,
         UserDataStatement::ShowExports { user } => show_exports(env, user.as_deref()).await,
-        UserDataStatement::Restore { user, source } => restore(env, user, source).await,
+        UserDataStatement::Restore(statement) => restore(env, statement).await,
     }
 }
 
@@ -95,17 +106,23 @@ async fn show_exports(
 
 async fn restore(
     env: &StatementEnv<'_>,
-    name: &str,
-    source: &BackupSource,
+    statement: &RestoreRows,
 ) -> Result<StatementResult, Error> {
     users::require_admin(env, "restore a user's rows")?;
+    let (name, mode) = (statement.user.as_str(), statement.mode);
     let user = restorable_user(env, name)?;
-    env.audit("RESTORE_USER_DATA", name, "allowed").await?;
+    let tables = statement.tables.iter().map(|name| user_table(env, name));
+    let tables = tables.collect::<Result<_, _>>()?;
+    if mode == RestoreMode::Write {
+        env.audit("RESTORE_USER_DATA", name, "allowed").await?;
+    }
     let restore = UserRestore {
         engine: Arc::clone(&env.state.engine),
         backups: Arc::clone(&env.state.backups),
         user,
-        source: source.clone(),
+        source: statement.source.clone(),
+        tables,
+        mode,
     };
     let job = env
         .state
@@ -115,24 +132,58 @@ async fn restore(
     let summary = info
         .summary
         .ok_or(Error::internal("a completed restore has no summary"))?;
+    let (changes, id) = (&summary.message, &info.id);
+    Ok(match mode {
+        RestoreMode::Write => StatementResult {
+            message: Some(format!("Restored user '{name}': {changes}. Job ID: {id}")),
+            ..restore_row(env, id, &summary)
+        },
+        RestoreMode::DryRun => StatementResult {
+            message: Some(format!(
+                "Dry run for user '{name}': {changes}. Job ID: {id}"
+            )),
+            ..dry_run_rows(env, &summary)
+        },
+    })
+}
+
+fn restore_row(env: &StatementEnv<'_>, id: &str, summary: &JobSummary) -> StatementResult {
     let count = |name: &str| unsigned(summary.result[name].as_u64().unwrap_or_default());
     let list = |name: &str| {
         let tables = summary.result[name].as_array().into_iter().flatten();
         Value::Text(Vec::from_iter(tables.filter_map(|table| table.as_str())).join(", "))
     };
     let row = vec![
-        Value::Text(info.id.clone()),
+        Value::Text(id.to_owned()),
         count("inserted"),
         count("updated"),
         count("deleted"),
         list("skipped_tables"),
         list("warnings"),
     ];
-    let (changes, id) = (&summary.message, &info.id);
-    Ok(StatementResult {
-        message: Some(format!("Restored user '{name}': {changes}. Job ID: {id}")),
-        ..env.rows(RESTORE_COLUMNS, &[row])
-    })
+    env.rows(RESTORE_COLUMNS, &[row])
+}
+
+/// Returns one row per table. The fields of the job's `tables` are named after the columns.
+fn dry_run_rows(env: &StatementEnv<'_>, summary: &JobSummary) -> StatementResult {
+    let row = |table: &serde_json::Value| {
+        let value = |(name, _): &(&str, DataType)| match table[*name].as_u64() {
+            Some(count) => unsigned(count),
+            None => optional_text(table[*name].as_str().map(str::to_owned)),
+        };
+        Vec::from_iter(DRY_RUN_COLUMNS.iter().map(value))
+    };
+    let tables = summary.result["tables"].as_array().into_iter().flatten();
+    env.rows(DRY_RUN_COLUMNS, &Vec::from_iter(tables.map(row)))
+}
+
+fn user_table(env: &StatementEnv<'_>, name: &TableRef) -> Result<TableId, Error> {
+    let table = table_lookup::visible_table(&env.catalog(), env.caller, &env.namespace, name)?;
+    if table.def.kind == TableKind::User {
+        return Ok(table.def.id.clone());
+    }
+    let (table, reason) = (table.def.id.clone(), "not a USER table");
+    Err(UserDataError::NotRestorable { table, reason }.into())
 }
 
 /// Checks that the account is active. A restore must never undo a purge.

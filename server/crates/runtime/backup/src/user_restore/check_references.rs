@@ -1,9 +1,9 @@
 //! Checks that every foreign key holds once a user's rows are restored, so that a restore that cannot succeed changes
-//! nothing. Skipped tables and added columns keep their current values, which may reference rows that the restore deletes.
+//! nothing. Skipped and omitted tables, and added columns, keep their current values, which may reference rows that the restore deletes.
 
 use kalam_engine::{ForeignKeyLink, Job, ReadView};
 use kalam_model::Scope;
-use kalam_model::{ConstraintState, SeqRange, UserId};
+use kalam_model::{ConstraintState, SeqRange, TableId, UserId};
 use kalam_segment::block_on;
 use kalam_store::Direction;
 use kalam_store::Slice;
@@ -14,6 +14,7 @@ use crate::user_data_error::UserDataError;
 /// Checks the validated foreign keys from and to the restored tables. Blocks.
 pub(super) fn check(
     pairs: &[TablePair],
+    omitted: &[TableId],
     view: &ReadView,
     user: &UserId,
     job: &Job,
@@ -22,7 +23,7 @@ pub(super) fn check(
         for link in view.catalog.foreign_keys().of(table.def.number) {
             let constraint = table.def.constraint(&link.name);
             if constraint.is_some_and(|one| one.state == ConstraintState::Valid) {
-                check_link(link, pairs, view, user, job)?;
+                check_link(link, pairs, omitted, view, user, job)?;
             }
         }
     }
@@ -32,6 +33,7 @@ pub(super) fn check(
 fn check_link(
     link: &ForeignKeyLink,
     pairs: &[TablePair],
+    omitted: &[TableId],
     view: &ReadView,
     user: &UserId,
     job: &Job,
@@ -69,7 +71,17 @@ fn check_link(
         if let Some(key) = link.to_parent.key_of(&row)
             && !exists(key)?
         {
-            return Err(restored.broken_reference(&link.name));
+            let ends = [link.child_number(), link.parent_number()];
+            let mut ends = ends
+                .iter()
+                .filter_map(|end| view.catalog.table_by_number(*end));
+            return Err(match ends.find(|end| omitted.contains(&end.def.id)) {
+                Some(other) => restored.violation(format!(
+                    "a row would lack the parent that the foreign key '{}' references: restore `{}` too",
+                    link.name, other.def.id
+                )),
+                None => restored.broken_reference(&link.name),
+            });
         }
     }
     Ok(())

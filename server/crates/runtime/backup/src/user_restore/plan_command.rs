@@ -404,7 +404,7 @@ fn bytes_of(old: Option<&(SeqId, Row)>, new: Option<&Row>) -> usize {
 }
 
 /// Compares rows by their encoding, in which NaN equals itself and -0 differs from 0.
-fn differs(old: Option<&(SeqId, Row)>, new: Option<&Row>) -> bool {
+pub(super) fn differs(old: Option<&(SeqId, Row)>, new: Option<&Row>) -> bool {
     match (old, new) {
         (Some((_, old)), Some(new)) => {
             versioned_msgpack::encode(old) != versioned_msgpack::encode(new)

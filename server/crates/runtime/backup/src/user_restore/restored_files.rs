@@ -36,20 +36,11 @@ impl RestoredFiles {
         row: &mut Row,
         current: Option<&Row>,
     ) -> Result<(), UserDataError> {
-        let contents = |value: &Value| upload::info_of(value).map(|info| (info.name, info.sha256));
-        for (position, _) in pair.table.def.file_columns() {
-            let saved = &mut row.0[position];
-            let current = current.map(|row| &row.0[position]);
-            if let Some(equal) = current.filter(|current| contents(current) == contents(saved)) {
-                saved.clone_from(equal);
-            } else if let Some(id) = UploadId::of_value(saved) {
-                *saved = match self.copies.lock().entry(id) {
-                    Entry::Occupied(copied) => upload::value_of(&copied.get().0),
-                    Entry::Vacant(vacant) => {
-                        upload::value_of(&vacant.insert(self.copy(pair, id)?).0)
-                    }
-                };
-            }
+        for (position, id) in keep_equal_files(pair, row, current) {
+            row.0[position] = match self.copies.lock().entry(id) {
+                Entry::Occupied(copied) => upload::value_of(&copied.get().0),
+                Entry::Vacant(vacant) => upload::value_of(&vacant.insert(self.copy(pair, id)?).0),
+            };
         }
         Ok(())
     }
@@ -70,4 +61,24 @@ impl RestoredFiles {
         };
         Ok(self.engine.upload_copy(new, &source)?)
     }
+}
+
+/// Replaces the files of a row from the backup with the equal files of the `current` row. Returns the positions and ids of the
+/// other files.
+pub(super) fn keep_equal_files(
+    pair: &TablePair,
+    row: &mut Row,
+    current: Option<&Row>,
+) -> Vec<(usize, UploadId)> {
+    let contents = |value: &Value| upload::info_of(value).map(|info| (info.name, info.sha256));
+    let mut others = Vec::new();
+    for (position, _) in pair.table.def.file_columns() {
+        let saved = &mut row.0[position];
+        let current = current.map(|row| &row.0[position]);
+        match current.filter(|current| contents(current) == contents(saved)) {
+            Some(equal) => saved.clone_from(equal),
+            None => others.extend(UploadId::of_value(saved).map(|id| (position, id))),
+        }
+    }
+    others
 }

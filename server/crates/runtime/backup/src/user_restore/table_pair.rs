@@ -18,6 +18,7 @@ use kalam_store::system_records::{INDEXES, TABLES};
 use kalam_store::{Layouts, Slice, SliceReader, Snapshot, cold_tier, widen, widens};
 
 use super::restored_files::RestoredFiles;
+use super::select_tables::SkippedTable;
 use crate::user_data_error::UserDataError;
 
 /// A table, and the user's rows of the corresponding table in the backup.
@@ -47,12 +48,12 @@ enum ColumnSource {
     Added { default: Option<Expr> },
 }
 
-/// Returns the tables to restore, and a description of each skipped table in which the user has or had rows.
+/// Returns the tables to restore, and each skipped table in which the user has or had rows.
 pub(super) fn match_tables(
     engine: &Arc<Engine>,
     backup: &Snapshot,
     user: &UserId,
-) -> Result<(Vec<TablePair>, Vec<String>), UserDataError> {
+) -> Result<(Vec<TablePair>, Vec<SkippedTable>), UserDataError> {
     let ReadView { snapshot, catalog } = ReadView::now(engine);
     // A staging table has only a part of its rows.
     let is_restorable =
@@ -68,7 +69,7 @@ pub(super) fn match_tables(
         let rows = reader(backup, &layouts, user);
         let Some(table) = successor(&catalog, &saved, def).filter(is_user_table) else {
             if has_rows(&rows)? {
-                skipped.push(format!("{} (dropped)", def.id));
+                skipped.push(SkippedTable::new(&def.id, "dropped"));
             }
             continue;
         };
@@ -81,10 +82,11 @@ pub(super) fn match_tables(
         };
         match sources {
             // The current rows may be converted copies, which the old values must not overwrite.
-            Ok(_) if has_current_rows && is_redesigned(&table.def, def) => skipped.push(format!(
-                "{} (created again with other columns: delete the user's rows to restore it)",
-                def.id
-            )),
+            Ok(_) if has_current_rows && is_redesigned(&table.def, def) => {
+                let reason =
+                    "created again with other columns: delete the user's rows to restore it";
+                skipped.push(SkippedTable::new(&table.def.id, reason));
+            }
             Ok(sources) => pairs.push(TablePair {
                 table: Arc::clone(table),
                 user: user.clone(),
@@ -98,7 +100,7 @@ pub(super) fn match_tables(
             }),
             Err(reason) => {
                 if has_current_rows || has_rows(&rows)? {
-                    skipped.push(format!("{} ({reason})", def.id));
+                    skipped.push(SkippedTable::new(&table.def.id, reason));
                 }
             }
         }
@@ -111,7 +113,7 @@ pub(super) fn match_tables(
         if !matched.contains(&table.def.number)
             && has_rows(&reader(&snapshot, &table.layouts, user))?
         {
-            skipped.push(format!("{} (not in the backup)", table.def.id));
+            skipped.push(SkippedTable::new(&table.def.id, "not in the backup"));
         }
     }
     Ok((pairs, skipped))
@@ -170,7 +172,7 @@ impl TablePair {
             reasons.push(format!("the backup has no values for {}", names.join(", ")));
         }
         let applies = !reasons.is_empty() && has_rows(&self.backup)?;
-        Ok(applies.then(|| format!("{} ({})", def.id, reasons.join("; "))))
+        Ok(applies.then(|| reasons.join("; ")))
     }
 
     pub fn number(&self) -> TableNumber {

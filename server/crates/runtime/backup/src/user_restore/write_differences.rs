@@ -193,15 +193,7 @@ impl<'a> DifferenceWriter<'a> {
         view: &ReadView,
         keys_max: usize,
     ) -> Result<Option<CommandPlan>, UserDataError> {
-        let context = EvalContext {
-            routine_results: None,
-            now: Timestamp::now(),
-            user: &pair.user,
-            params: &[],
-            rounded: None,
-            ids: &self.ids,
-            budget: ScanBudget::new(ScanBudget::LARGE),
-        };
+        let context = eval_context(pair, &self.ids);
         let wanted = Vec::from_iter(self.queue.iter().take(keys_max));
         related_rows::plan(self.pairs, pair, view, &context, &wanted)
     }
@@ -227,6 +219,19 @@ impl<'a> DifferenceWriter<'a> {
             return Err(UserDataError::Cancelled);
         }
         Ok(())
+    }
+}
+
+/// Returns the context in which the defaults and generated columns of restored rows are evaluated.
+pub(super) fn eval_context<'a>(pair: &'a TablePair, ids: &'a IdGenerator) -> EvalContext<'a> {
+    EvalContext {
+        routine_results: None,
+        now: Timestamp::now(),
+        user: &pair.user,
+        params: &[],
+        rounded: None,
+        ids,
+        budget: ScanBudget::new(ScanBudget::LARGE),
     }
 }
 

@@ -3,6 +3,7 @@
 use kalam_model::BackupSource;
 
 use crate::error::Error;
+use crate::statement::TableRef;
 use crate::token_reader::TokenReader;
 
 /// A statement about all rows of one user. If `user` is `None`, it is about the caller.
@@ -10,7 +11,24 @@ use crate::token_reader::TokenReader;
 pub enum UserDataStatement {
     Export { user: Option<String> },
     ShowExports { user: Option<String> },
-    Restore { user: String, source: BackupSource },
+    Restore(RestoreRows),
+}
+
+/// RESTORE USER … FROM.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoreRows {
+    pub user: String,
+    pub source: BackupSource,
+    /// The list after TABLES. It is empty without that clause.
+    pub tables: Vec<TableRef>,
+    pub mode: RestoreMode,
+}
+
+/// Whether a restore changes the rows that differ from the backup, or only counts them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreMode {
+    Write,
+    DryRun,
 }
 
 /// Parses a statement about a user's rows. Returns `None` for any other statement.
@@ -30,7 +48,21 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<UserDataSt
         let user = input.user()?;
         input.expect("FROM")?;
         let source = super::backup::source(input)?;
-        UserDataStatement::Restore { user, source }
+        let tables = input.after("TABLES", |input| {
+            input.parenthesized_list(|input| input.table("the name of a table"))
+        })?;
+        let mode = if input.eat("DRY") {
+            input.expect("RUN")?;
+            RestoreMode::DryRun
+        } else {
+            RestoreMode::Write
+        };
+        UserDataStatement::Restore(RestoreRows {
+            user,
+            source,
+            tables: tables.unwrap_or_default(),
+            mode,
+        })
     } else {
         return Ok(None);
     }))

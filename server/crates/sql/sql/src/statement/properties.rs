@@ -21,7 +21,7 @@ use crate::parse::index::IndexStatement;
 use crate::parse::policy::PolicyStatement;
 use crate::parse::saved_query::SavedQueryStatement;
 use crate::parse::topic::TopicStatement;
-use crate::parse::user_data::UserDataStatement;
+use crate::parse::user_data::{RestoreMode, UserDataStatement};
 
 /// The classification of a statement. EXECUTE AS USER has the properties of its inner statement.
 #[derive(Clone, Copy, Debug)]
@@ -83,6 +83,7 @@ pub enum ResultColumns {
     Backups,
     Exports,
     UserRestore,
+    UserRestoreDryRun,
     StorageCheck,
     StorageJobs,
     Membership,
@@ -177,7 +178,10 @@ impl Statement {
             Self::Backup(BackupStatement::Backup(_)) => returns(C::BackupJob).on(LEADER),
             Self::Backup(BackupStatement::Show(_)) => returns(C::Backups).on(LEADER),
             Self::Backup(BackupStatement::Restore(_)) => returns(C::RestoreJob),
-            Self::UserData(UserDataStatement::Restore { .. }) => returns(C::UserRestore).on(LEADER),
+            Self::UserData(UserDataStatement::Restore(restore)) => match restore.mode {
+                RestoreMode::Write => returns(C::UserRestore).on(LEADER),
+                RestoreMode::DryRun => returns(C::UserRestoreDryRun).on(LEADER),
+            },
             Self::UserData(UserDataStatement::Export { .. })
             | Self::UserData(UserDataStatement::ShowExports { .. }) => returns(C::Exports),
             Self::KillLiveQuery { id } | Self::KillQuery { id } | Self::KillSession { id } => {
