@@ -1,4 +1,4 @@
-//! `kalam doctor`: read-only diagnostics of a server, as seen from a client.
+//! `kalam doctor`: diagnostics of a server, as seen from a client. They change no data and no settings.
 
 mod checks;
 
@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use kalam_cli_common::text::with_causes;
+use kalam_link::core::quote;
 use kalam_link::{Client, Json, Link};
 use serde::Serialize;
 
@@ -253,6 +254,10 @@ async fn settings(client: &Client, address: &str) -> Vec<Finding> {
     let sql = "SELECT metric_name, metric_value FROM system.stats";
     if settings.has_continuous_backups() {
         findings.extend(check_rows(client, "backup lag", sql, checks::backup_lag).await);
+    }
+    if let Some(id) = settings.backup_storage() {
+        let probe = format!("STORAGE CHECK {}", quote::literal(&id));
+        findings.extend(check_rows(client, "backup bucket", &probe, checks::backup_bucket).await);
     }
     if settings.has_mail() {
         findings.extend(check_rows(client, "mail", sql, checks::mail).await);

@@ -37,6 +37,10 @@ impl Settings {
         self.text("backup.continuous").as_deref() == Some("true")
     }
 
+    pub fn backup_storage(&self) -> Option<String> {
+        self.text("backup.storage").filter(|id| !id.is_empty())
+    }
+
     fn is_set(&self, name: &str) -> bool {
         self.text(name).is_some_and(|value| !value.is_empty())
     }
@@ -330,6 +334,25 @@ pub fn backup_lag(stats: &[Vec<Json>]) -> Option<Finding> {
         ),
         error => Finding::warn("backup lag", message, format!("the error was: {error}")),
     })
+}
+
+/// Warns if the bucket of the backups has versioning, which Object Lock implies. `findings` has the rows of STORAGE CHECK.
+pub fn backup_bucket(findings: &[Vec<Json>]) -> Option<Finding> {
+    let (id, status) = (findings.first()?[0].as_str()?, &findings.first()?[1]);
+    let mut messages = findings.iter().filter_map(|row| row.get(3)?.as_str());
+    if status != "healthy" {
+        let message = format!("not checked: {}", messages.next()?);
+        let hint = format!("run STORAGE CHECK {id}");
+        return Some(Finding::warn("backup bucket", message, hint));
+    }
+    messages.find(|message| message.contains("keeps old versions"))?;
+    Some(Finding::warn(
+        "backup bucket",
+        format!(
+            "the bucket of `{id}` has versioning, so the rows of purged users remain in it after their backups expire"
+        ),
+        "add a lifecycle rule that expires noncurrent versions; Object Lock delays that until its retention period ends",
+    ))
 }
 
 fn stat<'a>(stats: &'a [Vec<Json>], name: &str) -> Option<&'a str> {

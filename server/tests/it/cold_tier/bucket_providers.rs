@@ -169,6 +169,36 @@ async fn storage_check_warns_when_a_bucket_keeps_versions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_doctor_warns_that_a_versioned_backup_bucket_keeps_purged_rows() {
+    let (bucket, home) = (MockBucket::start().await, tempfile::tempdir().unwrap());
+    let node = TestNode::start_with(&[("KALAMDB_BACKUP_STORAGE", "far")]).await;
+    run(&node, &[&bucket.create_storage("s3")]).await;
+    let doctor = async || {
+        let server = std::path::Path::new(env!("CARGO_BIN_EXE_kalamdb-server"));
+        let mut command = tokio::process::Command::new(server.with_file_name("kalam"));
+        command.env_clear().env("HOME", home.path());
+        command.args([
+            "doctor",
+            "--url",
+            &node.url(),
+            "--token",
+            &node.token("root").await,
+        ]);
+        String::from_utf8(command.output().await.unwrap().stdout).unwrap()
+    };
+    let output = doctor().await;
+    assert!(
+        output.contains("backups: ") && !output.contains("backup bucket"),
+        "{output}"
+    );
+    bucket.state().keeps_versions = true;
+    let output = doctor().await;
+    let warning = "warn  backup bucket: the bucket of `far` has versioning, so the rows of purged users remain";
+    assert!(output.contains(warning), "{output}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn storage_check_names_the_failing_operation() {
     let (bucket, node) = start("s3").await;
     for (denied, expected) in [

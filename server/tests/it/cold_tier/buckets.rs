@@ -5,7 +5,10 @@
 
 use std::net::SocketAddr;
 
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use s3s::auth::SimpleAuth;
 use s3s::service::S3ServiceBuilder;
@@ -90,6 +93,8 @@ impl Bucket {
     }
 }
 
+/// Serves a bucket that rejects an upload without a signed checksum, as AWS does with Object Lock. The library verifies the
+/// signature and the checksum.
 async fn serve_s3(dir: &TempDir) -> SocketAddr {
     std::fs::create_dir(dir.path().join(BUCKET)).unwrap();
     let mut service = S3ServiceBuilder::new(s3s_fs::FileSystem::new(dir.path()).unwrap());
@@ -99,6 +104,21 @@ async fn serve_s3(dir: &TempDir) -> SocketAddr {
         TcpListener::bind("127.0.0.1:0").await.unwrap(),
     );
     let address = listener.local_addr().unwrap();
+    let service = service_fn(move |request: Request<Incoming>| {
+        let (service, headers) = (service.clone(), request.headers());
+        let is_upload = request.method() == "PUT" && !headers.contains_key("x-amz-copy-source");
+        let signature = headers["authorization"].to_str().unwrap();
+        let is_rejected = is_upload && !signature.contains("content-md5;");
+        async move {
+            if is_rejected {
+                return Ok(Response::builder()
+                    .status(400)
+                    .body(s3s::Body::empty())
+                    .unwrap());
+            }
+            Service::call(&service, request).await
+        }
+    });
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             tokio::spawn(
@@ -112,6 +132,16 @@ async fn serve_s3(dir: &TempDir) -> SocketAddr {
 async fn check_status(node: &TestNode, status: &str) {
     let findings = run(node, &["STORAGE CHECK far"]).await;
     assert_eq!(findings[0][1], status, "{findings}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bucket_with_object_lock_accepts_a_backup() {
+    let bucket = Bucket::start().await;
+    let node = bucket.node().await;
+    let backups = run(&node, &["BACKUP DATABASE TO STORAGE far", "SHOW BACKUPS"]).await;
+    assert_eq!(backups[0][1], "complete", "{backups}");
+    check_status(&node, "healthy").await;
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

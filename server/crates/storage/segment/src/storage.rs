@@ -2,6 +2,7 @@
 
 mod bucket;
 pub(crate) mod bucket_client;
+mod content_md5;
 mod file_writer;
 mod filesystem;
 mod probe;

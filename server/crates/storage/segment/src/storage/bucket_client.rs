@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use kalam_model::{StorageDef, StorageKind};
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
@@ -17,6 +17,7 @@ use object_store::list::PaginatedListStore;
 use object_store::memory::InMemory;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 
+use super::content_md5::WithContentMd5;
 use crate::address_guard;
 use crate::credentials::Credentials;
 
@@ -71,7 +72,7 @@ pub(crate) fn build(
         backoff: BACKOFF,
     };
     Ok(match def.kind {
-        StorageKind::S3 => BucketClient::remote(s3(def, credentials).with_retry(retry).build()?),
+        StorageKind::S3 => BucketClient::remote(s3(def, credentials, retry)?),
         StorageKind::Azure => {
             BucketClient::remote(azure(def, credentials).with_retry(retry).build()?)
         }
@@ -80,22 +81,34 @@ pub(crate) fn build(
     })
 }
 
-fn s3(def: &StorageDef, credentials: Option<&Credentials>) -> AmazonS3Builder {
-    let mut builder = match credentials {
+fn s3(
+    def: &StorageDef,
+    credentials: Option<&Credentials>,
+    retry: RetryConfig,
+) -> object_store::Result<AmazonS3> {
+    match credentials {
         Some(Credentials::S3(keys)) => {
-            let builder = AmazonS3Builder::new()
-                .with_http_connector(Retryable(GuardedConnector))
+            let mut builder = AmazonS3Builder::new()
+                .with_retry(retry)
                 .with_access_key_id(&keys.access_key_id)
                 .with_secret_access_key(&keys.secret_access_key);
-            match &keys.session_token {
-                Some(token) => builder.with_token(token),
-                None => builder,
+            if let Some(token) = &keys.session_token {
+                builder = builder.with_token(token);
             }
+            build_s3(def, builder, || GuardedConnector)
         }
         _ => {
-            AmazonS3Builder::from_env().with_http_connector(Retryable(ReqwestConnector::default()))
+            let builder = AmazonS3Builder::from_env().with_retry(retry);
+            build_s3(def, builder, ReqwestConnector::default)
         }
-    };
+    }
+}
+
+fn build_s3<C: HttpConnector>(
+    def: &StorageDef,
+    mut builder: AmazonS3Builder,
+    connector: fn() -> C,
+) -> object_store::Result<AmazonS3> {
     let is_virtual_hosted = def.config.path_style == Some(false);
     if let Some(endpoint) = &def.config.endpoint {
         let before_host = if is_virtual_hosted {
@@ -108,9 +121,17 @@ fn s3(def: &StorageDef, credentials: Option<&Credentials>) -> AmazonS3Builder {
     if let Some(region) = &def.config.region {
         builder = builder.with_region(region);
     }
-    builder
+    let builder = builder
         .with_virtual_hosted_style_request(is_virtual_hosted)
-        .with_bucket_name(&def.base)
+        .with_bucket_name(&def.base);
+    // Only a finished client reveals the provider of its credentials, which the checksum's signature needs.
+    let plain = builder.clone().with_http_connector(Retryable(connector()));
+    let credentials = Arc::clone(plain.build()?.credentials());
+    let inner = Retryable(connector());
+    builder
+        .with_credentials(Arc::clone(&credentials))
+        .with_http_connector(WithContentMd5 { inner, credentials })
+        .build()
 }
 
 fn azure(def: &StorageDef, credentials: Option<&Credentials>) -> MicrosoftAzureBuilder {

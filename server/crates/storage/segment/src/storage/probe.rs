@@ -33,6 +33,7 @@ impl Warning {
     #[must_use]
     pub const fn message(self) -> &'static str {
         match self {
+            // `kalam doctor` matches "keeps old versions".
             Self::KeepsVersions => {
                 "the bucket keeps old versions of files, so deleted rows and purged users stay in it; turn versioning \
                  off, or add a lifecycle rule that expires noncurrent versions"
