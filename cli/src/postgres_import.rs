@@ -1,7 +1,8 @@
 //! `kalam import postgres://…`: copies the schema, the rows and Supabase's users from one snapshot of a PostgreSQL database.
 //!
 //! `source` reads the `plan`, whose statements `target` runs. `rows` copies and verifies each table. The tables stay closed to
-//! users unless `access` has understood all their rules. `progress` records what a repeated command can skip.
+//! users unless `access` has understood all their rules. `triggers` drops the triggers that cannot run.
+//! `progress` records what a repeated command can skip.
 
 mod access;
 mod accounts;
@@ -17,6 +18,7 @@ mod rows;
 mod source;
 mod target;
 mod tls;
+mod triggers;
 
 use std::ffi::OsStr;
 use std::process::ExitCode;
@@ -179,7 +181,10 @@ async fn import(
     for stage in [Stage::Constraints, Stage::Validation, Stage::Code] {
         target.run_stage(plan, stage, report).await?;
     }
-    let review = access::grant(&target, plan, report).await?;
+    let openings = access::grant(&target, plan, report).await?;
+    // The script must create a trigger before it opens the trigger's commands.
+    let mut review = triggers::drop_broken(client, plan, report).await?;
+    review.append(&openings);
     target.run_stage(plan, Stage::Review, report).await?;
     report.review_file = review.write(args.check)?;
     progress.remove().await

@@ -2,18 +2,18 @@
 //!
 //! A subject stays closed if it has a doubt, or uses a subject that has one. A doubt comes from the catalog (`subjects.sql`), or is a
 //! step that is missing. `review` writes the SQL that opens the closed subjects.
+//!
+//! INSERT, UPDATE and DELETE on a table are subjects of their own, so that a rule for one of them does not close the whole table.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kalam_link::Client;
 
-use super::plan::{Plan, Stage, Subject, SubjectKind};
+use super::plan::{Plan, Stage, Subject, SubjectKind, WRITE_COMMANDS, split_command};
 use super::report::{Report, is_rejection};
 use super::review::Review;
 use super::target::{Target, execute, query};
 use crate::error::Error;
-
-const CLOSING_POLICY: &str = "\"Closed by kalam import\"";
 
 /// The subjects by name.
 struct Graph<'a>(BTreeMap<&'a str, &'a Subject>);
@@ -70,11 +70,16 @@ pub(super) async fn grant(
 
 impl<'a> Graph<'a> {
     /// Returns every reason, the subject's own first, because accepting a harmless reason must not hide a serious one.
-    fn reasons_to_close(&self, subject: &'a Subject, report: &Report) -> Vec<String> {
+    /// A command does not repeat the reasons that close its whole table.
+    fn reasons_to_close(&self, subject: &'a Subject, report: &'a Report) -> Vec<String> {
         let (mut reasons, mut seen) = (Vec::new(), BTreeSet::new());
+        let doubts = |one: &'a Subject| report.doubts_about(&one.name).iter().chain(&one.doubts);
+        if let Some((_, table)) = split_command(&subject.name) {
+            let of_table = self.reachable(self.0[table], |from| &from.uses);
+            seen.extend(of_table.into_iter().flat_map(doubts));
+        }
         for one in self.reachable(subject, |from| &from.uses) {
-            let doubts = report.doubts_about(&one.name).iter().chain(&one.doubts);
-            for doubt in doubts.filter(|doubt| seen.insert(*doubt)) {
+            for doubt in doubts(one).filter(|doubt| seen.insert(*doubt)) {
                 reasons.push(match one.name == subject.name {
                     true => doubt.clone(),
                     false => format!("it depends on {}, and {doubt}", one.name),
@@ -97,11 +102,33 @@ impl<'a> Graph<'a> {
 }
 
 async fn close_tables(client: &Client, tables: &[&Subject]) -> Result<(), Error> {
-    for Subject { name, .. } in tables.iter().rev() {
-        let policy = format!("{CLOSING_POLICY} ON {name} AS RESTRICTIVE USING (false)");
-        execute(client, &format!("CREATE POLICY IF NOT EXISTS {policy}")).await?;
+    for table in tables.iter().rev() {
+        close(client, table).await?;
     }
     Ok(())
+}
+
+/// Closes a table or one of its commands.
+async fn close(client: &Client, subject: &Subject) -> Result<(), Error> {
+    let command = split_command(&subject.name).map_or("ALL", |(command, _)| command);
+    let clause = if command == "INSERT" {
+        "WITH CHECK"
+    } else {
+        "USING"
+    };
+    let policy = closing_policy(subject);
+    let sql = format!(
+        "CREATE POLICY IF NOT EXISTS {policy} AS RESTRICTIVE FOR {command} {clause} (false)"
+    );
+    execute(client, &sql).await.map(drop)
+}
+
+/// Returns the name and the table of the policy that closes a table or one of its commands.
+fn closing_policy(subject: &Subject) -> String {
+    match split_command(&subject.name) {
+        Some((command, table)) => format!("\"{command} closed by kalam import\" ON {table}"),
+        None => format!("\"Closed by kalam import\" ON {}", subject.name),
+    }
 }
 
 /// Records a doubt for a policy that fails with infinite recursion in PostgreSQL. KalamDB turns off its `security_invoker` instead.
@@ -133,8 +160,14 @@ async fn open_tables(
     report: &mut Report,
 ) -> Result<bool, Error> {
     for table in tables {
+        for command in WRITE_COMMANDS {
+            let command = graph.0[format!("{command} on {}", table.name).as_str()];
+            if command.is_granted && !graph.reasons_to_close(command, report).is_empty() {
+                close(client, command).await?;
+            }
+        }
         if graph.reasons_to_close(table, report).is_empty() {
-            match execute(client, &table_opening(table)).await {
+            match execute(client, &opening(table)).await {
                 Err(error) if is_rejection(&error) => {
                     report.doubt(&table.name, error.to_string());
                     return Ok(false);
@@ -146,8 +179,9 @@ async fn open_tables(
     Ok(true)
 }
 
-fn table_opening(table: &Subject) -> String {
-    format!("DROP POLICY IF EXISTS {CLOSING_POLICY} ON {}", table.name)
+/// Returns the statement that opens a table or one of its commands.
+fn opening(subject: &Subject) -> String {
+    format!("DROP POLICY IF EXISTS {}", closing_policy(subject))
 }
 
 /// Returns the subject's state, and the statement that opens it. Views and the sign-in procedure need no grant, so they are dropped.
@@ -157,7 +191,8 @@ async fn keep_closed(
     subject: &Subject,
 ) -> Result<(&'static str, String), Error> {
     let state = match subject.kind {
-        SubjectKind::Table => return Ok(("the table is closed to users", table_opening(subject))),
+        SubjectKind::Table => return Ok(("the table is closed to users", opening(subject))),
+        SubjectKind::Command => return Ok(("the command is closed to users", opening(subject))),
         SubjectKind::Routine => {
             let grant = subject.grant.clone().unwrap_or_default();
             return Ok(("the routine is closed to users", grant));
@@ -166,10 +201,5 @@ async fn keep_closed(
         SubjectKind::Hook => "the procedure is left out",
     };
     execute(client, &format!("DROP {}", subject.object)).await?;
-    let steps = plan
-        .steps
-        .iter()
-        .filter(|step| step.object == subject.object);
-    let creation: String = steps.filter_map(|step| step.sql.as_deref()).collect();
-    Ok((state, creation.replacen("CREATE", "CREATE OR REPLACE", 1)))
+    Ok((state, plan.replacement(&subject.object)))
 }

@@ -1,5 +1,6 @@
 -- Follows scope.sql, and finds the relations and routines that each piece of code can use. PostgreSQL records no dependencies for a
--- routine's body, so every name counts as a mention. A *subject* is a table, a view or a routine, whose name ends with `()`.
+-- routine's body, so every name counts as a mention. A *subject* is a table, a view, a routine, whose name ends with `()`, or a table's write
+-- command, such as `DELETE on public.notes`. Code that only a write runs belongs to that command, and not to the table.
 , named_objects AS (
   SELECT c.oid, n.oid AS namespace, nspname::text, relname::text AS word, false AS is_routine, format('%I.%I', nspname, relname) AS subject
   FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE relkind IN ('r', 'p', 'v', 'm', 'f', 'S')
@@ -25,15 +26,16 @@ UNION ALL
 UNION ALL
   SELECT name, 'view ' || name, 'view', NULL, NULL, pg_get_viewdef(oid) FROM relations WHERE relkind = 'v'
 UNION ALL
-  SELECT table_name, object, 'policy', NULL, NULL, concat_ws('; ', pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid))
+  SELECT subject, object, 'policy', NULL, NULL, concat_ws('; ', pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid))
   FROM policies WHERE applies
 UNION ALL
-  SELECT subject, object, 'trigger', NULL, NULL, substring(pg_get_triggerdef(oid) FROM ' FOR EACH .*') FROM triggers
+  SELECT subject, object, 'trigger', NULL, NULL, substring(pg_get_triggerdef(oid) FROM ' FOR EACH .*') FROM triggers, unnest(subjects) subject
 UNION ALL
-  SELECT table_name, 'default of ' || object, 'default', NULL, NULL, default_sql FROM columns WHERE default_sql IS NOT NULL AND counter IS NULL
+  SELECT subject, 'default of ' || object, 'default', NULL, NULL, default_sql FROM columns, unnest(writes) subject
+  WHERE default_sql IS NOT NULL AND counter IS NULL
 UNION ALL
-  SELECT name, format('constraint %I on %s', conname, name), 'check', NULL, NULL, pg_get_expr(conbin, conrelid)
-  FROM pg_constraint JOIN tables t ON t.oid = conrelid WHERE contype = 'c'
+  SELECT subject, format('constraint %I on %s', conname, name), 'check', NULL, NULL, pg_get_expr(conbin, conrelid)
+  FROM pg_constraint JOIN tables t ON t.oid = conrelid, unnest(writes) subject WHERE contype = 'c'
 ), code AS (
   -- `bare` has no comments, no strings, and none of the claims that KalamDB provides.
   SELECT *, regexp_replace(source, $re$("[^"]*")|--[^\n\r]*|/\*(?:[^*]|\*+[^*/])*\*+/|'[^']*'|\mauth\.(?:uid|email|role)\(\)

@@ -22,7 +22,7 @@
      WHERE setting ~ '^(.*_(timeout|mem)|enable_.*|jit|plan_cache_mode|(hnsw|ivfflat)\..*)$') AS tuning
   FROM own_routines p JOIN pg_roles owner ON owner.oid = proowner
 ), constraints AS (
-  SELECT c.*, t.name AS table_name, format('constraint %I on %s', conname, t.name) AS object,
+  SELECT c.*, t.name AS table_name, writes, format('constraint %I on %s', conname, t.name) AS object,
     format('ALTER TABLE %s ADD CONSTRAINT %I %s', t.name, conname, regexp_replace(pg_get_constraintdef(c.oid), ' NOT VALID$', '')) AS sql,
     confrelid IS NOT DISTINCT FROM to_regclass('auth.users') AS references_accounts
   FROM pg_constraint c JOIN tables t ON t.oid = conrelid WHERE contype IN ('c', 'f', 'u', 'x') AND conparentid = 0
@@ -43,7 +43,7 @@ UNION ALL
     (SELECT string_agg(quote_literal(enumlabel), ', ' ORDER BY enumsortorder) FROM pg_enum WHERE enumtypid = t.oid)), NULL, NULL
   FROM pg_type t JOIN schemas s ON s.oid = typnamespace WHERE typtype = 'e'
 UNION ALL
-  SELECT 'constraints', 0, object, ARRAY[table_name], NULL, concat_ws('; ',
+  SELECT 'constraints', 0, object, writes, NULL, concat_ws('; ',
       CASE WHEN supported_type IS NULL THEN format('the type %s is stored as text, and compares as text', format_type(base, modifier)) END,
       CASE WHEN element = 'halfvec' THEN 'it becomes ' || supported_type || ', so cast to that type in queries' END,
       CASE WHEN element = 'time' AND modifier BETWEEN 0 AND 5 THEN 'new values are not rounded' END,
@@ -55,7 +55,7 @@ UNION ALL
     END
   FROM columns
 UNION ALL
-  SELECT CASE WHEN calls_routine THEN 'code' ELSE 'constraints' END, 0, 'default of ' || object, ARRAY[table_name], concat_ws('; ',
+  SELECT CASE WHEN calls_routine THEN 'code' ELSE 'constraints' END, 0, 'default of ' || object, writes, concat_ws('; ',
     CASE WHEN counter IS NOT NULL AND attidentity = '' THEN format('ALTER SEQUENCE %s OWNED BY %s.%I', counter::regclass, table_name, attname) END,
     format('ALTER TABLE %s ALTER COLUMN %I SET DEFAULT ', table_name, attname) || default_sql,
     format('ALTER TABLE %s ALTER COLUMN %I RESTART WITH ', table_name, attname) || CASE WHEN counter IS NOT NULL THEN coalesce(
@@ -77,7 +77,7 @@ UNION ALL
     END
   FROM relations
 UNION ALL
-  SELECT 'constraints', 1, format('index %s', indexrelid::regclass), CASE WHEN indisunique THEN ARRAY[name] END,
+  SELECT 'constraints', 1, format('index %s', indexrelid::regclass), CASE WHEN indisunique THEN writes END,
     regexp_replace(pg_get_indexdef(indexrelid), 'INDEX (.*?) ON (?:ONLY )?(\S)', 'INDEX IF NOT EXISTS \1 ON \2'), NULL, NULL
   FROM pg_index JOIN tables t ON t.oid = indrelid
   WHERE (indisvalid OR indisunique AND indisready) AND indexrelid NOT IN (SELECT conindid FROM pg_constraint WHERE contype IN ('p', 'u', 'x'))
@@ -85,15 +85,15 @@ UNION ALL
   -- Of several foreign keys on the same columns, the oldest one decides a delete.
   SELECT 'constraints', CASE WHEN contype <> 'f' THEN 2
       WHEN c.oid = min(c.oid) OVER (PARTITION BY conrelid, conkey, confrelid) THEN 3 ELSE 4 END,
-    object, ARRAY(SELECT name FROM tables WHERE oid IN (conrelid, confrelid)),
+    object, writes || (SELECT removals FROM tables WHERE oid = confrelid),
     sql || CASE WHEN contype IN ('c', 'f') THEN ' NOT VALID' ELSE '' END, NULL, NULL
   FROM constraints c WHERE NOT references_accounts
 UNION ALL
-  SELECT 'constraints', 2, format('constraint %I on %s', conname, name), ARRAY[name], NULL, NULL,
+  SELECT 'constraints', 2, format('constraint %I on %s', conname, name), writes, NULL, NULL,
     'WITHOUT OVERLAPS is not enforced; check the periods in a trigger'
   FROM pg_constraint c JOIN tables t ON t.oid = conrelid WHERE contype = 'p' AND conexclop IS NOT NULL
 UNION ALL
-  SELECT DISTINCT 'constraints', 2, pg_describe_object(classid, objid, objsubid), ARRAY[name], NULL, NULL,
+  SELECT DISTINCT 'constraints', 2, pg_describe_object(classid, objid, objsubid), writes || removals, NULL, NULL,
     'it belongs to one partition; define it for the whole table'
   FROM tables t, pg_partition_tree(t.oid) part, LATERAL (
     SELECT tableoid, oid, 0 FROM pg_constraint WHERE relid IN (conrelid, confrelid) AND conparentid = 0 AND coninhcount = 0
@@ -104,10 +104,10 @@ UNION ALL
       WHERE a.attrelid = relid AND root.attrelid = t.oid AND a.attnotnull > root.attnotnull
   ) own (classid, objid, objsubid) WHERE level > 0
 UNION ALL
-  SELECT 'validation', 0, object, ARRAY[table_name], format('ALTER TABLE %s VALIDATE CONSTRAINT %I', table_name, conname), NULL, NULL
+  SELECT 'validation', 0, object, writes, format('ALTER TABLE %s VALIDATE CONSTRAINT %I', table_name, conname), NULL, NULL
   FROM constraints WHERE NOT references_accounts AND contype IN ('c', 'f') AND convalidated
 UNION ALL
-  SELECT 'constraints', 4, object, ARRAY[table_name],
+  SELECT 'constraints', 4, object, writes,
     CASE WHEN attname IS NOT NULL THEN format('ALTER TABLE %s SET TBLPROPERTIES (OWNER_COLUMN = %L, OWNER_CHECK = ''ACCOUNT'', ON_PURGE = %L)',
       table_name, attname, CASE o.confdeltype WHEN 'c' THEN 'DELETE' ELSE 'SET NULL' END) END,
     CASE WHEN attname IS NULL THEN 'it is not enforced, and the purge of an account leaves these rows; only one reference to auth.users '
@@ -130,31 +130,38 @@ UNION ALL
   SELECT 'code', 1, 'view ' || name, ARRAY[name], format('CREATE VIEW %s AS %s', name, rtrim(pg_get_viewdef(oid), ';')), NULL, NULL
   FROM relations WHERE relkind = 'v'
 UNION ALL
-  SELECT DISTINCT 'constraints', 4, 'owner column of kalam_auth.users', ARRAY[subject],
+  SELECT DISTINCT 'constraints', 4, 'owner column of kalam_auth.users', subjects,
     'ALTER TABLE kalam_auth.users SET TBLPROPERTIES (OWNER_COLUMN = ''id'', OWNER_CHECK = ''ACCOUNT'', ON_PURGE = ''DELETE'')', NULL, NULL
   FROM triggers WHERE is_sign_up
 UNION ALL
+  SELECT DISTINCT 'code', 2, 'service account kalam_auth', subjects, 'CREATE USER IF NOT EXISTS kalam_auth WITH INTERNAL ROLE service', NULL, NULL
+  FROM triggers WHERE is_sign_up
+UNION ALL
+  -- With two arguments, the procedure runs as the account `kalam_auth`. Its name is no UUID, so the cast of auth.uid() is NULL.
   SELECT 'code', 2, 'procedure kalam_auth.on_sign_in', '{kalam_auth.on_sign_in()}', format(
-    'CREATE PROCEDURE kalam_auth.on_sign_in() LANGUAGE plpgsql SECURITY DEFINER AS $procedure$ BEGIN
-  IF auth.uid() IS NOT NULL AND NOT EXISTS (SELECT 1 FROM kalam_auth.users WHERE id = auth.uid()) THEN
+    'CREATE PROCEDURE kalam_auth.on_sign_in(p_name text, p_email text) LANGUAGE plpgsql SECURITY DEFINER AS $procedure$
+DECLARE
+  v_id uuid := TRY_CAST(p_name AS UUID);
+BEGIN
+  IF v_id IS NOT NULL AND NOT EXISTS (SELECT 1 FROM kalam_auth.users WHERE id = v_id) THEN
     INSERT INTO kalam_auth.users (%s) VALUES (%s);
   END IF;
 END $procedure$', string_agg(attname, ', ' ORDER BY attnum), string_agg(value, ', ' ORDER BY attnum)),
     'to run the triggers of auth.users for new accounts, set accounts.on_sign_in to this procedure; their metadata is empty', NULL
-  FROM pg_attribute JOIN (VALUES ('^id$', 'auth.uid()'), ('^email$', 'auth.email()'), ('^(role|aud)$', 'auth.role()'), ('^raw_(user|app)_meta_data$', '''{}'''),
-    ('^(created|updated)_at$', 'now()'), ('^(email_)?confirmed_at$', 'CASE WHEN auth.email() IS NOT NULL THEN now() END'),
-    ('^is_anonymous$', 'auth.email() IS NULL'), ('^is_sso_user$', 'false')) known (pattern, value) ON attname ~ pattern
+  FROM pg_attribute JOIN (VALUES ('^id$', 'v_id'), ('^email$', 'p_email'), ('^(role|aud)$', '''authenticated'''), ('^raw_(user|app)_meta_data$', '''{}'''),
+    ('^(created|updated)_at$', 'now()'), ('^(email_)?confirmed_at$', 'CASE WHEN p_email IS NOT NULL THEN now() END'),
+    ('^is_anonymous$', 'p_email IS NULL'), ('^is_sso_user$', 'false')) known (pattern, value) ON attname ~ pattern
   WHERE attrelid IN (SELECT tgrelid FROM triggers WHERE is_sign_up) HAVING count(*) > 0
 UNION ALL
-  SELECT 'access', 0, object, ARRAY[subject],
+  SELECT 'access', 0, object, subjects,
     CASE WHEN is_sign_up THEN regexp_replace(pg_get_triggerdef(oid), ' ON auth\.users ', ' ON kalam_auth.users ')
       WHEN table_name IS NOT NULL THEN pg_get_triggerdef(oid) END, NULL,
-    CASE WHEN subject IS NULL OR is_sign_up AND tgtype > 7
+    CASE WHEN subjects = '{}' OR is_sign_up AND tgtype > 7
       THEN 'it does not fire for a changed or deleted account; use the settings accounts.on_sign_in and accounts.on_delete' END
   FROM triggers
 UNION ALL
-  SELECT 'access', 0, format('rule %I on %s', rulename, name), ARRAY[name], NULL, NULL, 'rules are not supported; use a trigger'
-  FROM pg_rewrite JOIN tables t ON t.oid = ev_class
+  SELECT 'access', 0, format('rule %I on %s', rulename, name), ARRAY[command || ' on ' || name], NULL, NULL, 'rules are not supported; use a trigger'
+  FROM pg_rewrite JOIN tables t ON t.oid = ev_class JOIN write_commands ON rule_code = ev_type::text
 UNION ALL
   SELECT 'access', 1, lower(kind) || ' ' || name, ARRAY[name || '()'],
     format('REVOKE EXECUTE ON %s %s FROM user; GRANT EXECUTE ON %1$s %2$s TO service', kind, name), NULL, NULL
@@ -176,7 +183,7 @@ UNION ALL
   SELECT 'access', 3, 'privileges on ' || name, ARRAY[name], format('CREATE POLICY "Granted" ON %s USING (true)', name), NULL, NULL
   FROM access WHERE NOT has_policies
 UNION ALL
-  SELECT 'access', 3, object, ARRAY[table_name],
+  SELECT 'access', 3, object, ARRAY[subject],
     CASE WHEN applies THEN concat(format('CREATE POLICY %I ON %s', polname, table_name), CASE WHEN NOT polpermissive THEN ' AS RESTRICTIVE' END,
       ' FOR ', CASE polcmd WHEN 'r' THEN 'SELECT' WHEN 'a' THEN 'INSERT' WHEN 'w' THEN 'UPDATE' WHEN 'd' THEN 'DELETE' ELSE 'ALL' END,
       -- A missing condition has no effect: a permissive policy allows nothing, and a restrictive policy denies nothing.
@@ -187,9 +194,9 @@ UNION ALL
     CASE WHEN has_policies IS NULL THEN 'the role of your users is unknown; name it with --role' END
   FROM policies
 UNION ALL
-  SELECT 'binding', 0, object, ARRAY[subject], NULL, NULL,
+  SELECT 'binding', 0, object, array_agg(subject ORDER BY subject), NULL, NULL,
     format('the text search configuration %s is not supported; use simple or english, or text_match()', configuration)
-  FROM other_languages
+  FROM other_languages GROUP BY object, configuration
 ), checked_steps AS (
   SELECT stage, rank, object, subjects, CASE WHEN NOT tests_role THEN sql END AS sql, difference,
     CASE WHEN tests_role THEN 'it tests the current role, which is an account here; use auth.uid() or auth.role()' ELSE loss END AS loss

@@ -3,12 +3,15 @@
 use kalam_link::core::quote;
 use serde::Deserialize;
 
+pub(super) const WRITE_COMMANDS: [&str; 3] = ["INSERT", "UPDATE", "DELETE"];
+
 pub(super) struct Plan {
     pub tables: Vec<Table>,
     /// The steps of each stage are in the order in which they run.
     pub steps: Vec<Step>,
     /// Is empty unless the source has the role.
     pub subjects: Vec<Subject>,
+    pub triggers: Vec<Trigger>,
     /// Whether the source has a role that stands for the application's users.
     pub has_role: bool,
     /// Whether the source has Supabase's `auth.users`.
@@ -27,7 +30,7 @@ pub(super) struct Table {
     pub columns: Vec<Column>,
 }
 
-/// A table, view or routine, which is opened to users or stays closed as a whole.
+/// A table, write command, view or routine, which is opened to users or stays closed as a whole.
 #[derive(Deserialize)]
 pub(super) struct Subject {
     pub name: String,
@@ -42,7 +45,7 @@ pub(super) struct Subject {
     pub doubts: Vec<String>,
     /// The subjects that its code names, or that its changes cascade to.
     pub uses: Vec<String>,
-    /// Those of `uses` that it accesses with the caller's permissions.
+    /// The subjects that it accesses with the caller's permissions. A table also has those of its commands.
     pub reads: Vec<String>,
     /// The names of a table's policies in the source.
     pub policies: Vec<String>,
@@ -52,10 +55,23 @@ pub(super) struct Subject {
 #[serde(rename_all = "lowercase")]
 pub(super) enum SubjectKind {
     Table,
+    /// INSERT, UPDATE or DELETE on one table. Users can run it only if the table is open too.
+    Command,
     View,
     Routine,
     /// The procedure that runs the triggers of `auth.users` at sign-in.
     Hook,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Trigger {
+    /// The name in the report, which is that of its step.
+    pub object: String,
+    /// The names of the trigger and of its table in KalamDB, in SQL syntax.
+    pub name: String,
+    pub table: String,
+    /// The objects of its function, and of the routines that the function can call.
+    pub routines: Vec<String>,
 }
 
 #[derive(Clone, Deserialize)]
@@ -117,6 +133,21 @@ pub(super) enum Stage {
     Binding,
     /// Statements that only repeat the notices of policies once all tables have their rules.
     Review,
+}
+
+/// Splits the name of a command's subject into the command and the table. An unquoted table name has no space and no capital.
+pub(super) fn split_command(subject: &str) -> Option<(&str, &str)> {
+    let parts = subject.split_once(" on ");
+    parts.filter(|(command, _)| WRITE_COMMANDS.contains(command))
+}
+
+impl Plan {
+    /// Returns the statement that creates an object, or replaces it if it exists.
+    pub fn replacement(&self, object: &str) -> String {
+        let steps = self.steps.iter().filter(|step| step.object == object);
+        let creation: String = steps.filter_map(|step| step.sql.as_deref()).collect();
+        creation.replacen("CREATE", "CREATE OR REPLACE", 1)
+    }
 }
 
 impl Table {

@@ -79,7 +79,10 @@ impl Report {
     pub fn lose_generated(&mut self, table: &str, reason: String) {
         let object = format!("generated columns of {table}");
         self.lose(&object, reason);
-        self.doubt(table, format!("the {object} differ"));
+        for command in ["INSERT", "UPDATE"] {
+            let subject = format!("{command} on {table}");
+            self.doubt(&subject, format!("the {object} differ"));
+        }
     }
 
     pub fn doubt(&mut self, subject: &str, reason: String) {

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use crate::error::Error;
 
 const HEADER: &str = "\
--- Each statement opens an object that kalam import has left closed. Users may then be able to do more than in the source.
+-- Each statement opens or creates an object that kalam import has left closed or left out. Users may then be able to do more than in the source.
 -- Correct or accept each reason, delete the other statements, and run this file with kalam -f.
 -- A closed table looks empty to the objects that read it, so do not open those without the table.
 ";
@@ -25,6 +25,10 @@ impl Review {
             self.script += &format!("\n-- {comment}");
         }
         self.script += &format!("\n{opening};\n");
+    }
+
+    pub fn append(&mut self, other: &Self) {
+        self.script += &other.script;
     }
 
     /// Writes the script to a new file in the current directory, because an earlier file may have been edited.

@@ -29,19 +29,28 @@ UNION ALL
   WHERE ('pg_class'::regclass::oid, c.oid) NOT IN (TABLE extension_members) AND NOT relispartition
     AND nspname || '.' || relname <> ALL($2::text[])
 ), tables AS (
-  SELECT * FROM relations WHERE relkind IN ('r', 'p')
+  -- `writes` names the subjects of the commands that store values, and `removals` those of the commands that remove values.
+  SELECT *, ARRAY['INSERT on ' || name, 'UPDATE on ' || name] AS writes, ARRAY['UPDATE on ' || name, 'DELETE on ' || name] AS removals
+  FROM relations WHERE relkind IN ('r', 'p')
+), write_commands (command, policy_code, rule_code, trigger_bits) AS (
+  -- The codes of `polcmd` and `ev_type`, and the bits of `tgtype`. TRUNCATE, which is bit 32, is a DELETE in KalamDB.
+  VALUES ('INSERT', 'a', '3', 4), ('UPDATE', 'w', '2', 16), ('DELETE', 'd', '4', 8 | 32)
 ), access AS (
   SELECT t.*, a.oid AS role, relnamespace IN (TABLE reachable_schemas) AS has_schema,
     relrowsecurity AND NOT bypasses AND (relforcerowsecurity OR NOT pg_has_role(a.oid, relowner, 'USAGE')) AS has_policies
   FROM tables t, app_role a
 ), policies AS (
   SELECT p.*, t.name AS table_name, format('policy %I on %s', polname, t.name) AS object, has_policies,
+    concat((SELECT command || ' on ' FROM write_commands WHERE policy_code = polcmd::text), t.name) AS subject,
     has_policies AND EXISTS (SELECT FROM unnest(polroles) r WHERE CASE r WHEN 0 THEN true ELSE pg_has_role(role, r, 'USAGE') END) AS applies
   FROM pg_policy p JOIN tables t ON t.oid = polrelid LEFT JOIN access a ON a.oid = polrelid
 ), triggers AS (
   -- The bits 1 and 4 of `tgtype` are FOR EACH ROW and INSERT.
   SELECT g.*, format('trigger %I on %s', tgname, tgrelid::regclass) AS object, t.name AS table_name, is_sign_up,
-    CASE WHEN is_sign_up THEN 'kalam_auth.on_sign_in()' ELSE t.name END AS subject
+    CASE WHEN is_sign_up THEN '{kalam_auth.on_sign_in()}' ELSE ARRAY(
+      -- An UPDATE that moves a row to another partition also fires the triggers of INSERT and DELETE.
+      SELECT command || ' on ' || t.name FROM write_commands
+      WHERE t.name IS NOT NULL AND (tgtype & trigger_bits <> 0 OR command = 'UPDATE' AND relkind = 'p' AND tgtype & 1 = 1)) END AS subjects
   FROM pg_trigger g LEFT JOIN tables t ON t.oid = tgrelid, LATERAL (SELECT $5::bool AND t.oid IS NULL AND tgtype & 5 = 5 AS is_sign_up) kind
   WHERE NOT tgisinternal AND tgenabled IN ('O', 'A') AND (t.name IS NOT NULL OR tgrelid = to_regclass('auth.users'))
 ), own_routines AS (
@@ -49,14 +58,14 @@ UNION ALL
     EXISTS (SELECT FROM unnest(proconfig) setting WHERE setting ^@ 'search_path=') AS has_path
   FROM pg_proc p JOIN schemas s ON s.oid = pronamespace WHERE ('pg_proc'::regclass::oid, p.oid) NOT IN (TABLE extension_members)
 ), base_columns AS (
-  SELECT a.*, r.name AS table_name, format('column %s.%I', r.name, attname) AS object, t.typtype = 'd' AS has_domain,
+  SELECT a.*, r.name AS table_name, writes, format('column %s.%I', r.name, attname) AS object, t.typtype = 'd' AS has_domain,
     information_schema._pg_truetypid(a, t) AS base, information_schema._pg_truetypmod(a, t) AS modifier,
     pg_get_expr(adbin, adrelid) AS default_sql,
     EXISTS (SELECT FROM pg_depend JOIN pg_proc p ON p.oid = refobjid WHERE classid = 'pg_attrdef'::regclass AND objid = pg_attrdef.oid
       AND refclassid = 'pg_proc'::regclass AND pronamespace IN (SELECT oid FROM schemas)) AS calls_routine,
     -- A sequence becomes the column's counter if the column owns it and it counts up by one.
     (SELECT seqrelid FROM pg_sequence JOIN pg_depend ON classid = 'pg_class'::regclass AND objid = seqrelid
-     WHERE refobjid = attrelid AND refobjsubid = attnum AND seqincrement = 1 AND seqmin > 0 AND attnotnull
+     WHERE refobjid = attrelid AND refobjsubid = attnum AND seqincrement = 1 AND seqmin > 0
        AND atttypid IN (20, 21, 23)
        AND (attidentity <> '' OR pg_get_expr(adbin, adrelid) = format('nextval(%L::regclass)', seqrelid::regclass))
      LIMIT 1) AS counter

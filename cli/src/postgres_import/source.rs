@@ -111,6 +111,7 @@ impl Source {
             tables,
             steps,
             subjects: self.records(include_str!("subjects.sql"), &params).await?,
+            triggers: self.records(include_str!("triggers.sql"), &params).await?,
             has_role: roles.contains(role),
             has_accounts,
         })

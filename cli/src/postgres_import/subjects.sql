@@ -1,9 +1,13 @@
--- Returns the JSON form of a `Subject` for each table, view and routine. A *doubt* is a reason why it may allow more in KalamDB although
+-- Returns the JSON form of a `Subject` for each table, write command, view and routine. A *doubt* is a reason why it may allow more in KalamDB although
 -- all its statements succeed. The lists in this file name what is understood, so that anything unknown is a doubt.
 , subjects (name, object, kind, is_granted, opening) AS (
   SELECT name, 'table ' || name, 'table',
     has_schema AND (has_any_column_privilege(role, oid, 'SELECT, INSERT, UPDATE') OR has_table_privilege(role, oid, 'DELETE')), NULL
   FROM access
+UNION ALL
+  SELECT command || ' on ' || name, 'table ' || name, 'command',
+    has_schema AND CASE command WHEN 'UPDATE' THEN has_any_column_privilege(role, oid, command) ELSE has_table_privilege(role, oid, command) END, NULL
+  FROM access, write_commands
 UNION ALL
   SELECT name, 'view ' || name, 'view', true, NULL FROM relations WHERE relkind = 'v'
 UNION ALL
@@ -11,11 +15,22 @@ UNION ALL
     AND prorettype <> 'trigger'::regtype, format('GRANT EXECUTE ON %s %s TO user', kind, name)
   FROM own_routines r, app_role a
 UNION ALL
-  SELECT DISTINCT subject, 'procedure kalam_auth.on_sign_in', 'hook', true, NULL FROM triggers WHERE is_sign_up
+  SELECT DISTINCT subjects[1], 'procedure kalam_auth.on_sign_in', 'hook', true, NULL FROM triggers WHERE is_sign_up
 ), cascades AS (
-  SELECT parent.name AS parent, child.name AS child, conrelid
-  FROM pg_constraint JOIN tables parent ON parent.oid = confrelid JOIN tables child ON child.oid = conrelid
-  WHERE confdeltype NOT IN ('a', 'r') OR confupdtype NOT IN ('a', 'r')
+  SELECT command || ' on ' || parent.name AS parent, child.name AS child_table,
+    CASE WHEN command = 'DELETE' AND action = 'c' THEN 'DELETE on ' ELSE 'UPDATE on ' END || child.name AS child
+  FROM pg_constraint JOIN tables parent ON parent.oid = confrelid JOIN tables child ON child.oid = conrelid,
+    LATERAL (VALUES ('DELETE', confdeltype), ('UPDATE', confupdtype)) actions (command, action)
+  WHERE action NOT IN ('a', 'r')
+), edges (subject, used) AS (
+  SELECT subject, used FROM mentions
+UNION
+  -- Code that has the word of a command may run that command on every table that it mentions.
+  SELECT subject, command || ' on ' || used FROM mentions JOIN tables ON name = used
+  JOIN (SELECT DISTINCT subject, CASE word WHEN 'truncate' THEN 'DELETE' ELSE upper(word) END FROM tokens
+    WHERE kind IN ('routine', 'trigger function') AND word IN ('insert', 'update', 'delete', 'truncate')) written (subject, command) USING (subject)
+UNION
+  SELECT parent, unnest(ARRAY[child, child_table]) FROM cascades
 ), inexact_columns AS (
   SELECT * FROM columns WHERE supported_type IS NULL OR attcollation IN (SELECT oid FROM pg_collation WHERE NOT collisdeterministic)
 ), database_doubts (doubt) AS (
@@ -52,17 +67,17 @@ UNION ALL
 UNION ALL
   SELECT name, format('the inheritance of %s is not imported', name) FROM tables JOIN pg_inherits ON oid IN (inhrelid, inhparent) WHERE relkind = 'r'
 UNION ALL
-  SELECT name, format('the bounds of the partitions of %s are not enforced', partrelid::regclass)
+  SELECT unnest(writes), format('the bounds of the partitions of %s are not enforced', partrelid::regclass)
   FROM pg_partitioned_table JOIN tables ON oid = pg_partition_root(partrelid) WHERE partdefid = 0
 UNION ALL
-  SELECT table_name, format('the %s applies to only some users', object) FROM policies
+  SELECT subject, format('the %s applies to only some users', object) FROM policies
   WHERE NOT applies AND has_policies AND EXISTS (SELECT FROM members m, unnest(polroles) r WHERE pg_has_role(m.oid, nullif(r, 0), 'USAGE'))
 UNION ALL
   SELECT table_name, format('the %s is in a key, and compares differently', object) FROM inexact_columns
   JOIN pg_index ON indrelid = attrelid AND indisunique AND strpos(substring(pg_get_indexdef(indexrelid) FROM '\(.*'), quote_ident(attname)) > 0
 UNION ALL
   SELECT t.subject, format('the %s uses the %s, which compares differently', t.object, c.object) FROM tokens t JOIN inexact_columns c ON attname = word
-  WHERE t.subject = table_name OR kind = 'trigger function' OR (t.subject, table_name) IN (SELECT subject, used FROM mentions)
+  WHERE regexp_replace(t.subject, '^[A-Z]+ on ', '') = table_name OR kind = 'trigger function' OR (t.subject, table_name) IN (SELECT subject, used FROM mentions)
 UNION ALL
   SELECT subject, format('the %s has quotes or comments that the import cannot read', object) FROM code
   WHERE routine IS NOT NULL AND (bare ~* '\$\w*\$|''|\*/|\mu&' OR source ~* '\me''[^'']*\\''|/\*([^*]|\*+[^*/])*/\*')
@@ -106,17 +121,15 @@ UNION ALL
   SELECT name, format('users cannot read the view %s in the source, and views have no privileges here', name) FROM relations v, app_role a
   WHERE relkind = 'v' AND NOT (relnamespace IN (TABLE reachable_schemas) AND has_table_privilege(a.oid, v.oid, 'SELECT'))
 UNION ALL
-  -- The bits 8 and 16 of `tgtype` are DELETE and UPDATE.
   SELECT parent, format('a cascade runs the %s as the owner of its table, but here as the user', object)
-  FROM cascades JOIN triggers ON tgrelid = conrelid
-  WHERE tgtype & 24 <> 0 AND tgfoid IN (SELECT routine FROM mentions WHERE definer IS NULL)
+  FROM cascades JOIN triggers ON child = ANY(subjects) WHERE tgfoid IN (SELECT routine FROM mentions WHERE definer IS NULL)
 )
 SELECT json_build_object('name', name, 'object', object, 'kind', kind, 'is_granted', is_granted, 'grant', opening, 'doubts', coalesce(reasons, '{}'),
   'reads', coalesce(reads, '{}'), 'uses', coalesce(uses, '{}'),
   'policies', ARRAY(SELECT polname FROM policies WHERE table_name = name))::text
 FROM subjects LEFT JOIN (SELECT subject, array_remove(array_agg(DISTINCT doubt), NULL) FROM doubts GROUP BY 1) d (name, reasons) USING (name)
+LEFT JOIN (SELECT subject, array_agg(used ORDER BY used) FROM edges GROUP BY 1) e (name, uses) USING (name)
 LEFT JOIN (
-  SELECT subject, array_agg(DISTINCT used) FILTER (WHERE is_read), array_agg(DISTINCT used)
-  FROM (SELECT subject, used, definer IS NULL AS is_read FROM mentions UNION ALL SELECT parent, child, false FROM cascades) edges GROUP BY 1
-) e (name, reads, uses) USING (name)
+  SELECT regexp_replace(subject, '^[A-Z]+ on ', ''), array_agg(DISTINCT used) FROM mentions WHERE definer IS NULL GROUP BY 1
+) r (name, reads) USING (name)
 WHERE EXISTS (TABLE app_role) ORDER BY name

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kalam_link::{Client, Diagnostics, ErrorCode, SqlRequest, SqlResponse, Transport};
 
 use super::plan::Table;
-use super::plan::{Plan, Stage};
+use super::plan::{Plan, Stage, split_command};
 use super::report::Report;
 use crate::error::Error;
 use crate::import_export::target_table::generated_columns;
@@ -30,7 +30,10 @@ impl Target<'_> {
         report: &mut Report,
     ) -> Result<(), Error> {
         let steps = Vec::from_iter(plan.steps.iter().filter(|step| {
-            let exists = |name: &String| !report.absent_tables.contains(name);
+            let exists = |name: &String| {
+                let table = split_command(name).map_or(name.as_str(), |(_, table)| table);
+                !report.absent_tables.contains(table)
+            };
             step.stage == stage && (step.subjects.is_empty() || step.subjects.iter().any(exists))
         }));
         let mut pending = Vec::from_iter(

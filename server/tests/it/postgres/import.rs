@@ -2,6 +2,7 @@
 
 mod access;
 mod accounts;
+mod commands;
 mod connection;
 mod rows;
 
@@ -300,7 +301,7 @@ async fn imported_accounts_have_live_queries_and_can_be_purged() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_table_with_missing_rules_stays_closed_and_check_says_so() {
+async fn tables_and_commands_with_missing_rules_stay_closed_and_check_says_so() {
     let (source, node) = (
         Source::start(include_str!("import/unusual.sql")).await,
         TestNode::start().await,
@@ -318,7 +319,7 @@ async fn a_table_with_missing_rules_stays_closed_and_check_says_so() {
         "not imported: function public.broken: ",
         "not imported: relation public.totals: materialized views",
         "not imported: SELECT privilege on public.secrets: ",
-        "not imported: access to public.guarded: the table is closed to users, because the trigger guard",
+        "not imported: access to INSERT on public.guarded: the command is closed to users, because the trigger guard",
         "not imported: access to public.posts: the table is closed to users, because it depends on public.bans, and the policy active",
         "imported 9 tables, 13 rows with equal checksums",
     ] {
@@ -327,8 +328,8 @@ async fn a_table_with_missing_rules_stays_closed_and_check_says_so() {
     node.create_user("alice", "user").await;
     for (table, rows) in [
         ("ordinary", 1),
-        ("plain", 0),
-        ("guarded", 0),
+        ("plain", 1),
+        ("guarded", 1),
         ("bans", 0),
         ("posts", 0),
         ("secrets", 0),
@@ -340,9 +341,15 @@ async fn a_table_with_missing_rules_stays_closed_and_check_says_so() {
             .await;
         assert_eq!(response["results"][0]["row_count"], rows, "{table}");
     }
+    for table in ["plain", "guarded"] {
+        let sql = format!("INSERT INTO {table} VALUES (2)");
+        let denied = node.sql("alice", &sql).await;
+        assert_eq!(denied["error"]["code"], "PERMISSION_DENIED", "{table}");
+    }
     let script = std::fs::read_to_string(source.directory().join("kalam-import-review.sql"));
     node.sql_ok(ROOT, &script.unwrap()).await;
-    let opened = node.sql_ok("alice", "SELECT * FROM plain").await;
+    node.sql_ok("alice", "INSERT INTO plain VALUES (2)").await;
+    let opened = node.sql_ok("alice", "SELECT * FROM internal").await;
     assert_eq!(opened["results"][0]["row_count"], 1);
     let target = super::connect(&node, ROOT).await;
     for sql in [

@@ -16,14 +16,20 @@ use kalam_engine::users::{CredentialChange, random_account_name};
 use kalam_executor::{Executor, RequestMeta};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::http::SqlRequest;
-use kalam_model::{AuditRecord, Caller, Feature, Role, Timestamp, UserId, UserRecord};
-use serde_json::json;
+use kalam_model::routine::ArgumentMode;
+use kalam_model::{
+    AuditRecord, Caller, Feature, Namespace, Role, TableId, Timestamp, UserId, UserRecord,
+};
+use serde_json::{Value as Json, json};
 
 use crate::auth::{Auth, Authenticated, Session, auth_failure};
 use crate::config::{AccountsConfig, Config, ConfigError};
 use crate::response::RequestError;
 use hourly_limits::HourlyLimits;
 use mail::Mailer;
+
+/// The service account that runs a procedure which takes the user as its arguments. `kalam import` creates it.
+const HOOK_ACCOUNT: &str = "kalam_auth";
 
 /// The operations with which users manage their own accounts.
 pub struct Accounts {
@@ -142,16 +148,14 @@ impl Accounts {
             .map_err(auth_failure)
     }
 
-    /// Calls a configured procedure as the user. Other roles skip it, so that a broken procedure cannot lock out administrators.
+    /// Calls a configured procedure for a user. Other roles skip it, so that a broken procedure cannot lock out administrators.
     async fn run_hook(&self, procedure: &str, user: &UserRecord) -> Result<(), RequestError> {
         if procedure.is_empty() || user.role != Role::User {
             return Ok(());
         }
-        let caller = Caller {
-            is_hook: true,
-            ..Caller::new(user.id.clone(), user.role)
-        };
-        let request = SqlRequest::call(procedure, json!([]));
+        let (mut caller, arguments) = self.hook_call(procedure, user)?;
+        caller.is_hook = true;
+        let request = SqlRequest::call(procedure, arguments);
         let outcome = Box::pin(
             self.executor
                 .execute(&caller, &request, RequestMeta::default()),
@@ -170,6 +174,37 @@ impl Accounts {
             _ => RequestError::new(ErrorCode::PermissionDenied, error.message)
                 .with_auth_code("rejected"),
         })
+    }
+
+    /// Returns the caller and the arguments of a configured procedure. A procedure that requires two arguments gets the
+    /// user's name and address, and runs without a signed-in user, as the triggers on Supabase's `auth.users` do.
+    fn hook_call(
+        &self,
+        procedure: &str,
+        user: &UserRecord,
+    ) -> Result<(Caller, Json), RequestError> {
+        let catalog = self.auth.engine.catalog();
+        let def = procedure.split_once('.').and_then(|(namespace, name)| {
+            let namespace = Namespace::new(catalog.public_schema().resolve(namespace)).ok()?;
+            catalog.routine(&TableId::new(namespace, name).ok()?)
+        });
+        let arguments = def.into_iter().flat_map(|def| &def.arguments);
+        let required =
+            arguments.filter(|one| one.mode == ArgumentMode::In && one.default.is_none());
+        if required.count() != 2 {
+            return Ok((Caller::new(user.id.clone(), user.role), json!([])));
+        }
+        let id = UserId::new(HOOK_ACCOUNT).expect("the name is valid");
+        let account = self.auth.engine.users().active(&id).map_err(auth_failure)?;
+        if account.is_none_or(|account| account.role != Role::Service) {
+            let message =
+                format!("`{procedure}` has two arguments, so it needs the service account '{id}'");
+            return Err(
+                RequestError::new(ErrorCode::PermissionDenied, message).with_auth_code("rejected")
+            );
+        }
+        let arguments = json!([user.id, user.verified_email()]);
+        Ok((Caller::new(id, Role::Service), arguments))
     }
 
     /// Fails unless the setting `accounts.<name>` is on, and all nodes support it.

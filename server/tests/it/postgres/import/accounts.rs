@@ -7,6 +7,8 @@ use crate::harness::postgres_server::ROOT;
 use crate::harness::{TestNode, eventually, login};
 use crate::postgres::connect;
 
+const HOOK: (&str, &str) = ("KALAMDB_ACCOUNTS_ON_SIGN_IN", "kalam_auth.on_sign_in");
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn restricted_users_are_locked_and_those_without_a_hash_get_a_reset_mail() {
@@ -78,8 +80,7 @@ async fn a_trigger_on_the_users_runs_at_the_first_sign_in_of_a_new_account() {
          END $$;
          CREATE TRIGGER on_auth_user_created AFTER INSERT ON auth.users FOR EACH ROW EXECUTE FUNCTION handle_new_user()",
     ).await;
-    let node =
-        TestNode::start_with(&[("KALAMDB_ACCOUNTS_ON_SIGN_IN", "kalam_auth.on_sign_in")]).await;
+    let node = TestNode::start_with(&[HOOK]).await;
     assert_reports(
         &source.import(&node, &[], 0).await,
         ["set accounts.on_sign_in"],
@@ -101,6 +102,64 @@ async fn a_trigger_on_the_users_runs_at_the_first_sign_in_of_a_new_account() {
         outcome(&connect(&node, ROOT).await, sql).await,
         outcome(&source.client, sql).await
     );
+}
+
+/// Also checks the code that the trigger reaches: a default, another table's trigger, and a function that a policy shares.
+async fn check_sign_up_without_a_user<const N: usize>(nodes: [TestNode; N]) {
+    let source = Source::start(SUPABASE).await;
+    source.run(
+        "CREATE TABLE profiles (id uuid PRIMARY KEY, email text, seen uuid, claims text, creator uuid DEFAULT auth.uid());
+         CREATE FUNCTION me() RETURNS uuid LANGUAGE sql AS 'SELECT auth.uid()';
+         ALTER TABLE profiles ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON profiles USING (id = me());
+         GRANT ALL ON profiles TO authenticated;
+         CREATE FUNCTION guard() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+           IF auth.uid() IS NOT NULL THEN RAISE 'only a sign-up creates a profile'; END IF; RETURN NEW;
+         END $$;
+         CREATE TRIGGER guard BEFORE INSERT ON profiles FOR EACH ROW EXECUTE FUNCTION guard();
+         CREATE FUNCTION sign_up() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$ BEGIN
+           INSERT INTO public.profiles VALUES (NEW.id, NEW.email, public.me(), coalesce(auth.email(), auth.role(), auth.jwt() ->> 'sub'));
+           RETURN NEW;
+         END $$;
+         CREATE TRIGGER sign_up AFTER INSERT ON auth.users FOR EACH ROW EXECUTE FUNCTION sign_up()",
+    ).await;
+    source.import(&nodes[0], &[], 0).await;
+    let (name, node) = (user(7), &nodes[N - 1]);
+    let creation =
+        format!("CREATE USER '{name}' WITH PASSWORD 'a new one' EMAIL 'new@example.com' VERIFIED");
+    node.sql_ok(ROOT, &creation).await;
+    login(node.client(), &node.url(), &name, "a new one").await;
+    let client = sign_in(node, &name, "a new one").await.unwrap();
+    let profile = format!("{name}|new@example.com|NULL|NULL|NULL");
+    assert_eq!(
+        outcome(&client, "SELECT * FROM profiles").await.unwrap(),
+        [&profile, "1"]
+    );
+    let guarded = outcome(&client, &format!("INSERT INTO profiles VALUES ('{name}')")).await;
+    assert_eq!(guarded.unwrap_err(), "P0001");
+    let forged = format!("CALL kalam_auth.on_sign_in('{}', NULL)", user(8));
+    assert_eq!(outcome(&client, &forged).await.unwrap_err(), "42501");
+
+    node.sql_ok(ROOT, "ALTER USER kalam_auth SET ROLE user")
+        .await;
+    let body = json!({"username": name, "password": "a new one"});
+    let response = node.post("/v1/api/auth/login").json(&body).send().await;
+    let text = response.unwrap().text().await.unwrap();
+    assert!(
+        text.contains("needs the service account 'kalam_auth'"),
+        "{text}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_trigger_on_the_users_runs_without_a_signed_in_user() {
+    check_sign_up_without_a_user([TestNode::start_with(&[HOOK]).await]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_trigger_on_the_users_runs_without_a_signed_in_user_in_a_split_cluster() {
+    let settings = [HOOK, ("KALAMDB_CLUSTER_INITIAL_GROUPS", "1")];
+    check_sign_up_without_a_user(TestNode::start_cluster(&settings).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

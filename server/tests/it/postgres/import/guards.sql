@@ -99,14 +99,26 @@ CREATE FUNCTION app.check_setting() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
 END $$;
 CREATE TRIGGER check_setting BEFORE INSERT ON app.posts FOR EACH ROW EXECUTE FUNCTION app.check_setting();
 
--- closed: it depends on app.bans, and the rule keep
+-- closed: access to DELETE on app.bans: the command is closed to users, because the rule keep
 CREATE RULE keep AS ON DELETE TO app.bans DO INSTEAD NOTHING;
 CREATE FUNCTION app.check_list() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
   IF EXISTS (SELECT 1 FROM app.bans WHERE who = auth.uid()) THEN RAISE 'no'; END IF; RETURN NEW;
 END $$;
 CREATE TRIGGER check_list BEFORE INSERT ON app.posts FOR EACH ROW EXECUTE FUNCTION app.check_list();
+-- try: DELETE FROM app.bans
 
--- closed: access to app.clear(): the routine is closed to users, because it depends on app.logs
+-- closed: access to INSERT on app.comments: the command is closed to users, because it depends on app.muted, and the policy active
+CREATE TABLE app.muted AS SELECT who, timestamptz '2999-01-01' AS until FROM app.bans;
+ALTER TABLE app.muted ENABLE ROW LEVEL SECURITY;
+CREATE POLICY active ON app.muted USING (until > now());
+CREATE TABLE app.comments (id int);
+CREATE FUNCTION app.check_muted() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+  IF EXISTS (SELECT 1 FROM app.muted WHERE who = auth.uid()) THEN RAISE 'no'; END IF; RETURN NEW;
+END $$;
+CREATE TRIGGER check_muted BEFORE INSERT ON app.comments FOR EACH ROW EXECUTE FUNCTION app.check_muted();
+-- try: INSERT INTO app.comments VALUES ({n})
+
+-- closed: access to app.clear(): the routine is closed to users, because it depends on DELETE on app.logs
 CREATE TABLE app.logs (room int REFERENCES app.rooms ON DELETE CASCADE);
 INSERT INTO app.logs VALUES (1);
 CREATE TRIGGER append_only BEFORE DELETE ON app.logs FOR EACH STATEMENT EXECUTE FUNCTION app.reject();

@@ -181,3 +181,19 @@ async fn a_table_that_cannot_be_created_or_read_is_named_once() {
     let report = String::from_utf8(output.unwrap().stdout).unwrap();
     assert_reports(&report, ["not imported: table public.t: PostgreSQL"]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_nullable_column_keeps_its_sequence() {
+    let source = Source::start(
+        "CREATE TABLE tickets (id int PRIMARY KEY, number serial); ALTER TABLE tickets ALTER number DROP NOT NULL;
+         INSERT INTO tickets VALUES (1, DEFAULT), (2, NULL), (3, DEFAULT)",
+    )
+    .await;
+    let node = TestNode::start().await;
+    source.import(&node, &[], 0).await;
+    let target = connect(&node, ROOT).await;
+    let sql = "INSERT INTO tickets VALUES (4, NULL), (5, DEFAULT) RETURNING number";
+    for client in [&target, &source.client] {
+        assert_eq!(outcome(client, sql).await.unwrap(), ["NULL", "3", "2"]);
+    }
+}

@@ -1,4 +1,4 @@
--- Values of every type, and objects that an import must report. Only `ordinary` can be opened to users.
+-- Values of every type, and objects that an import must report. Only `ordinary` can be opened to users for all commands.
 CREATE ROLE app;
 CREATE TYPE mood AS ENUM ('sad', 'it''s fine');
 CREATE DOMAIN code AS varchar(5);

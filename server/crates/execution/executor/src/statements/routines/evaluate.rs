@@ -421,6 +421,10 @@ pub(super) fn to_batch(rows: Rows) -> Result<(Vec<Field>, RecordBatch), Error> {
 }
 
 fn claim_value(env: &StatementEnv<'_>, claim: Claim) -> Result<Value, Error> {
+    // A sign-in procedure that runs as a service has no signed-in user, and therefore no token.
+    if env.caller.is_hook && env.caller.role != Role::User {
+        return Ok(Value::Null);
+    }
     let account = env.state.engine.users().get(&env.caller.user)?;
     let text = match claim {
         Claim::Email => account.as_deref().and_then(|user| user.verified_email()),
