@@ -273,7 +273,9 @@ export class KalamClient<D = any> extends Queries<D> {
   }
 
   /**
-   * Returns query methods that impersonate `user`: statements work on that user's rows, with that user's permissions.
+   * Returns query methods that impersonate `user`: statements work on that user's rows, and row-level security applies as for
+   * that user. Unlike the user, they can also write the per-user tables and columns that only services may write, so do not pass
+   * them SQL, tables or columns that the user chooses. For exactly the user's permissions, use `connectAs`.
    * Requires the role `service` or higher. This call itself sends no request.
    *
    * Outside browsers, these methods are idempotent only with a `requestId` or several URLs, because idempotency makes the

@@ -70,6 +70,9 @@ class BaseClient:
 
         That client runs single statements, live queries, streams and file transfers. A live query needs a user with the
         role `user`. Inside a transaction, call this method on the transaction.
+
+        Unlike the user, its statements can also write the per-user tables and columns that only services may write. Do
+        not pass it SQL, tables or columns that the user chooses.
         """
         return self._with(self._connection.as_user(user), lambda: self._connection.as_user(user))
 
