@@ -6,6 +6,9 @@ set -euo pipefail
 . "$(dirname "$0")/names.sh"
 cd "$clone"
 
+# On a busy disk, writing and deleting the npm packages takes minutes.
+available=$(findmnt --noheadings --bytes --output AVAIL --options noro,nonoexec /dev/shm | tail -n 1) || true
+[ "${available:-0}" -lt 2000000000 ] || export TMPDIR=/dev/shm
 work=$(mktemp -d)
 buildah=(buildah --log-level error --root "$work/storage" --runroot "$work/run" --storage-driver vfs)
 trap 'chmod -R u+w "$work"; rm -rf "$work"' EXIT
