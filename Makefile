@@ -84,8 +84,20 @@ test: setup-js test-rust python-module
 test-slow:
 	$(MAKE) TIER=slow test-rust test-js
 
+# The release from which the long tests upgrade a cluster. Its build shares the compiled dependencies.
+OLDER_COMMIT := 333efc99
+OLDER_SERVER := $(HOME)/.cache/kalamdb/kalamdb-server-$(OLDER_COMMIT)
+KALAMDB_OLDER_SERVER_BINARY ?= $(OLDER_SERVER)
+test-long test-one: export KALAMDB_OLDER_SERVER_BINARY := $(KALAMDB_OLDER_SERVER_BINARY)
+
+$(OLDER_SERVER):
+	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && \
+	git archive --output "$$source/source.tar" $(OLDER_COMMIT) && cd "$$source" && tar -xf source.tar && \
+	scripts/setup.sh rust && $(BUILD)
+	install -D $(CARGO_TARGET_DIR)/debug/kalamdb-server $@
+
 # Runs the long form of each test, and the tests that both tiers skip.
-test-long:
+test-long: $(KALAMDB_OLDER_SERVER_BINARY)
 	KALAMDB_LONG_TESTS=1 $(MAKE) TIER=all test test-image
 
 # Runs the Rust tests whose names contain NAME. `--package` would recompile the dependencies with other features.
@@ -97,13 +109,14 @@ test-one: setup-rust setup-tests setup-postgres ui
 test-build-context: setup-buildah
 	packaging/test-build-context.sh
 
-# Tests the container image with a development build.
+# Runs the Compose files with an image of a development build.
 test-image: setup-image build
 	$(BUILD) --quiet --bin kalam-bench
 	$(if $(filter 0,$(shell id -u)),,sudo env "HOME=$$HOME" "PATH=$$PATH") packaging/test-image.sh $(CARGO_TARGET_DIR)/debug
 
-# A slow Rust test is marked as ignored. The partition test needs root, and the full-disk tests need a mount namespace.
-UNAVAILABLE = --skip isolated_nodes:: $(if $(shell unshare -Urm echo yes 2>/dev/null),,--skip disk_space::)
+# A slow Rust test is marked as ignored. The partition test needs root, the upgrade test needs an older server, and the
+# full-disk tests need a mount namespace.
+UNAVAILABLE = --skip isolated_nodes:: --skip rolling_upgrade:: $(if $(shell unshare -Urm echo yes 2>/dev/null),,--skip disk_space::)
 RUST_TESTS_slow = --run-ignored only --profile slow -- $(UNAVAILABLE)
 RUST_TESTS_all := --run-ignored all --profile long
 

@@ -19,8 +19,10 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 240
     steps:
+      # The upgrade test builds an older commit.
       - uses: actions/checkout@v7
-      # The partition test needs root to create network namespaces.
+        with: { fetch-depth: 0 }
+      # The partition test and the image test need root to create namespaces.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" prlimit --nofile=65536 make test-long
       - uses: actions/upload-artifact@v7
         if: always()

@@ -7,6 +7,7 @@ mod healing;
 #[cfg(target_os = "linux")]
 mod isolated_nodes;
 mod moves;
+mod rolling_upgrade;
 mod subscriber;
 mod workload;
 

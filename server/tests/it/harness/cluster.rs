@@ -13,7 +13,7 @@ use kalam_testkit::{Log, Process, member_settings, unused_address};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::process::spawn_server;
+use super::process::{spawn_server, tested_binary};
 use super::{DATA, ROOT_PASSWORD, Session, TestNode, USER_PASSWORD, client, login};
 
 /// How long a test waits for a condition before it fails.
@@ -65,13 +65,19 @@ pub struct TestCluster {
 impl TestCluster {
     /// Starts a cluster with settings given by their environment variable names, and waits until all nodes are ready.
     pub async fn start(size: usize, settings: &[(&str, &str)]) -> Self {
+        let mut cluster = Self::new(size, settings);
+        join_all(cluster.nodes.iter_mut().map(ClusterProcess::start)).await;
+        cluster
+    }
+
+    /// Prepares the nodes without starting them.
+    pub fn new(size: usize, settings: &[(&str, &str)]) -> Self {
         let peers = Vec::from_iter((0..size).map(|_| unused_address()));
-        let mut nodes = Vec::from_iter(
+        let nodes = Vec::from_iter(
             peers
                 .iter()
                 .map(|address| ClusterProcess::new(address, &peers, settings)),
         );
-        join_all(nodes.iter_mut().map(ClusterProcess::start)).await;
         Self { nodes }
     }
 
@@ -151,6 +157,8 @@ impl IndexMut<usize> for TestCluster {
 
 /// One node, which keeps its addresses and its data directory across restarts. It is killed when it is dropped.
 pub struct ClusterProcess {
+    /// The server of the next start.
+    pub binary: PathBuf,
     /// The environment variables of the next start.
     pub settings: BTreeMap<String, String>,
     /// The `host:port` of the HTTP server. Change it only before the first start.
@@ -165,6 +173,7 @@ impl ClusterProcess {
     /// Prepares a node without starting it.
     pub fn new(address: &str, peers: &[String], settings: &[(&str, &str)]) -> Self {
         Self {
+            binary: tested_binary(),
             settings: member_settings(address, peers, settings),
             dir: tempfile::tempdir().unwrap(),
             http_address: unused_address(),
@@ -186,6 +195,7 @@ impl ClusterProcess {
         let (host, port) = self.http_address.split_once(':').unwrap();
         let arguments = [&["--host", host, "--port", port], arguments].concat();
         self.child = Some(spawn_server(
+            &self.binary,
             self.dir.path(),
             self.log.clone(),
             &arguments,

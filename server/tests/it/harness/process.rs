@@ -12,8 +12,6 @@ use tempfile::TempDir;
 
 use super::{ROOT_PASSWORD, client, eventually, try_login};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_kalamdb-server");
-
 /// How long a server may take to return unused memory to the OS.
 const SETTLE_MAX: Duration = Duration::from_secs(30);
 
@@ -80,7 +78,13 @@ impl ServerProcess {
         arguments: &[&str],
     ) -> Result<Self, String> {
         let arguments = [&["--port", "0"], arguments].concat();
-        let mut child = spawn_server(dir.path(), Log::default(), &arguments, &settings);
+        let mut child = spawn_server(
+            &tested_binary(),
+            dir.path(),
+            Log::default(),
+            &arguments,
+            &settings,
+        );
         let starting = tokio::task::spawn_blocking(move || (child.wait_until_ready(), child));
         let (url, child) = starting.await.unwrap();
         let (client, url) = (client(), url?);
@@ -121,6 +125,7 @@ impl ServerProcess {
     pub fn failed_start(&mut self) -> String {
         self.kill();
         let mut child = spawn_server(
+            &tested_binary(),
             self.dir.path(),
             Log::default(),
             &["--port", "0"],
@@ -213,21 +218,26 @@ impl ServerProcess {
     }
 }
 
+pub(super) fn tested_binary() -> PathBuf {
+    server_binary(env!("CARGO_BIN_EXE_kalamdb-server"))
+}
+
 /// Returns an isolated command for the binary, whose home directory is `dir`.
 pub fn server_command(dir: &Path) -> Command {
-    let mut command = Command::new(server_binary(BINARY));
+    let mut command = Command::new(tested_binary());
     isolate(&mut command, dir);
     command
 }
 
-/// Starts the binary with [`ROOT_PASSWORD`], and returns immediately.
+/// Starts a binary with [`ROOT_PASSWORD`], and returns immediately.
 pub(super) fn spawn_server(
+    binary: &Path,
     dir: &Path,
     log: Log,
     arguments: &[&str],
     settings: &BTreeMap<String, String>,
 ) -> Process {
-    Process::spawn(&server_binary(BINARY), dir, log, |command| {
+    Process::spawn(binary, dir, log, |command| {
         command
             .args(arguments)
             .env("KALAMDB_ROOT_PASSWORD", ROOT_PASSWORD)
