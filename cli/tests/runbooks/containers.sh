@@ -36,7 +36,12 @@ newest_backup() { rows "SHOW BACKUPS" | awk -F , '/,complete,/ && !found++ { pri
 has_backup() { [[ $(newest_backup) > ${1-} ]]; }
 
 # Succeeds once the backups cover TIME.
-is_shipped() { docker compose exec "$SERVICE" kalamdb-server restore /backups --data-dir /tmp/probe --time "$TIME"; }
+is_shipped() {
+    kalam -q -F csv -c "SHOW BACKUPS" | awk -F , -v time="$TIME" '
+        NR == 1 { for (i = 1; i <= NF; i++) if ($i == "restorable_until") until = i }
+        NR > 1 && $until >= time { is_covered = 1 }
+        END { exit !is_covered }'
+}
 
 # Starts a Compose file in a new directory, as if it were downloaded from a release.
 start() {
