@@ -192,9 +192,13 @@ export function useSyncedChat<C extends ChatHelpers, R>(
     () => transport.storeOf(chat),
     [transport, chat.sendMessage],
   );
-  const state = useSyncExternalStore(store.subscribe, store.state, store.state);
+  const { idleStatus, ...state } = useSyncExternalStore(
+    store.subscribe,
+    store.state,
+    store.state,
+  );
   const error = chat.error ?? state.error;
-  const status = error && chat.status === "ready" ? "error" : chat.status;
+  const status = chat.status === "ready" ? idleStatus : chat.status;
   return { ...chat, ...state, error, status };
 }
 

@@ -27,6 +27,8 @@ PROMPT_CHARACTERS = int(os.environ.get("PROMPT_CHARACTERS") or 48_000)
 PROMPT_CHARACTERS_MIN = 1_000
 STEPS_MAX = 5
 ATTEMPTS_MAX = 3
+# The longest `Retry-After` that a request waits for. Its conversation is blocked meanwhile, even after Stop.
+RETRY_SECONDS_MAX = 30
 SILENCE_SECONDS_MAX = 300
 EMBEDDING_BATCH = 32
 MESSAGE = "conversation_id = $1 AND id = $2"
@@ -274,10 +276,11 @@ async def handle(event: Event) -> None:
     except Exception as error:
         if not (await db.query(f"SELECT 1 FROM messages WHERE {ATTEMPT}", list(key.values()))).rows:
             return  # The user has just stopped or deleted the answer, which has caused the error.
-        if is_permanent(error) or event.attempt >= ATTEMPTS_MAX:
+        delay = retry_delay(error) if isinstance(error, openai.APIStatusError) else None
+        if is_permanent(error) or event.attempt >= ATTEMPTS_MAX or (delay or 0) > RETRY_SECONDS_MAX:
             await store_failure(db, key, charge_id, explain(error))
             raise PermanentError(str(error)) from error
-        if isinstance(error, openai.APIStatusError) and (delay := retry_delay(error)) is not None:
+        if delay is not None:
             raise RetryError(str(error), delay) from error
         raise
 

@@ -1,8 +1,12 @@
 // Turns the changes of an answer's row into the stream of chunks that the AI SDK reads.
 import { getToolName, isToolUIPart, type UIMessageChunk } from "ai";
 import type { ChatFiles } from "./files.js";
-import { ChunkDecoder, type MessageRow, toMessage } from "./rows.js";
-import type { RequestKey } from "./writes.js";
+import {
+  ChunkDecoder,
+  type MessageRow,
+  type RequestKey,
+  toMessage,
+} from "./rows.js";
 
 /** The chunks of one attempt. The AI SDK cannot take chunks back, so another attempt needs another stream. */
 export class AnswerStream {
@@ -11,40 +15,69 @@ export class AnswerStream {
   /** Whether the live query reflects the request. */
   isStored = false;
   readonly #decoder = new ChunkDecoder();
-  #controller: ReadableStreamDefaultController<UIMessageChunk> | undefined;
+  /** The chunks that the AI SDK has not read yet. */
+  readonly #unread: UIMessageChunk[] = [];
+  #controller!: ReadableStreamDefaultController<UIMessageChunk>;
+  #state: "open" | "closed" | "ended" = "open";
+  #wake = () => {};
   /** The attempt whose chunks have been sent. */
   #attempt: unknown;
 
-  constructor(request: RequestKey, files: ChatFiles) {
+  /** `onEnd` is called when the AI SDK has handled all chunks and asks for more, or when it gives up. */
+  constructor(
+    request: RequestKey,
+    files: ChatFiles,
+    onEnd: (isRead: boolean) => void,
+  ) {
     this.request = request;
-    this.stream = new ReadableStream<UIMessageChunk>({
-      start: (controller) => {
-        this.#controller = controller;
+    const end = (isRead: boolean) => {
+      this.#state = "ended";
+      onEnd(isRead);
+    };
+    const read = async () => {
+      while (this.#state === "open" && this.#unread.length === 0)
+        await new Promise<void>((resolve) => {
+          this.#wake = resolve;
+        });
+      const chunk = this.#unread.shift();
+      return chunk?.type === "file" ? files.link(chunk) : chunk;
+    };
+    this.stream = new ReadableStream<UIMessageChunk>(
+      {
+        start: (controller) => {
+          this.#controller = controller;
+        },
+        pull: async (controller) => {
+          const chunk = await read().catch((error) => {
+            end(false);
+            throw error;
+          });
+          if (this.#state === "ended") return;
+          if (chunk) return controller.enqueue(chunk);
+          controller.close();
+          end(true);
+        },
+        cancel: () => end(false),
       },
-      cancel: () => {
-        this.#controller = undefined;
-      },
-    }).pipeThrough(
-      new TransformStream({
-        transform: async (chunk, output) =>
-          output.enqueue(
-            chunk.type === "file" ? await files.link(chunk) : chunk,
-          ),
-      }),
+      // Without a buffer, a read shows how far the AI SDK has come.
+      { highWaterMark: 0 },
     );
+  }
+
+  get hasChunks(): boolean {
+    return !!this.#attempt;
   }
 
   /** Sends the row's new chunks. Returns false if this stream cannot lead to the row's content. */
   advance(row: MessageRow): boolean {
     if (this.#attempt && this.#attempt !== row.attempt_id) return false;
     if (row.status === "done")
-      return !!this.#controller && this.#decoder.isFinished;
+      return this.#state === "open" && this.#decoder.isFinished;
     if (row.status !== "running") return row.status === "waiting";
     for (const chunk of this.#decoder.read(row.chunks as string)) {
-      if (!this.#attempt)
-        this.#controller?.enqueue({ type: "start", messageId: row.id });
+      if (!this.#attempt) this.#send({ type: "start", messageId: row.id });
       this.#attempt = row.attempt_id;
-      this.#controller?.enqueue(chunk);
+      this.#send(chunk);
     }
     return true;
   }
@@ -57,7 +90,7 @@ export class AnswerStream {
         part.state === "input-available" &&
         !part.providerExecuted
       )
-        this.#controller?.enqueue({
+        this.#send({
           type: "tool-input-available",
           toolCallId: part.toolCallId,
           toolName: getToolName(part),
@@ -67,11 +100,18 @@ export class AnswerStream {
   }
 
   close(): void {
-    this.#controller?.close();
+    if (this.#state === "open") this.#state = "closed";
+    this.#wake();
   }
 
   /** Ends the stream with an error. The AI SDK treats the default as Stop. */
   abort(error: unknown = new DOMException("interrupted", "AbortError")): void {
-    this.#controller?.error(error);
+    this.#state = "ended";
+    this.#controller.error(error);
+  }
+
+  #send(chunk: UIMessageChunk): void {
+    this.#unread.push(chunk);
+    this.#wake();
   }
 }

@@ -27,8 +27,8 @@ export class ChatFiles {
     part: P,
     prepare?: () => Promise<unknown>,
   ): Promise<P> {
-    for (const [url, shown] of this.#shown)
-      if (shown === part.url) return { ...part, url };
+    const stored = this.stored(part);
+    if (stored !== part) return stored;
     const [head] = /^data:[^,]*;base64,/.exec(part.url) ?? [];
     if (!head || part.url.length <= INLINE_LENGTH_MAX) return part;
     const contents = new Blob([fromBase64(part.url.slice(head.length))], {
@@ -47,6 +47,13 @@ export class ChatFiles {
     });
     this.#shown.set(SCHEME + file.id, part.url);
     return { ...part, url: SCHEME + file.id };
+  }
+
+  /** Returns the part with its stored URL, if it has been stored. */
+  stored<P extends FileUIPart>(part: P): P {
+    for (const [url, shown] of this.#shown)
+      if (shown === part.url) return { ...part, url };
+    return part;
   }
 
   /** Returns the part with its link, if that is already known. */

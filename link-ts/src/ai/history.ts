@@ -2,16 +2,7 @@
 // and patch.
 import type { KalamClient, LiveQuery } from "kalam-link";
 import { isPending } from "../pending-rows.js";
-import { MESSAGES, type MessageRow } from "./rows.js";
-
-/** The defaults of a row that is still in the outbox. */
-const UNSENT = {
-  metadata: null,
-  text: "",
-  status: "done",
-  error: null,
-  request_id: null,
-};
+import { MESSAGES, type MessageRow, UNSENT } from "./rows.js";
 
 /** A query that has never reached the server does not know its ORDER BY, so reversing its rows is not enough. */
 const byPosition = (a: MessageRow, b: MessageRow) =>
@@ -30,6 +21,8 @@ export class History {
   #query: LiveQuery<MessageRow> | undefined;
   /** The larger query that replaces `#query` once it has loaded. */
   #next: LiveQuery<MessageRow> | undefined;
+  /** Whether `rows` starts with rows that have left the LIMIT, and no longer receive changes. */
+  #hasOlder = false;
 
   constructor(
     client: KalamClient,
@@ -41,6 +34,10 @@ export class History {
     this.#id = id;
     this.#pageSize = pageSize;
     this.#onChange = onChange;
+  }
+
+  get hasStoredRows(): boolean {
+    return !this.rows.every(isPending);
   }
 
   open(): void {
@@ -56,6 +53,18 @@ export class History {
   loadMore(): void {
     if (this.#query && this.hasMore)
       this.#next ??= this.#load(this.rows.length + this.#pageSize);
+  }
+
+  /** Waits until the rows reflect all earlier commits, or the client has given up. `includesOlder` also rereads the older rows. */
+  async catchUp(includesOlder: boolean): Promise<void> {
+    try {
+      if (this.#query) await this.#client.sync();
+      if (!this.#query || !includesOlder || !this.#hasOlder) return;
+      this.#next ??= this.#load(this.rows.length);
+      await this.#next.ready();
+    } catch {
+      // The query reports its own failure.
+    }
   }
 
   #load(limit: number): LiveQuery<MessageRow> {
@@ -97,6 +106,7 @@ export class History {
       ? this.rows.slice(0, Math.max(first, 0)).filter(({ id }) => !ids.has(id))
       : [];
     if (first < 0 || !isPartial) this.hasMore = isFull;
+    this.#hasOlder = older.length > 0;
     this.rows = [...older, ...rows];
   }
 }

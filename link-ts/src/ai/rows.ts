@@ -44,6 +44,28 @@ export interface MessageRow extends Record<string, unknown> {
 /** The reason that a user sees if no other is stored. */
 export const FAILED = "The answer has failed.";
 
+/** The defaults of a row that is not stored yet. */
+export const UNSENT = {
+  metadata: null,
+  text: "",
+  status: "done",
+  error: null,
+  request_id: null,
+};
+
+/** One request for the answer with this `id`. */
+export interface RequestKey {
+  id: string;
+  request_id?: unknown;
+}
+
+export function isFor(
+  row: MessageRow,
+  request: RequestKey | undefined,
+): boolean {
+  return row.id === request?.id && row.request_id === request.request_id;
+}
+
 export function isUnfinished({ status }: MessageRow): boolean {
   return status === "waiting" || status === "running";
 }

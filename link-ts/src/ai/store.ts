@@ -40,10 +40,16 @@ export interface StoredChat<R> {
   clearError: () => void;
 }
 
+/** The state of a conversation at one time. */
+export interface ChatSnapshot<R> extends StoredChat<R> {
+  /** The chat's `status` between requests. A stored failure leaves it `ready`, because apps disable their input otherwise. */
+  idleStatus: "ready" | "error";
+}
+
 /** A transport that creates external stores for React. */
 export interface ChatSource<R> {
   storeOf(chat: ChatHelpers): {
     subscribe(listener: () => void): () => void;
-    state(): StoredChat<R>;
+    state(): ChatSnapshot<R>;
   };
 }

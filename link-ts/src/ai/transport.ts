@@ -3,9 +3,16 @@ import type { ChatTransport, UIMessage, UIMessageChunk } from "ai";
 import type { KalamClient, Row } from "kalam-link";
 import { invalid } from "../build-statements.js";
 import { Conversation, type SendOptions } from "./conversation.js";
+import { ChatFiles } from "./files.js";
+import { questionOf } from "./intents.js";
 import type { ChatHelpers } from "./store.js";
+import { ChatWrites } from "./writes.js";
 
 const PAGE_SIZE = 50;
+const CLAIM_TIMEOUT_MS = 30_000;
+
+/** The transport that each chat has last used, by its `sendMessage`, which lasts as long as the chat. */
+const lastTransports = new WeakMap<object, KalamChatTransport>();
 
 /**
  * Options for a {@link KalamChatTransport}.
@@ -20,6 +27,8 @@ export interface ChatTransportOptions {
   pageSize?: number;
   /** Returns the values of your own columns for a user's message. */
   columns?: (message: UIMessage) => Row | Promise<Row>;
+  /** The time after which `error` reports a request that no worker has started. Defaults to 30,000. With 0, it never does. */
+  claimTimeoutMs?: number;
 }
 
 /**
@@ -35,6 +44,8 @@ export class KalamChatTransport implements ChatTransport<UIMessage> {
   readonly #client: KalamClient;
   readonly #options: ChatTransportOptions;
   readonly #open = new Map<string, Conversation>();
+  /** The ids of all chats that have been mounted. */
+  readonly #mounted = new Set<string>();
 
   constructor(client: KalamClient, options: ChatTransportOptions = {}) {
     this.#client = client;
@@ -45,12 +56,23 @@ export class KalamChatTransport implements ChatTransport<UIMessage> {
   async sendMessages(
     options: SendOptions,
   ): Promise<ReadableStream<UIMessageChunk>> {
-    const conversation = this.#open.get(options.chatId);
-    if (!conversation)
-      throw invalid(
-        `chat \`${options.chatId}\` has no mounted \`useSyncedChat\``,
-      );
-    return conversation.send(options);
+    const { chatId } = options;
+    const conversation = this.#open.get(chatId);
+    if (conversation?.owns(options)) return conversation.send(options);
+    // The AI SDK calls the transport asynchronously, so a page can unmount between a question and its request.
+    const steps = this.#mounted.has(chatId) && questionOf(options);
+    if (!steps)
+      throw invalid(`chat \`${chatId}\` has no mounted \`useSyncedChat\``);
+    const files = new ChatFiles(this.#client, chatId);
+    const writes = new ChatWrites(
+      this.#client,
+      chatId,
+      files,
+      this.#options.columns,
+    );
+    const failure = await writes.commit(steps, true);
+    if (failure) throw failure.error;
+    return new ReadableStream({ start: (controller) => controller.close() });
   }
 
   /** @hidden Called by the AI SDK. There is nothing to resume, because `useSyncedChat` follows every answer. */
@@ -60,24 +82,34 @@ export class KalamChatTransport implements ChatTransport<UIMessage> {
 
   /** @hidden Called by `useSyncedChat`. */
   storeOf(chat: ChatHelpers) {
-    const { pageSize = PAGE_SIZE, columns } = this.#options;
-    const conversation = new Conversation(
-      this.#client,
-      chat,
-      pageSize,
+    const {
+      pageSize = PAGE_SIZE,
+      claimTimeoutMs = CLAIM_TIMEOUT_MS,
       columns,
-    );
+    } = this.#options;
+    const conversation = new Conversation(this.#client, chat, {
+      pageSize,
+      claimTimeoutMs,
+      columns,
+    });
     const subscribe = (listener: () => void) => {
       // A request names only the id, so it could not be assigned to one of two hooks.
       if (this.#open.has(chat.id))
         throw invalid(`chat \`${chat.id}\` is already open on this transport`);
       this.#open.set(chat.id, conversation);
+      this.#mounted.add(chat.id);
+      // Another transport may belong to another user, who must neither see nor store this chat's unsent messages.
+      if ((lastTransports.get(chat.sendMessage) ?? this) !== this) {
+        chat.setMessages(() => []);
+        chat.clearError();
+      }
+      lastTransports.set(chat.sendMessage, this);
       const close = conversation.open(listener);
       return () => {
         this.#open.delete(chat.id);
         close();
       };
     };
-    return { subscribe, state: conversation.state };
+    return { subscribe, state: conversation.snapshot };
   }
 }

@@ -53,7 +53,8 @@ export interface ChatRequest {
 
 /**
  * A function that returns the result of `streamText`, or a stream of chunks that includes `finish`. It runs again after a
- * failure or a crash, and so do its tools.
+ * failure or a crash, and so do its tools. If you create the stream yourself, pass `onError` to `toUIMessageStream` or
+ * `createUIMessageStream`. An error chunk has only text, which does not tell whether or when to retry.
  *
  * @example
  * ```ts
@@ -62,7 +63,10 @@ export interface ChatRequest {
  * ```
  */
 export type ChatHandler = (
-  request: ChatRequest & { messages: UIMessage[] },
+  request: ChatRequest & {
+    messages: UIMessage[];
+    onError: (error: unknown) => string;
+  },
 ) => ChatOutput | Promise<ChatOutput>;
 
 /** @inline */
@@ -100,7 +104,13 @@ export interface AnswerOptions
 
 const HISTORY_MESSAGES = 100;
 const ATTEMPTS_MAX = 3;
+/** The longest `Retry-After` that a request waits for. Its conversation is blocked meanwhile, even after Stop. */
+const RETRY_SECONDS_MAX = 30;
 const NO_RESULT = "The call was interrupted. The tool may or may not have run.";
+/** The AI SDK's default text for an error. Users see it if a tool fails. */
+const HIDDEN_ERROR = "An error occurred.";
+/** The finish reasons of an incomplete answer. `interrupted` is new in AI SDK 7. */
+const INCOMPLETE: unknown[] = ["error", "interrupted"];
 const CUT_OFF = "the model's stream ended before the answer was complete";
 
 /**
@@ -168,16 +178,32 @@ async function handle(
     if (attempt > attemptsMax)
       throw new Error("the last attempt was interrupted");
     const messages = await loadHistory(request, historyMessages);
+    let cause: unknown;
+    const onError = (error: unknown) => {
+      cause = error;
+      return HIDDEN_ERROR;
+    };
+    const output = await handler({
+      ...request,
+      messages,
+      onError,
+      signal: failed.signal,
+    });
     await store(
       request,
-      await handler({ ...request, messages, signal: failed.signal }),
+      chunksOf(output, signal, () => cause),
     );
   } catch (error) {
     failed.abort();
     signal.throwIfAborted();
     // Stop can make a write fail before it aborts the signal.
     if (!(await isClaimed(request))) return;
-    if (attempt < attemptsMax && !isPermanent(error)) throw withDelay(error);
+    const delaySeconds = retryAfter(error);
+    const isTooLate = delaySeconds > RETRY_SECONDS_MAX;
+    if (attempt < attemptsMax && !isPermanent(error) && !isTooLate)
+      throw delaySeconds >= 0
+        ? Object.assign(error as object, { delaySeconds })
+        : error;
     const { name, message = String(error) } = Object(error);
     const reason = await onFailure?.(error, request);
     await storeFailure(
@@ -253,12 +279,12 @@ async function isClaimed({ db, row, signal }: ChatRequest): Promise<boolean> {
 
 async function store(
   { db, row, signal }: ChatRequest,
-  output: ChatOutput,
+  chunks: AsyncIterable<UIMessageChunk>,
 ): Promise<void> {
   const files = new ChatFiles(db, row.conversation_id);
   async function* lines() {
     const encode = chunkEncoder();
-    for await (const chunk of chunksOf(output, signal))
+    for await (const chunk of chunks)
       if (chunk.type === "start") yield encode({ ...chunk, messageId: row.id });
       else
         yield encode(chunk.type === "file" ? await files.store(chunk) : chunk);
@@ -296,6 +322,7 @@ async function store(
 async function* chunksOf(
   output: ChatOutput,
   signal: AbortSignal,
+  reported: () => unknown,
 ): AsyncGenerator<UIMessageChunk> {
   let cause: unknown;
   const stream =
@@ -321,7 +348,8 @@ async function* chunksOf(
       const { value: chunk } = await unlessAborted(reader.read(), signal);
       if (cause) throw cause;
       if (!chunk) break;
-      if (chunk.type === "error") throw new Error(chunk.errorText);
+      if (chunk.type === "error")
+        throw reported() ?? new Error(chunk.errorText);
       if (chunk.type !== "finish") yield chunk;
       else {
         const { messageMetadata, ...rest } = chunk;
@@ -334,7 +362,8 @@ async function* chunksOf(
     // A stream that has failed rejects this call with the same error.
     reader.cancel().catch(() => {});
   }
-  if (!finish || finish.finishReason === "error") throw new Error(CUT_OFF);
+  if (!finish || INCOMPLETE.includes(finish.finishReason))
+    throw new Error(CUT_OFF);
   yield finish;
 }
 
@@ -370,12 +399,11 @@ function isPermanent(error: unknown): boolean {
   );
 }
 
-/** Passes a provider's `Retry-After` to the consumer. */
-function withDelay(error: unknown): unknown {
+/** Returns the seconds of a provider's `Retry-After`, which can also be a date. Without the header, it returns `NaN`. */
+function retryAfter(error: unknown): number {
   const header = lastOf(error).responseHeaders?.["retry-after"];
-  if (!header) return error;
-  const delaySeconds = Number.isNaN(Number(header))
-    ? (Date.parse(header) - Date.now()) / 1_000
+  if (!header) return Number.NaN;
+  return Number.isNaN(Number(header))
+    ? Math.max((Date.parse(header) - Date.now()) / 1_000, 0)
     : Number(header);
-  return Object.assign(error as object, { delaySeconds });
 }

@@ -1,43 +1,39 @@
-// The web app's writes to one conversation. They go through the outbox if the client has one.
-import type { UIMessage } from "ai";
+// Commits the intents of one conversation in order, each as one transaction. They go through the outbox if the client has one.
+import type { ToolUIPart, UIMessage } from "ai";
 import type { KalamClient, Row, TransactionStatement } from "kalam-link";
-import { deleteFrom, quoted, updateSet } from "../build-statements.js";
+import { quoted, updateSet } from "../build-statements.js";
 import type { OfflineClient, Patch } from "../offline/types.js";
+import { newRequestId } from "../request-id.js";
 import { type ChatFiles, mapFiles } from "./files.js";
-import { contentOf, MESSAGES, type MessageRow, toJson } from "./rows.js";
+import {
+  asConflict,
+  expectTail,
+  expectUnchanged,
+  SERIALIZABLE,
+} from "./guards.js";
+import type { Step } from "./intents.js";
+import { patchesOf } from "./patches.js";
+import {
+  contentOf,
+  MESSAGES,
+  type MessageRow,
+  type RequestKey,
+  toJson,
+  toMessage,
+} from "./rows.js";
 
+const CONVERSATIONS = "ai.conversations";
 const TITLE_LENGTH = 60;
 const UNFINISHED = "(status IN ('waiting', 'running'))";
-
-/** A statement, and its optimistic effect. */
-type Write = [TransactionStatement, Patch];
+/** The steps whose effect depends on rows that they do not write. */
+const READING = ["expectTail", "expectUnchanged", "seed"];
 
 export type Columns = (message: UIMessage) => Row | Promise<Row>;
 
-/** One request for the answer with this `id`. */
-export interface RequestKey {
-  id: string;
-  request_id?: unknown;
-}
-
-/** The changes that a request makes. */
-export interface Submission {
-  request: RequestKey;
-  body: object | undefined;
-  /** The stored rows that this device knows. */
-  rows: readonly MessageRow[];
-  removed: readonly RequestKey[];
-  changed: readonly UIMessage[];
-  /** The answer that continues, after a tool's approval or output. */
-  continued: UIMessage | undefined;
-}
-
-let unsentMicros = 0;
-
-/** Returns the position of a row that is still in the outbox. It follows all stored rows and all earlier patches. */
-function unsentPosition(): bigint {
-  unsentMicros = Math.max(unsentMicros + 1, Date.now() * 1_000);
-  return 2n ** 63n - 2n ** 53n + BigInt(unsentMicros);
+export interface WriteFailure {
+  error: Error;
+  /** The steps that would fail again, because the server has rejected their content. */
+  rejected: readonly Step[];
 }
 
 export class ChatWrites {
@@ -60,144 +56,223 @@ export class ChatWrites {
     this.#columns = columns;
   }
 
-  submit({
-    request,
-    body,
-    rows,
-    removed,
-    changed,
-    continued,
-  }: Submission): Promise<void> {
-    return this.#commit(async () => {
-      const creation = rows.length === 0 ? [this.#create(changed)] : [];
-      const prepare = async () =>
-        creation[0] && this.#client.transaction([creation[0][0]]);
-      const writes = [
-        ...creation,
-        ...removed.map(({ id }) => this.#delete(id)),
-      ];
-      for (const message of changed) {
-        const { id, role } = message;
-        const own = role === "user" && (await this.#columns?.(message));
-        const values = {
-          ...own,
-          role,
-          ...(await this.#content(message, prepare)),
-        };
-        writes.push(
-          this.#upsert(
-            id,
-            values,
-            rows.some((row) => row.id === id) ? "update" : "insert",
-          ),
-        );
-      }
-      const { id, request_id } = request;
-      const previous = rows.find((row) => row.id === id);
-      const values = {
-        role: "assistant",
-        ...(continued
-          ? await this.#content(continued, prepare)
-          : { parts: "[]" }),
-        status: "waiting",
-        error: null,
-        request_id,
-        // Only the device that has asked the question knows its `body`.
-        body: toJson(body) ?? previous?.body ?? null,
-        // The worker replaces the value, which does not grow the row of a user whose quota is full.
-        attempt_id: request_id,
-        chunks: "",
-      };
-      // If several devices continue an answer, only the first finds the previous request.
-      return [
-        ...writes,
-        previous
-          ? this.#update(previous, values, `NOT ${UNFINISHED}`)
-          : this.#upsert(id, values, "insert"),
-      ];
-    });
-  }
-
-  /** Stops requests, and stores their answers as this device shows them. It therefore needs no worker. */
-  stop(
-    requests: readonly RequestKey[],
-    messages: readonly UIMessage[],
-  ): Promise<void> {
-    const stopOne = async (request: RequestKey) => {
-      const message = messages.find(({ id }) => id === request.id);
-      const values = {
-        ...(message && (await this.#content(message))),
-        status: "stopped",
-        chunks: "",
-      };
-      return this.#update(request, values, UNFINISHED);
-    };
-    return this.#commit(() => Promise.all(requests.map(stopOne)));
-  }
-
-  async #commit(build: () => Promise<Write[]>): Promise<void> {
+  /** Commits the steps, and returns their failure, if any. With `mayBeNew`, it creates a missing conversation. */
+  async commit(
+    steps: readonly Step[],
+    mayBeNew: boolean,
+  ): Promise<WriteFailure | undefined> {
+    /** The step of each statement. */
+    const owners: (Step | undefined)[] = [];
     const sent = this.#queue.then(async () => {
-      const writes = await build();
-      const statements = writes.map(([statement]) => statement);
-      const patches = writes.map(([, patch]) => patch);
+      const { statements, patches } = await this.#build(
+        steps,
+        mayBeNew,
+        owners,
+      );
       const { outbox } = this.#client;
       if (outbox) return outbox.transaction(statements, { patches });
       await this.#client.transaction(statements);
     });
     this.#queue = sent.catch(() => {});
-    await (await sent)?.committed();
+    try {
+      await (await sent)?.committed();
+    } catch (cause) {
+      const conflict = asConflict(cause);
+      const { retryable, statement } = Object(cause);
+      const culprit = owners[statement - 1];
+      return {
+        error: conflict ?? (cause as Error),
+        rejected: conflict || retryable ? [] : culprit ? [culprit] : steps,
+      };
+    }
   }
 
-  async #content(message: UIMessage, prepare?: () => Promise<unknown>) {
-    return contentOf(
-      await mapFiles(message, (part) => this.#files.store(part, prepare)),
+  async #build(
+    steps: readonly Step[],
+    mayBeNew: boolean,
+    owners: (Step | undefined)[],
+  ) {
+    const statements: TransactionStatement[] = [];
+    const patches: Patch[] = [];
+    if (steps.some(({ type }) => READING.includes(type)))
+      statements.push(SERIALIZABLE);
+    let prepare: (() => Promise<unknown>) | undefined;
+    if (mayBeNew) {
+      const [statement, patch] = this.#create(steps);
+      statements.push(statement);
+      patches.push(patch);
+      prepare = () => this.#client.transaction([statement]);
+    }
+    const seedMark = newRequestId();
+    // A guard already requires the conversation to be empty if an initial message is the target.
+    const lastSeed = steps.some(({ type }) => type === "expectTail")
+      ? -1
+      : steps.map(({ type }) => type).lastIndexOf("seed");
+    const writers: typeof owners = statements.map(() => undefined);
+    for (const [index, original] of steps.entries()) {
+      const step = await this.#storeFiles(original, prepare);
+      const own = await this.#ownColumns(original);
+      const effects = patchesOf(step);
+      const { position, ...values } = { ...own, ...effects[0]?.values };
+      if (step.type === "seed") values.attempt_id = seedMark;
+      statements.push(...this.#statementsOf(step, values));
+      if (index === lastSeed)
+        statements.push(this.#dropSeedsUnlessAlone(seedMark));
+      while (writers.length < statements.length) writers.push(original);
+      for (const { op, id, values } of effects) {
+        const key = { conversation_id: this.#id, id };
+        patches.push({
+          table: MESSAGES,
+          op,
+          key,
+          values: { ...own, ...values },
+        });
+      }
+    }
+    // An error of an upload has its own statement numbers.
+    owners.push(...writers);
+    return { statements, patches };
+  }
+
+  /** Returns the statements of a step that writes `values`. */
+  #statementsOf(step: Step, values: Row): TransactionStatement[] {
+    switch (step.type) {
+      case "expectTail":
+        return [expectTail(this.#id, step.rows)];
+      case "expectUnchanged":
+        return expectUnchanged(this.#id, step.rows);
+      case "delete": {
+        const sql = `DELETE FROM ${MESSAGES} WHERE conversation_id = $1`;
+        if (step.isAll) return [[sql, [this.#id]]];
+        const ids = step.rows.map(({ id }) => id);
+        return [[`${sql} AND id = ANY($2)`, [this.#id, ids]]];
+      }
+      case "update": {
+        if (Object.values(values).every((one) => one === undefined)) return [];
+        const key = { conversation_id: this.#id, id: step.message.id };
+        const { sql, params } = updateSet(MESSAGES, key, values);
+        return [[sql, params]];
+      }
+      case "settle":
+        return step.indexes.map((index) =>
+          this.#settle(step.row, index, step.message),
+        );
+      case "seed":
+      case "insert":
+        return [this.#insert(step.message.id, values)];
+      case "request":
+        return [this.#insert(step.key.id, values)];
+      case "continue":
+        return [this.#updateRequest(step.row, values, `NOT ${UNFINISHED}`)];
+      case "stop":
+        return [this.#updateRequest(step.key, values, UNFINISHED)];
+    }
+  }
+
+  /** Returns the step with the URLs under which its files are stored. */
+  async #storeFiles(
+    step: Step,
+    prepare: (() => Promise<unknown>) | undefined,
+  ): Promise<Step> {
+    const store = (message: UIMessage) =>
+      mapFiles(message, (part) => this.#files.store(part, prepare));
+    if (step.type === "expectUnchanged")
+      return {
+        ...step,
+        rows: step.rows.map((row) => this.#withStoredUrls(row)),
+      };
+    const writesParts =
+      step.type !== "settle" && (step.type !== "update" || step.isEdited);
+    return "message" in step && step.message && writesParts
+      ? { ...step, message: await store(step.message) }
+      : step;
+  }
+
+  /** A row that this device has only assumed still has the URLs of its screen. */
+  #withStoredUrls(row: MessageRow): MessageRow {
+    if (row._seq) return row;
+    const parts = toMessage(row).parts.map((part) =>
+      part.type === "file" ? this.#files.stored(part) : part,
     );
+    return { ...row, parts: toJson(parts) as string };
   }
 
-  #create(messages: readonly UIMessage[]): Write {
-    const question = messages.find(({ role }) => role === "user");
+  #ownColumns(step: Step): Row | Promise<Row> | undefined {
+    return "message" in step && step.message?.role === "user"
+      ? this.#columns?.(step.message)
+      : undefined;
+  }
+
+  #create(steps: readonly Step[]): [TransactionStatement, Patch] {
+    const question = steps
+      .flatMap((step) => ("message" in step && step.message) || [])
+      .find(({ role }) => role === "user");
     const title = [...(question ? contentOf(question).text : "")]
       .slice(0, TITLE_LENGTH)
       .join("");
-    const table = "ai.conversations";
+    const key = { id: this.#id };
     return [
       [
-        `INSERT INTO ${table} (id, title) VALUES ($1, $2) ON CONFLICT DO NOTHING`,
+        `INSERT INTO ${CONVERSATIONS} (id, title) VALUES ($1, $2) ON CONFLICT DO NOTHING`,
         [this.#id, title],
       ],
-      { table, op: "insert", key: { id: this.#id }, values: { title } },
+      { table: CONVERSATIONS, op: "insert", key, values: { title } },
     ];
   }
 
-  #upsert(id: string, values: Row, op: Patch["op"]): Write {
-    const key = { conversation_id: this.#id, id };
-    const position = op === "insert" ? unsentPosition() : undefined;
+  #insert(id: string, values: Row): TransactionStatement {
     const names = Object.keys(values).map(quoted);
     const params = [this.#id, id, ...Object.values(values)];
-    const sql = `INSERT INTO ${MESSAGES} (conversation_id, id, ${names}) VALUES (${params.map((_, index) => `$${index + 1}`)})
-      ON CONFLICT (conversation_id, id) DO UPDATE SET ${names.map((name) => `${name} = excluded.${name}`)}`;
     return [
-      [sql, params],
-      { table: MESSAGES, op, key, values: { ...values, position } },
+      `INSERT INTO ${MESSAGES} (conversation_id, id, ${names}) VALUES (${params.map((_, index) => `$${index + 1}`)})
+        ON CONFLICT (conversation_id, id) DO NOTHING`,
+      params,
     ];
   }
 
-  #update(
+  /** `INSERT … SELECT … WHERE` would avoid this, but does not convert parameters to the types of an application's columns. */
+  #dropSeedsUnlessAlone(mark: string): TransactionStatement {
+    const from = `FROM ${MESSAGES} WHERE conversation_id = $1 AND attempt_id`;
+    return [
+      `DELETE ${from} = $2 AND EXISTS (SELECT 1 ${from} IS DISTINCT FROM $2)`,
+      [this.#id, mark],
+    ];
+  }
+
+  /** Stores one tool result, if its call is still as the device has seen it. The first result takes precedence. */
+  #settle(
+    row: MessageRow,
+    index: number,
+    message: UIMessage,
+  ): TransactionStatement {
+    const call = toMessage(row).parts[index] as ToolUIPart;
+    const { state, output, errorText, approval } = message.parts[
+      index
+    ] as ToolUIPart;
+    const part = `(parts -> ${index})`;
+    return [
+      `UPDATE ${MESSAGES} SET parts = jsonb_set(parts, ARRAY['${index}'], ${part} || $4::JSON)
+        WHERE conversation_id = $1 AND id = $2 AND coalesce(request_id, '') = $3 AND NOT ${UNFINISHED}
+        AND ${part} ->> 'toolCallId' = $5 AND ${part} ->> 'state' = $6`,
+      [
+        this.#id,
+        row.id,
+        row.request_id ?? "",
+        toJson({ state, output, errorText, approval }),
+        call.toolCallId,
+        call.state,
+      ],
+    ];
+  }
+
+  /** Updates an answer, unless another device has started a later request for it. */
+  #updateRequest(
     { id, request_id = null }: RequestKey,
     values: Row,
     condition: string,
-  ): Write {
-    const key = { conversation_id: this.#id, id };
-    const { sql, params } = updateSet(MESSAGES, { ...key, request_id }, values);
-    return [
-      [`${sql} AND ${condition}`, params],
-      { table: MESSAGES, op: "update", key, values },
-    ];
-  }
-
-  #delete(id: string): Write {
-    const key = { conversation_id: this.#id, id };
-    const { sql, params } = deleteFrom(MESSAGES, key);
-    return [[sql, params], { table: MESSAGES, op: "delete", key }];
+  ): TransactionStatement {
+    const key = { conversation_id: this.#id, id, request_id };
+    const { sql, params } = updateSet(MESSAGES, key, values);
+    return [`${sql} AND ${condition}`, params];
   }
 }

@@ -1,15 +1,17 @@
 // Tests `kalam-link/ai` with the AI SDK's `Chat` in Node. ai-browser.test.ts covers the hook.
 import type { Chat } from "@ai-sdk/react";
-import { isToolUIPart, type UIMessage } from "ai";
-import { Auth, type KalamClient, PermanentError } from "kalam-link";
 import {
-  type AnswerOptions,
-  answerChats,
-  type ChatHandler,
-  KalamChatTransport,
-} from "kalam-link/ai";
-import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+  isToolUIPart,
+  simulateReadableStream,
+  type UIMessage,
+  type UIMessageChunk,
+} from "ai";
+import { PermanentError } from "kalam-link";
+import { answerChats } from "kalam-link/ai";
+import { afterAll, beforeAll, expect, test } from "vitest";
 import {
+  chatFactories,
+  eventually,
   newChat,
   PASSWORD,
   startChatServer,
@@ -18,7 +20,6 @@ import {
   withoutIds,
 } from "../support/ai-chat.js";
 import { generate, LARGE } from "../support/ai-model.js";
-import { clientFactories } from "../support/clients.js";
 import { type TestServer, until } from "../support/server.js";
 
 let server: TestServer;
@@ -27,10 +28,7 @@ beforeAll(async () => {
 });
 afterAll(() => server.dispose());
 
-const { connect } = clientFactories(() => server);
-const signIn = (user = "ada") => connect({ auth: Auth.basic(user, PASSWORD) });
-const eventually = <T>(read: () => T) =>
-  expect.poll(read, { timeout: 60_000, interval: 10 });
+const { connect, signIn, work, open } = chatFactories(() => server);
 const lastOf = (chat: Chat<UIMessage>) =>
   JSON.stringify(chat.lastMessage ?? "");
 const answered = (chat: Chat<UIMessage>) =>
@@ -38,41 +36,6 @@ const answered = (chat: Chat<UIMessage>) =>
     () => chat.status === "ready" && lastOf(chat).includes(" end"),
     "the answer",
   );
-
-function work(
-  handler: ChatHandler = ({ messages }) => generate(messages),
-  options: AnswerOptions = {},
-) {
-  const stopping = new AbortController();
-  const working = answerChats(
-    signIn("worker"),
-    { ...options, signal: stopping.signal },
-    handler,
-  );
-  onTestFinished(() => {
-    stopping.abort();
-    return working;
-  });
-}
-
-/** Opens a conversation as `useSyncedChat` does. */
-async function open(id: string, client: KalamClient = signIn()) {
-  const transport = new KalamChatTransport(client);
-  const chat = newChat(id, transport);
-  const setMessages = (update: (messages: UIMessage[]) => UIMessage[]) => {
-    chat.messages = update(chat.messages);
-  };
-  const { subscribe, state } = transport.storeOf(
-    Object.assign(chat, { setMessages }),
-  );
-  onTestFinished(subscribe(() => {}));
-  await until(() => !state().isLoading, "the first page");
-  const statuses = () =>
-    state()
-      .rows.map(({ status }) => status)
-      .join();
-  return { chat, state, client, statuses };
-}
 
 test("the rows and two devices have the messages that the HTTP transport returns", async () => {
   let requests = 0;
@@ -280,3 +243,35 @@ test("a rejected question stays in the chat, and a quota fails its answer", asyn
   expect(chat.error).toMatchObject({ code: "QUOTA_EXCEEDED" });
   expect(lastOf(chat)).toContain("again");
 });
+
+test("an answer with the finish reason `interrupted` fails", async () => {
+  const chunks = [
+    { type: "text-start", id: "0" },
+    { type: "text-delta", id: "0", delta: "Half" },
+    { type: "finish", finishReason: "interrupted" },
+  ] as UIMessageChunk[];
+  work(() => simulateReadableStream({ chunks }), {
+    attemptsMax: 1,
+    onError: () => {},
+  });
+  const { chat, statuses } = await open("interrupted");
+  await chat.sendMessage({ text: "hello" });
+  expect(statuses()).toBe("done,failed");
+});
+
+test.each(["wrong key", "rate limit"])(
+  "a handler that returns a stream passes its original error (%s)",
+  async (text) => {
+    let attempts = 0;
+    work(
+      async ({ messages, onError }) => {
+        attempts += 1;
+        return (await generate(messages)).toUIMessageStream({ onError });
+      },
+      { onError: () => {}, onFailure: (error) => Object(error).name },
+    );
+    const { chat } = await open(text);
+    await chat.sendMessage({ text });
+    expect([attempts, chat.error?.message]).toEqual([1, "AI_APICallError"]);
+  },
+);

@@ -78,6 +78,7 @@ type Setup = Awaited<ReturnType<typeof start>>;
 async function checkRetries({ model, ask, check }: Setup) {
   (await ask("Cut")).send("Hal").cutOff();
   (await ask("Down")).fail(503, "down");
+  (await ask("Closed")).fail(429, "come back later", { "retry-after": "3600" });
   const busy = await ask("Busy");
   const rejectedAt = performance.now();
   busy.fail(429, "slow down", { "retry-after": "3" });
@@ -89,6 +90,7 @@ async function checkRetries({ model, ask, check }: Setup) {
   (await model.call("Down", 2)).fail(503, "down");
   await check("Cut", { text: "Whole" });
   await check("Busy", { text: "Now" });
+  await check("Closed", { error: "The model is busy." });
   await check("Down", { error: "The model responded with status 503." });
 }
 

@@ -8,9 +8,9 @@ import { Auth, createClient, type KalamClient } from "../../dist/node.js";
 import {
   createOfflineClient,
   type OfflineOptions,
-  type OfflineStorage,
 } from "../../dist/offline.js";
 import { type YjsOptions, YjsProvider } from "../../dist/yjs.js";
+import { memoryStorage } from "../support/memory-storage.js";
 import { FaultyProxy } from "../support/proxy.js";
 import { TestServer, until } from "../support/server.js";
 
@@ -50,23 +50,6 @@ function connect(user: string, answered: string[] = []): KalamClient {
   });
   onTestFinished(() => client.disconnect());
   return client;
-}
-
-function memoryStorage(): OfflineStorage {
-  const entries = new Map<string, string>();
-  return {
-    scan: async (prefix) =>
-      [...entries]
-        .filter(([key]) => key.startsWith(prefix))
-        .sort(([a], [b]) => (a < b ? -1 : 1)),
-    commit: async (expected, puts, deletes) => {
-      if (expected.some(([key, value]) => (entries.get(key) ?? null) !== value))
-        return false;
-      for (const key of deletes) entries.delete(key);
-      for (const [key, value] of puts) entries.set(key, value);
-      return true;
-    },
-  };
 }
 
 async function connectOffline(options: Partial<OfflineOptions> = {}) {

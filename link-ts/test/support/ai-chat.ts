@@ -8,10 +8,22 @@ import {
   lastAssistantMessageIsCompleteWithToolCalls,
   type UIMessage,
 } from "ai";
-import type { Queries } from "kalam-link";
+import { Auth, type KalamClient, type Queries } from "kalam-link";
+import {
+  type AnswerOptions,
+  answerChats,
+  type ChatHandler,
+  type ChatTransportOptions,
+  KalamChatTransport,
+} from "kalam-link/ai";
+import { useSyncedChat } from "kalam-link/react";
+import { createElement } from "react";
+import { renderToString } from "react-dom/server";
+import { expect, onTestFinished } from "vitest";
 import { type MessageRow, toMessage } from "../../src/ai/rows.js";
 import { generate } from "./ai-model.js";
-import { TestServer } from "./server.js";
+import { clientFactories } from "./clients.js";
+import { TestServer, until } from "./server.js";
 
 export const PASSWORD = "Chat-secret-123";
 
@@ -24,6 +36,7 @@ export async function startChatServer(): Promise<TestServer> {
   server.shell(
     "-c",
     `CREATE USER ada WITH PASSWORD '${PASSWORD}' ROLE user;
+     CREATE USER ben WITH PASSWORD '${PASSWORD}' ROLE user;
      CREATE USER worker WITH PASSWORD '${PASSWORD}' ROLE service;
      ${migration}`,
   );
@@ -54,6 +67,75 @@ export function newChat(
       lastAssistantMessageIsCompleteWithToolCalls(state),
   });
   return chat;
+}
+
+export type MountedChat = ReturnType<typeof mount>;
+
+/** Subscribes a chat to its conversation as `useSyncedChat` does, until `unmount` or the end of the test. */
+export function mount(chat: Chat<UIMessage>, transport: KalamChatTransport) {
+  const setMessages = (update: (messages: UIMessage[]) => UIMessage[]) => {
+    chat.messages = update(chat.messages);
+  };
+  const helpers = Object.assign(chat, { setMessages });
+  const store = transport.storeOf(helpers);
+  let close: (() => void) | undefined = store.subscribe(() => {});
+  const unmount = () => {
+    close?.();
+    close = undefined;
+  };
+  onTestFinished(unmount);
+  /** Returns the `status` of the real hook. */
+  const status = () =>
+    renderToString(
+      createElement(
+        () => useSyncedChat(helpers, { storeOf: () => store }).status,
+      ),
+    );
+  return { chat, state: store.state, status, unmount };
+}
+
+export const eventually = <T>(read: () => T, message = "") =>
+  expect.poll(read, { timeout: 60_000, interval: 5, message });
+
+/** Returns functions that start clients, workers and chats, which end with the test. */
+export function chatFactories(getServer: () => TestServer) {
+  const { connect, proxiedClient } = clientFactories(getServer);
+  const signIn = (user = "ada") =>
+    connect({ auth: Auth.basic(user, PASSWORD) });
+
+  function work(
+    handler: ChatHandler = ({ messages }) => generate(messages),
+    options: AnswerOptions = {},
+  ) {
+    const stopping = new AbortController();
+    const working = answerChats(
+      signIn("worker"),
+      { ...options, signal: stopping.signal },
+      handler,
+    );
+    onTestFinished(() => {
+      stopping.abort();
+      return working;
+    });
+  }
+
+  async function open(
+    id: string,
+    client: KalamClient = signIn(),
+    options?: ChatTransportOptions,
+  ) {
+    const transport = new KalamChatTransport(client, options);
+    const hook = mount(newChat(id, transport), transport);
+    await until(() => !hook.state().isLoading, "the first page");
+    const statuses = () =>
+      hook
+        .state()
+        .rows.map(({ status }) => status)
+        .join();
+    return { ...hook, client, statuses };
+  }
+
+  return { connect, proxiedClient, signIn, work, open };
 }
 
 export async function storedRows(db: Queries, id: string) {

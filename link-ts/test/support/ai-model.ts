@@ -1,4 +1,4 @@
-// A scripted model with tools. The question selects its output.
+// A scripted model with tools. The question's first text selects its output.
 import {
   APICallError,
   convertToModelMessages,
@@ -22,7 +22,8 @@ const finish = (reason: string) => ({
   usage: { inputTokens: {}, outputTokens: {} },
 });
 
-async function* script(question: string, hasResult: boolean, gate: Gate) {
+async function* script(texts: string[], hasResult: boolean, gate: Gate) {
+  const [question = ""] = texts;
   const id = "0";
   if (["weather", "pay", "locate"].includes(question) && !hasResult) {
     yield { type: "reasoning-start", id };
@@ -38,7 +39,7 @@ async function* script(question: string, hasResult: boolean, gate: Gate) {
     yield { type: "file", mediaType: "text/plain", data: btoa("small") };
     yield {
       type: "tool-call",
-      toolCallId: question,
+      toolCallId: texts.join("-"),
       toolName: question,
       input: '{"city":"Oslo"}',
     };
@@ -52,6 +53,7 @@ async function* script(question: string, hasResult: boolean, gate: Gate) {
     yield { type: "text-delta", id, delta };
   await gate("text");
   if (question === "cut") return;
+  if (question === "endless") await new Promise(() => {});
   for (let token = 0; question === "long" && token < 2_000; token += 1) {
     yield { type: "text-delta", id, delta: " 123456789" };
     if (token % 100 === 0)
@@ -65,8 +67,10 @@ async function* script(question: string, hasResult: boolean, gate: Gate) {
 
 export async function generate(messages: UIMessage[], gate: Gate = () => {}) {
   const asked = messages.filter(({ role }) => role === "user").at(-1);
-  const question =
-    asked?.parts.find((part) => part.type === "text")?.text ?? "";
+  const texts =
+    asked?.parts.flatMap((part) => (part.type === "text" ? part.text : [])) ??
+    [];
+  const [question] = texts;
   const model = new MockLanguageModelV3({
     doStream: async ({ prompt }) => {
       if (question === "wrong key")
@@ -76,7 +80,15 @@ export async function generate(messages: UIMessage[], gate: Gate = () => {}) {
           requestBodyValues: {},
           statusCode: 401,
         });
-      const parts = script(question, prompt.at(-1)?.role === "tool", gate);
+      if (question === "rate limit")
+        throw new APICallError({
+          message: "slow down",
+          url: "",
+          requestBodyValues: {},
+          statusCode: 429,
+          responseHeaders: { "retry-after": "3600" },
+        });
+      const parts = script(texts, prompt.at(-1)?.role === "tool", gate);
       const stream = new ReadableStream({
         async pull(controller) {
           const { done, value } = await parts.next();
@@ -103,6 +115,7 @@ export async function generate(messages: UIMessage[], gate: Gate = () => {}) {
       locate: tool({ inputSchema, outputSchema: jsonSchema<string>({}) }),
     },
     stopWhen: stepCountIs(3),
+    maxRetries: 0,
     onError: () => {},
   });
 }

@@ -1,0 +1,126 @@
+// The model test of `kalam-link/ai`. A seed drives three devices of two users, and an oracle in memory predicts the rows,
+// the prompts and the screens. `KALAMDB_CHAT_SEEDS=7..20` selects other seeds.
+import { Auth, createClient, type KalamClient } from "kalam-link";
+import {
+  answerChats,
+  type ChatHandler,
+  type ChatTransportOptions,
+} from "kalam-link/ai";
+import { afterAll, beforeAll, describe, test } from "vitest";
+import { PASSWORD, startChatServer } from "../support/ai-chat.js";
+import { generate } from "../support/ai-model.js";
+import {
+  BASIC_ACTIONS,
+  OPTIONAL_ACTIONS,
+} from "../support/chat-simulation/actions.js";
+import { Device } from "../support/chat-simulation/device.js";
+import { FORBIDDEN } from "../support/chat-simulation/oracle.js";
+import {
+  type Prompts,
+  Simulation,
+} from "../support/chat-simulation/simulation.js";
+import { byForm } from "../support/form.js";
+import { Random } from "../support/random.js";
+import type { TestServer } from "../support/server.js";
+
+const STEPS = 30;
+const [first = 0, end = byForm(4, 100, 1_000)] =
+  process.env.KALAMDB_CHAT_SEEDS?.split("..").map(Number) ?? [];
+const SEEDS = Array.from({ length: end - first }, (_, index) => first + index);
+
+/** A way to run the handler. `run` resolves after `signal` is aborted. */
+interface Runner {
+  name: string;
+  transport: ChatTransportOptions;
+  run(
+    service: KalamClient,
+    handler: ChatHandler,
+    signal: AbortSignal,
+  ): Promise<void>;
+}
+
+const RUNNERS: Runner[] = [
+  {
+    name: "a worker",
+    // The whole branch stays on the screen and in the prompt.
+    transport: { pageSize: 100 },
+    run: (service, handler, signal) =>
+      answerChats(service, { signal, onError: () => {} }, handler),
+  },
+];
+
+describe.each(RUNNERS)("with $name", (runner) => {
+  const prompts: Prompts = new Map();
+  const stopping = new AbortController();
+  let server: TestServer;
+  let service: KalamClient;
+  let running: Promise<void>;
+
+  beforeAll(async () => {
+    server = await startChatServer();
+    server.shell(
+      "-c",
+      `ALTER TABLE ai.messages ADD CONSTRAINT polite CHECK (text NOT LIKE '${FORBIDDEN}%')`,
+    );
+    const auth = Auth.basic("worker", PASSWORD);
+    service = createClient({ url: server.url, auth });
+    const handler: ChatHandler = ({ row, messages }) => {
+      prompts.set(row.id, messages);
+      return generate(messages);
+    };
+    running = runner.run(service, handler, stopping.signal);
+  });
+
+  afterAll(async () => {
+    stopping.abort();
+    // A failed seed can leave an endless answer, which ends only with the connection.
+    await Promise.allSettled([service.disconnect(), running]);
+    await server.dispose();
+  });
+
+  test.each(SEEDS)("seed %i matches the oracle", async (seed) => {
+    const id = `seed-${seed}`;
+    const devices = await Promise.all(
+      ["laptop", "phone", "tablet"].map((name) =>
+        Device.start(name, id, server.url, {
+          ...runner.transport,
+          hasOutbox: name === "laptop",
+        }),
+      ),
+    );
+    const simulation = new Simulation(id, devices, service, prompts);
+    const trace: string[] = [];
+    await play(simulation, new Random(seed), trace).catch((error) => {
+      error.message += `\nAfter: ${trace.join(", ")}`;
+      throw error;
+    });
+  });
+});
+
+async function play(simulation: Simulation, random: Random, trace: string[]) {
+  const actions = [
+    ...Object.entries(BASIC_ACTIONS),
+    ...Object.entries(OPTIONAL_ACTIONS).filter(() => random.next() < 0.4),
+  ];
+  const caches = new Map();
+  await simulation.check();
+  while (trace.length < STEPS) {
+    const device = random.pick(simulation.devices);
+    const [name, action] = random.pick(actions);
+    const label = `step-${trace.length}-${device.user}`;
+    const entry = `${trace.length} ${device.name} (${device.user}, ${device.network}) ${name}`;
+    const acting = action({ simulation, device, random, label, caches });
+    if (!acting) continue;
+    trace.push(entry);
+    await acting;
+    await simulation.check();
+  }
+  for (const device of simulation.devices) {
+    trace.push(`${device.name} reconnects and reloads`);
+    await simulation.reconnect(device);
+    await simulation.check();
+    simulation.forget(device);
+    device.reload([]);
+    await simulation.check();
+  }
+}
