@@ -44,10 +44,11 @@ const say = (id: string, role: UIMessage["role"]): UIMessage => ({
 });
 
 /** Starts a worker, and returns the lines of its prompts. */
-function recordPrompts() {
+function recordPrompts(id: string) {
   const prompts: unknown[][] = [];
-  work(({ messages }) => {
-    prompts.push(linesOf(messages));
+  work(({ row, messages }) => {
+    // An earlier test's request can be redelivered.
+    if (row.conversation_id === id) prompts.push(linesOf(messages));
     return generate(messages);
   });
   return prompts;
@@ -185,8 +186,8 @@ test("a second result of a tool does not replace the first", async () => {
 test.each([true, false])(
   "initial messages are stored only in an empty conversation (loaded: %s)",
   async (waits) => {
-    const prompts = recordPrompts();
     const [id, client] = [`initial-${waits}`, signIn()];
+    const prompts = recordPrompts(id);
     const askWith = async (messages: UIMessage[], text: string) => {
       const columns = () => ({ asked_at: new Date() });
       const transport = new KalamChatTransport(client, { columns });
@@ -210,7 +211,7 @@ test.each([true, false])(
 );
 
 test("a rejected question is not sent again, but one that did not arrive is", async () => {
-  const prompts = recordPrompts();
+  const prompts = recordPrompts("rejected");
   const device = await startDevice("rejected", false);
   const { chat } = device;
   await chat.sendMessage({ text: "rude" });
@@ -221,7 +222,11 @@ test("a rejected question is not sent again, but one that did not arrive is", as
   device.setNetwork("online");
   await chat.sendMessage({ text: "two" });
   expect(prompts).toEqual([["one", "two"]]);
-  expect(linesOf(chat.messages)).toEqual(["one", "two", "About two"]);
+  await eventually(() => linesOf(chat.messages)).toEqual([
+    "one",
+    "two",
+    "About two",
+  ]);
 });
 
 test("a long `Retry-After` fails its answer, and the chat is ready after a reload", async () => {
@@ -237,7 +242,7 @@ test("a long `Retry-After` fails its answer, and the chat is ready after a reloa
 });
 
 test("changed messages reach the prompt, even after they have left the page", async () => {
-  const prompts = recordPrompts();
+  const prompts = recordPrompts("mask");
   const { chat, client } = await open("mask", signIn(), { pageSize: 3 });
   await chat.sendMessage({ text: "4111 1111" });
   const [question = "", answer = ""] = chat.messages.map(({ id }) => id);
@@ -256,7 +261,7 @@ test("changed messages reach the prompt, even after they have left the page", as
 });
 
 test("a message with a large file can be changed before its row arrives", async () => {
-  const prompts = recordPrompts();
+  const prompts = recordPrompts("early");
   const { chat, state } = await open("early");
   const url = `data:text/plain;base64,${LARGE}`;
   const file = { type: "file", mediaType: "text/plain", url } as const;
@@ -289,7 +294,7 @@ test("a question during a slow callback does not truncate the previous answer", 
 });
 
 test("an empty list also removes the messages that are not loaded", async () => {
-  const prompts = recordPrompts();
+  const prompts = recordPrompts("clear");
   await fill(signIn(), "clear", 60);
   const { chat } = await open("clear");
   chat.messages = [];

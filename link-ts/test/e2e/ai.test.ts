@@ -264,8 +264,9 @@ test.each(["wrong key", "rate limit"])(
   async (text) => {
     let attempts = 0;
     work(
-      async ({ messages, onError }) => {
-        attempts += 1;
+      async ({ row, messages, onError }) => {
+        // An earlier test's request can be redelivered.
+        if (row.conversation_id === text) attempts += 1;
         return (await generate(messages)).toUIMessageStream({ onError });
       },
       { onError: () => {}, onFailure: (error) => Object(error).name },
