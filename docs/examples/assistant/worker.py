@@ -272,6 +272,12 @@ async def handle(event: Event) -> None:
     try:
         if event.attempt > ATTEMPTS_MAX:
             raise PermanentError("The answer was interrupted.")
+        # A conversation has one attempt at a time, so an earlier `running` answer has no worker, as after a restore.
+        await db.query(
+            f"""UPDATE messages SET status = 'stopped' WHERE conversation_id = $1 AND status = 'running'
+            AND position < (SELECT position FROM messages WHERE {ATTEMPT})""",
+            list(key.values()),
+        )
         await write_answer(db, key, claimed.rows[0]["position"], charge_id)
     except Exception as error:
         if not (await db.query(f"SELECT 1 FROM messages WHERE {ATTEMPT}", list(key.values()))).rows:

@@ -9,7 +9,7 @@ import {
 import type { KalamClient } from "kalam-link";
 import { AnswerStream } from "./answer-stream.js";
 import { ChatErrors } from "./chat-errors.js";
-import { ChatFiles, isStored, mapFiles } from "./files.js";
+import { ChatFiles, mapFiles } from "./files.js";
 import { History } from "./history.js";
 import { intentOf, type Step } from "./intents.js";
 import { applyPatches, type MessagePatch, patchesOf } from "./patches.js";
@@ -61,6 +61,9 @@ type State =
   /** The chat is left alone while the AI SDK handles the end of a stream, which takes it many microtasks. */
   | { name: "settling"; due?: RequestKey | undefined };
 
+/** The interval at which old links to files are renewed. */
+const LINK_CHECK_MS = 600_000;
+
 const nextTask = () => new Promise((resolve) => setTimeout(resolve));
 
 export class Conversation {
@@ -110,14 +113,15 @@ export class Conversation {
     this.#state = { name: "idle", due: this.#due() };
     this.#view.open();
     this.#history.open();
-    const removeListener = this.#client.onConnect(() => {
-      for (const message of this.#view.messages) this.#linkFiles(message);
-    });
+    const renewLinks = () => this.#view.messages.forEach(this.#linkFiles);
+    const removeListener = this.#client.onConnect(renewLinks);
+    const timer = setInterval(renewLinks, LINK_CHECK_MS);
     return () => {
       // The chat's next transport may belong to another user, so the AI SDK must not write or continue this answer.
       if (this.#state.name !== "idle") void this.#chat.stop();
       this.#leave({ name: "closed", due: this.#due() });
       removeListener();
+      clearInterval(timer);
       this.#history.close();
       this.#errors.close();
       this.#view.close();
@@ -348,7 +352,7 @@ export class Conversation {
   }
 
   readonly #linkFiles = (message: UIMessage): void => {
-    if (!message.parts.some(isStored)) return;
+    if (!message.parts.some(this.#files.needsLink)) return;
     mapFiles(message, (part) => this.#files.link(part)).then(
       () => this.#state.name === "closed" || this.#view.relink(message.id),
       (error) => {

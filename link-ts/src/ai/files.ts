@@ -1,7 +1,8 @@
 // Moves large file parts to `ai.files`, so that a page of messages stays small.
-import type { FileUIPart, UIMessage } from "ai";
-import type { Queries } from "kalam-link";
+import type { FileUIPart, TextUIPart, UIMessage } from "ai";
+import type { FileInfo, Queries } from "kalam-link";
 import { fromBase64, toBase64 } from "../base64.js";
+import { BY_KEY } from "./rows.js";
 
 const FILES = "ai.files";
 const SCHEME = "kalam-file:";
@@ -9,13 +10,23 @@ const SCHEME = "kalam-file:";
 const INLINE_LENGTH_MAX = 100_000;
 /** The longest lifetime that the server allows. */
 const LINK_SECONDS = 86_400;
+/** The age at which a link is replaced: half of its lifetime. */
+const LINK_AGE_MS_MAX = LINK_SECONDS * 500;
+
+/** How this device shows a stored file. A file that does not exist has no `url`. */
+interface Link {
+  url: string | undefined;
+  renewAt: number;
+}
 
 /** The files of one conversation. */
 export class ChatFiles {
   readonly #db: Queries;
   readonly #conversation: string;
-  /** The URL that this device shows for each stored URL. */
-  readonly #shown = new Map<string, string>();
+  /** The current link of each stored URL. */
+  readonly #links = new Map<string, Link>();
+  /** The stored URL of every URL that this device has shown, including the replaced links. */
+  readonly #storedUrls = new Map<string, string>();
 
   constructor(db: Queries, conversation: string) {
     this.#db = db;
@@ -27,8 +38,7 @@ export class ChatFiles {
     part: P,
     prepare?: () => Promise<unknown>,
   ): Promise<P> {
-    const stored = this.stored(part);
-    if (stored !== part) return stored;
+    if (this.#storedUrls.has(part.url)) return this.stored(part);
     const [head] = /^data:[^,]*;base64,/.exec(part.url) ?? [];
     if (!head || part.url.length <= INLINE_LENGTH_MAX) return part;
     const contents = new Blob([fromBase64(part.url.slice(head.length))], {
@@ -45,52 +55,88 @@ export class ChatFiles {
       id: file.id,
       file,
     });
-    this.#shown.set(SCHEME + file.id, part.url);
+    this.#remember(SCHEME + file.id, { url: part.url, renewAt: Infinity });
     return { ...part, url: SCHEME + file.id };
   }
 
   /** Returns the part with its stored URL, if it has been stored. */
   stored<P extends FileUIPart>(part: P): P {
-    for (const [url, shown] of this.#shown)
-      if (shown === part.url) return { ...part, url };
-    return part;
+    return { ...part, url: this.#storedUrls.get(part.url) ?? part.url };
   }
 
-  /** Returns the part with its link, if that is already known. */
-  known<P extends FileUIPart>(part: P): P {
-    return { ...part, url: this.#shown.get(part.url) ?? part.url };
+  /** Returns the part with its current link, if that is known, or a note if its file does not exist. */
+  known<P extends FileUIPart>(part: P): P | TextUIPart {
+    const link = this.#links.get(this.stored(part).url);
+    if (!link) return part;
+    return link.url ? { ...part, url: link.url } : noteOf(part);
   }
 
-  /** Returns the part with a signed link, for a browser. */
+  /** Returns whether the part is a stored file whose link is missing or old. */
+  readonly needsLink = (part: UIMessage["parts"][number]): boolean => {
+    if (part.type !== "file") return false;
+    const { url } = this.stored(part);
+    const { renewAt = 0 } = this.#links.get(url) ?? {};
+    return url.startsWith(SCHEME) && renewAt <= Date.now();
+  };
+
+  /** Returns the part with a signed link, for a browser. A part whose file does not exist keeps its URL. */
   async link<P extends FileUIPart>(part: P): Promise<P> {
-    if (isStored(this.known(part))) {
-      const { url } = await this.#db.createFileLink(FILES, fileOf(part), {
-        expiresInSeconds: LINK_SECONDS,
-      });
-      // `store` must recognise every link that has been returned.
-      if (!this.#shown.has(part.url)) this.#shown.set(part.url, url);
+    const { url: storedUrl } = this.stored(part);
+    if (this.needsLink(part)) {
+      const renewAt = Date.now() + LINK_AGE_MS_MAX;
+      const file = await this.#find(storedUrl);
+      const link =
+        file &&
+        (await this.#db.createFileLink(FILES, file, {
+          expiresInSeconds: LINK_SECONDS,
+        }));
+      // A concurrent call may have returned its link, which a browser should not load twice.
+      if (this.needsLink(part))
+        this.#remember(storedUrl, {
+          url: link?.url,
+          renewAt: link ? renewAt : Infinity,
+        });
     }
-    return this.known(part);
+    return { ...part, url: this.#links.get(storedUrl)?.url ?? part.url };
   }
 
   /** Returns the part with a data URL, because a model's provider may be unable to reach the server. */
-  async download(part: FileUIPart, signal: AbortSignal): Promise<FileUIPart> {
-    if (!isStored(part)) return part;
-    const response = await this.#db.downloadFile(FILES, fileOf(part), {
-      signal,
-    });
+  async download(
+    part: FileUIPart,
+    signal: AbortSignal,
+  ): Promise<FileUIPart | TextUIPart> {
+    if (!part.url.startsWith(SCHEME)) return part;
+    const file = await this.#find(part.url, { signal });
+    if (!file) return noteOf(part);
+    const response = await this.#db.downloadFile(FILES, file, { signal });
     const data = toBase64(new Uint8Array(await response.arrayBuffer()));
     return { ...part, url: `data:${part.mediaType};base64,${data}` };
   }
-}
 
-export function isStored(part: UIMessage["parts"][number]): boolean {
-  return part.type === "file" && part.url.startsWith(SCHEME);
+  /** A stored URL names a row, whose file has another id after `RESTORE USER`. A copied message names another conversation's. */
+  async #find(url: string, options = {}): Promise<FileInfo | undefined> {
+    const id = url.slice(SCHEME.length);
+    const select = (filter: string, params: string[]) =>
+      this.#db.queryOne<{ file: FileInfo }>(
+        `SELECT file FROM ${FILES} WHERE ${filter} LIMIT 1`,
+        params,
+        options,
+      );
+    const row =
+      (await select(BY_KEY, [this.#conversation, id])) ??
+      (await select("id = $1", [id]));
+    return row?.file;
+  }
+
+  #remember(storedUrl: string, link: Link): void {
+    this.#links.set(storedUrl, link);
+    if (link.url) this.#storedUrls.set(link.url, storedUrl);
+  }
 }
 
 export async function mapFiles(
   message: UIMessage,
-  map: (part: FileUIPart) => Promise<FileUIPart>,
+  map: (part: FileUIPart) => Promise<FileUIPart | TextUIPart>,
 ): Promise<UIMessage> {
   const parts = message.parts.map((part) =>
     part.type === "file" ? map(part) : part,
@@ -98,6 +144,7 @@ export async function mapFiles(
   return { ...message, parts: await Promise.all(parts) };
 }
 
-function fileOf({ url }: FileUIPart) {
-  return { id: url.slice(SCHEME.length) };
+function noteOf({ filename }: FileUIPart): TextUIPart {
+  const name = filename ? `The file ${filename}` : "A file";
+  return { type: "text", text: `[${name} has been deleted.]` };
 }

@@ -2,11 +2,21 @@
 // and patch.
 import type { KalamClient, LiveQuery } from "kalam-link";
 import { isPending } from "../pending-rows.js";
+import { OmittedContent, unlessLarge } from "./large-rows.js";
 import { MESSAGES, type MessageRow, UNSENT } from "./rows.js";
 
 /** A query that has never reached the server does not know its ORDER BY, so reversing its rows is not enough. */
 const byPosition = (a: MessageRow, b: MessageRow) =>
   Number(BigInt(a.position) - BigInt(b.position));
+
+/** A live query of the newest rows. */
+interface Page {
+  query: LiveQuery<MessageRow>;
+  limit: number;
+  /** Whether the query omits large content. */
+  isBounded: boolean;
+  isLoading: boolean;
+}
 
 export class History {
   /** The rows, oldest first. */
@@ -18,11 +28,14 @@ export class History {
   readonly #id: string;
   readonly #pageSize: number;
   readonly #onChange: (replaced: readonly MessageRow[]) => void;
-  #query: LiveQuery<MessageRow> | undefined;
-  /** The larger query that replaces `#query` once it has loaded. */
-  #next: LiveQuery<MessageRow> | undefined;
+  readonly #omitted: OmittedContent;
+  #page: Page | undefined;
+  /** The larger or bounded page that replaces `#page` once it has loaded. */
+  #next: Page | undefined;
   /** Whether `rows` starts with rows that have left the LIMIT, and no longer receive changes. */
   #hasOlder = false;
+  /** The requests for omitted content. `rows` is not updated until they have finished. */
+  #fetching: Promise<void> | undefined;
 
   constructor(
     client: KalamClient,
@@ -34,6 +47,7 @@ export class History {
     this.#id = id;
     this.#pageSize = pageSize;
     this.#onChange = onChange;
+    this.#omitted = new OmittedContent(client, id);
   }
 
   get hasStoredRows(): boolean {
@@ -41,59 +55,96 @@ export class History {
   }
 
   open(): void {
-    this.#query = this.#load(this.#pageSize);
+    this.#page = this.#load(this.#pageSize, false);
   }
 
   close(): void {
-    this.#query?.close();
-    this.#next?.close();
-    this.#query = this.#next = undefined;
+    this.#page?.query.close();
+    this.#next?.query.close();
+    this.#page = this.#next = undefined;
   }
 
   loadMore(): void {
-    if (this.#query && this.hasMore)
-      this.#next ??= this.#load(this.rows.length + this.#pageSize);
+    if (this.hasMore) this.#grow(this.rows.length + this.#pageSize);
   }
 
   /** Waits until the rows reflect all earlier commits, or the client has given up. `includesOlder` also rereads the older rows. */
   async catchUp(includesOlder: boolean): Promise<void> {
-    try {
-      if (this.#query) await this.#client.sync();
-      if (!this.#query || !includesOlder || !this.#hasOlder) return;
-      this.#next ??= this.#load(this.rows.length);
-      await this.#next.ready();
-    } catch {
-      // The query reports its own failure.
+    // A query reports its own failure.
+    const ignore = () => {};
+    if (this.#page) await this.#client.sync().catch(ignore);
+    if (includesOlder && this.#hasOlder) this.#grow(this.rows.length);
+    for (let page: Page | undefined; this.#next && this.#next !== page; ) {
+      page = this.#next;
+      await page.query.ready().catch(ignore);
     }
+    await this.#fetching;
   }
 
-  #load(limit: number): LiveQuery<MessageRow> {
+  #grow(limit: number): void {
+    if (this.#page) this.#next ??= this.#load(limit, this.#page.isBounded);
+  }
+
+  /** The server re-executes a bounded query after each change, so only a page that is too large uses one. */
+  #load(limit: number, isBounded: boolean): Page {
     const map = (row: MessageRow) =>
       row.conversation_id === this.#id ? { ...UNSENT, ...row } : undefined;
+    const columns = isBounded ? `* REPLACE (${unlessLarge(limit)}), _seq` : "*";
     const query = this.#client.live<MessageRow>(
-      `SELECT * FROM ${MESSAGES} WHERE conversation_id = $1 ORDER BY position DESC LIMIT $2`,
+      `SELECT ${columns} FROM ${MESSAGES} WHERE conversation_id = $1 ORDER BY position DESC LIMIT $2`,
       [this.#id, limit],
       {
-        persist: !this.#query,
+        persist: !this.#page,
         ...("outbox" in this.#client && {
           optimistic: { table: MESSAGES, map },
         }),
       },
     );
+    const page = { query, limit, isBounded, isLoading: true };
     query.onEdits((edits, status) => {
-      const { rows } = query;
-      if (query === this.#next) {
+      page.isLoading = status === "loading";
+      if (!isBounded && query.error?.code === "SUBSCRIPTION_FAILED") {
+        const next = this.#next;
+        next?.query.close();
+        this.#next = this.#load(
+          next?.limit ?? Math.max(limit, this.rows.length),
+          true,
+        );
+        return;
+      }
+      if (page === this.#next) {
         if (status !== "live" && status !== "failed") return;
         this.#next = undefined;
-        (query.error ? query : this.#query)?.close();
-        if (!query.error) this.#query = query;
+        (query.error ? query : this.#page?.query)?.close();
+        if (!query.error) this.#page = page;
       }
       this.error = query.error;
-      this.isLoading = status === "loading" && rows.length === 0;
-      if (query === this.#query) this.#show([...rows].sort(byPosition), limit);
-      this.#onChange(edits.flatMap((edit) => ("old" in edit ? edit.old : [])));
+      this.#update(edits.flatMap((edit) => ("old" in edit ? edit.old : [])));
     });
-    return query;
+    return page;
+  }
+
+  #update(replaced: readonly MessageRow[]): void {
+    if (!this.#page) return;
+    const { query, limit, isLoading } = this.#page;
+    const rows = query.error ? undefined : this.#omitted.fill(query.rows);
+    if (rows) this.#show(rows.sort(byPosition), limit);
+    else if (!this.error) this.#fetching ??= this.#fetch();
+    if (rows || this.error)
+      this.isLoading = isLoading && this.rows.length === 0;
+    this.#onChange(replaced);
+  }
+
+  async #fetch(): Promise<void> {
+    let hasFetched = false;
+    try {
+      while (await this.#omitted.fetchNext(this.#page?.query.rows ?? []))
+        hasFetched = true;
+    } catch (error) {
+      this.error = error as Error;
+    }
+    this.#fetching = undefined;
+    if (hasFetched || this.error) this.#update([]);
   }
 
   #show(rows: MessageRow[], limit: number): void {

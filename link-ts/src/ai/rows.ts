@@ -1,5 +1,6 @@
 // The stored form of messages and chunks, which the web app and the worker share.
 import type { UIMessage, UIMessageChunk } from "ai";
+import { applyEdits, draftKey, editsOf, type Splice } from "./splices.js";
 
 export const MESSAGES = "ai.messages";
 export const BY_KEY = "conversation_id = $1 AND id = $2";
@@ -114,12 +115,31 @@ function deltaField(chunk: UIMessageChunk | undefined) {
   return chunk?.type === "tool-input-delta" ? "inputTextDelta" : "delta";
 }
 
+/** Shorter drafts are logged whole, because a splice would save little. */
+const SPLICE_LENGTH_MIN = 256;
+
 type Delta = Partial<Record<ReturnType<typeof deltaField>, string>>;
 
-/** Returns a function that encodes each chunk as a line. A chunk that differs only in its delta is just that string. */
+/**
+ * Returns a function that encodes each chunk as a line. A chunk that differs only in its delta is just that string, and
+ * a long draft is a splice of its predecessor.
+ */
 export function chunkEncoder(): (chunk: UIMessageChunk) => string {
   let previous = "";
+  const drafts = new Map<string, unknown>();
   return (chunk) => {
+    const of = draftKey(chunk);
+    if (of) {
+      previous = "";
+      const whole = JSON.stringify(chunk);
+      // The handler may change the chunk's objects later.
+      const [old, next] = [drafts.get(of), JSON.parse(whole)];
+      drafts.set(of, next);
+      if (!old || whole.length < SPLICE_LENGTH_MIN) return `${whole}\n`;
+      const splice: Splice = { type: "splice", of, edits: editsOf(old, next) };
+      const line = JSON.stringify(splice);
+      return `${line.length < whole.length ? line : whole}\n`;
+    }
     const field = deltaField(chunk);
     const rest = JSON.stringify({ ...chunk, [field]: undefined });
     const delta = rest === previous ? (chunk as Delta)[field] : undefined;
@@ -132,14 +152,18 @@ export function chunkEncoder(): (chunk: UIMessageChunk) => string {
 export class ChunkDecoder {
   #offset = 0;
   #last: UIMessageChunk | undefined;
+  /** The last version of each draft. */
+  readonly #drafts = new Map<string, UIMessageChunk>();
 
   get isFinished(): boolean {
     return this.#last?.type === "finish";
   }
 
-  /** Returns the chunks that are new in `column`. Deltas are joined, because each chunk causes a render. */
+  /** Returns the chunks that are new in `column`. Deltas and splices are joined, because each chunk causes a render. */
   read(column: string): UIMessageChunk[] {
-    const chunks: UIMessageChunk[] = [];
+    const chunks: (UIMessageChunk | undefined)[] = [];
+    /** The index of each draft's last splice in `chunks`. */
+    const spliced = new Map<string, number>();
     for (const line of column.slice(this.#offset).split("\n").slice(0, -1)) {
       this.#offset += line.length + 1;
       let chunk = JSON.parse(line);
@@ -147,10 +171,19 @@ export class ChunkDecoder {
         const field = deltaField(this.#last);
         const unread = chunks.pop() as Delta | undefined;
         chunk = { ...this.#last, [field]: (unread?.[field] ?? "") + chunk };
+      } else if (chunk.type === "splice") {
+        const { of, edits } = chunk as Splice;
+        chunk = applyEdits(this.#drafts.get(of), edits);
+        const earlier = spliced.get(of);
+        if (earlier !== undefined) chunks[earlier] = undefined;
+        spliced.set(of, chunks.length);
       }
+      const of = draftKey(chunk);
+      // The AI SDK changes the chunk that starts a data part.
+      if (of) this.#drafts.set(of, { ...chunk });
       this.#last = chunk;
       chunks.push(chunk);
     }
-    return chunks;
+    return chunks.filter((chunk) => !!chunk);
   }
 }

@@ -1,6 +1,6 @@
 // Shows rows as the messages of one `useChat`, and remembers which rows those were. Intents are relative to that view.
 import { isToolUIPart, type UIMessage } from "ai";
-import { type ChatFiles, isStored } from "./files.js";
+import type { ChatFiles } from "./files.js";
 import type { Step } from "./intents.js";
 import { type MessageRow, toMessage } from "./rows.js";
 import type { ChatHelpers } from "./store.js";
@@ -36,7 +36,7 @@ export function isSameVersion(a: MessageRow, b: MessageRow): boolean {
 export class ChatView {
   readonly #chat: ChatHelpers;
   readonly #files: ChatFiles;
-  readonly #onStoredFiles: (message: UIMessage) => void;
+  readonly #onMissingLinks: (message: UIMessage) => void;
   /** The rows by id, oldest first. */
   #shown = new Map<string, ShownRow>();
   readonly #origins = new Map<string, Origin>();
@@ -47,11 +47,11 @@ export class ChatView {
   constructor(
     chat: ChatHelpers,
     files: ChatFiles,
-    onStoredFiles: (message: UIMessage) => void,
+    onMissingLinks: (message: UIMessage) => void,
   ) {
     this.#chat = chat;
     this.#files = files;
-    this.#onStoredFiles = onStoredFiles;
+    this.#onMissingLinks = onMissingLinks;
   }
 
   /** The chat's messages, which may be newer than the rendered ones. */
@@ -208,7 +208,8 @@ export class ChatView {
 
   toMessage(row: MessageRow): UIMessage {
     const message = this.#withLinks(toMessage(row));
-    if (message.parts.some(isStored)) this.#onStoredFiles(message);
+    if (message.parts.some(this.#files.needsLink))
+      this.#onMissingLinks(message);
     return message;
   }
 

@@ -16,6 +16,7 @@ import { KalamError, unlessAborted } from "../errors.js";
 import { newRequestId } from "../request-id.js";
 import { PermanentError } from "../topic.js";
 import { ChatFiles, mapFiles } from "./files.js";
+import { CONTENT_BYTES, fetchContent, unlessLarge } from "./large-rows.js";
 import {
   BY_KEY,
   ChunkDecoder,
@@ -88,7 +89,7 @@ type ChatOutput =
  */
 export interface AnswerOptions
   extends Pick<ConsumeOptions, "concurrency" | "signal" | "onError"> {
-  /** The number of recent messages that the handler receives at most. Defaults to 100. */
+  /** The number of recent messages that the handler receives at most. Defaults to 100. Older ones beyond 64 MB are left out. */
   historyMessages?: number;
   /** The number of attempts before an answer fails. Defaults to 3. Keep it below the topic's `MAX_ATTEMPTS`. */
   attemptsMax?: number;
@@ -103,6 +104,8 @@ export interface AnswerOptions
 }
 
 const HISTORY_MESSAGES = 100;
+/** The content that a handler receives at most, without files. It is the default limit of a query's result. */
+const HISTORY_BYTES_MAX = 64 * 2 ** 20;
 const ATTEMPTS_MAX = 3;
 /** The longest `Retry-After` that a request waits for. Its conversation is blocked meanwhile, even after Stop. */
 const RETRY_SECONDS_MAX = 30;
@@ -177,6 +180,7 @@ async function handle(
     signal.throwIfAborted();
     if (attempt > attemptsMax)
       throw new Error("the last attempt was interrupted");
+    await stopAbandoned(request);
     const messages = await loadHistory(request, historyMessages);
     let cause: unknown;
     const onError = (error: unknown) => {
@@ -214,17 +218,44 @@ async function handle(
   }
 }
 
-async function loadHistory(
-  { db, row, signal }: ChatRequest,
-  limit: number,
-): Promise<UIMessage[]> {
+/** A conversation has one attempt at a time, so no worker has an earlier `running` answer. `RESTORE USER` can leave one. */
+async function stopAbandoned({ db, row, signal }: ChatRequest): Promise<void> {
+  await db.query(
+    `UPDATE ${MESSAGES} SET status = 'stopped' WHERE conversation_id = $1 AND status = 'running'
+     AND position < (SELECT position FROM ${MESSAGES} WHERE ${BY_KEY} AND attempt_id = $3 AND status = $4)`,
+    Object.values(claimOf(row)),
+    { signal },
+  );
+}
+
+/** Returns one row more than `limit`, because the answer's own may be empty, or fewer if they are too large. */
+async function loadRows({ db, row, signal }: ChatRequest, limit: number) {
   const result = await db.query(
-    `SELECT id, role, parts, metadata FROM ${MESSAGES}
+    `SELECT id, role, ${unlessLarge(limit + 1, ["parts", "metadata"])}, ${CONTENT_BYTES} AS bytes FROM ${MESSAGES}
      WHERE conversation_id = $1 AND position <= $2 ORDER BY position DESC LIMIT $3`,
     [row.conversation_id, row.position, limit + 1],
     { signal },
   );
-  const rows = result.rows<MessageRow>().reverse();
+  const rows: MessageRow[] = [];
+  let bytes = 0;
+  for (const one of result.rows<MessageRow>()) {
+    bytes += Number(one.bytes);
+    if (bytes > HISTORY_BYTES_MAX) return { rows, isPartial: true };
+    const content =
+      one.parts === null
+        ? await fetchContent(db, row.conversation_id, one.id, { signal })
+        : one;
+    if (content) rows.unshift({ ...one, ...content });
+  }
+  return { rows, isPartial: rows.length > limit };
+}
+
+async function loadHistory(
+  request: ChatRequest,
+  limit: number,
+): Promise<UIMessage[]> {
+  const { db, row, signal } = request;
+  const { rows, isPartial } = await loadRows(request, limit);
   const messages = rows
     .map(toMessage)
     .map((message) =>
@@ -233,7 +264,7 @@ async function loadHistory(
     .filter(({ parts }) => parts.length > 0)
     .slice(-limit);
   // Some providers reject a history that starts with an answer.
-  if (rows.length > limit && messages[1] && messages[0]?.role !== "user")
+  if (isPartial && messages[1] && messages[0]?.role !== "user")
     messages.shift();
   const files = new ChatFiles(db, row.conversation_id);
   return Promise.all(

@@ -137,6 +137,23 @@ async function checkReplies({ model, ask, check }: Setup) {
   await check("Unknown tool", { text: "Sorry" });
 }
 
+/** A restore can bring back an answer that was running. */
+async function checkAbandoned({ ada, ask, check }: Setup) {
+  await ada.insert("conversations", { id: "restored", title: "" });
+  await ada.insert("messages", {
+    conversation_id: "restored",
+    id: "old",
+    role: "assistant",
+    parts: "[]",
+    status: "running",
+  });
+  (await ask("Restored", "restored")).send("Again").end();
+  await check("Restored", { text: "Again" });
+  expect(
+    await ada.queryOne("SELECT status FROM messages WHERE id = 'old'"),
+  ).toEqual({ status: "stopped" });
+}
+
 async function checkContextLimit({ model, ask, check }: Setup) {
   (await ask("Essay", "long")).send("word ".repeat(4_000)).end();
   let call = await ask("More", "long");
@@ -183,9 +200,13 @@ test.each(["TypeScript", "Python"] as const)(
     const setup = await start(language);
     const { root, ada, model, ask, submit, check, isIdle } = setup;
     await Promise.all(
-      [checkRetries, checkReplies, checkContextLimit, checkRetrieval].map(
-        (run) => run(setup),
-      ),
+      [
+        checkRetries,
+        checkReplies,
+        checkAbandoned,
+        checkContextLimit,
+        checkRetrieval,
+      ].map((run) => run(setup)),
     );
 
     // The last attempt kills its worker.
@@ -199,9 +220,9 @@ test.each(["TypeScript", "Python"] as const)(
     // Only finished answers cost a credit.
     await isIdle();
     expect(await rowsOf(ada, "SELECT credits FROM balance")).toEqual([
-      { credits: 88n },
+      { credits: 87n },
     ]);
-    await ada.insert("credit_entries", { amount: -88 });
+    await ada.insert("credit_entries", { amount: -87 });
     await submit("Unpaid");
     await check("Unpaid", { error: "You have no credits left." });
     expect(model.questions()).not.toContain("Unpaid");
