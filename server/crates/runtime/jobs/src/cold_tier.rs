@@ -109,7 +109,7 @@ impl ColdTier {
         if let Some(peers) = &peers {
             member_calls::serve(peers, &leases);
         }
-        let mut worker = ColdTierWorker::new(handles, Arc::clone(&jobs));
+        let mut worker = ColdTierWorker::new(handles, Arc::clone(&jobs), requests.clone());
         let thread = store
             .workers()
             .spawn("cold", closing, move |_| worker.run(&received))
@@ -203,6 +203,11 @@ impl ColdTier {
         peers
             .ask_leader(RaftGroup::MAIN, &part, &storage, storage_lease::FILE)
             .await
+    }
+
+    /// Fails unless this node holds the lease of a storage or can take it. A lease that is held is not read again.
+    pub async fn require_lease(&self, id: &str) -> Result<(), Error> {
+        self.leases.require(id).await
     }
 
     /// Returns a storage for an upload, if this server or its cluster holds the lease.

@@ -77,6 +77,16 @@ impl Storage {
         either!(self.remove(path))
     }
 
+    /// Removes files of one directory. A bucket deletes them in batches. A missing file is not an error.
+    pub async fn remove_all(&self, directory: &str, names: &[String]) -> Result<(), Error> {
+        let mut paths = names.iter().map(|name| format!("{directory}/{name}"));
+        match &self.backend {
+            Backend::Filesystem(backend) => paths.try_for_each(|path| backend.remove(&path)),
+            Backend::Bucket(bucket) => Box::pin(bucket.remove_all(paths.collect())).await,
+        }
+        .map_err(|cause| self.failure(directory, &cause))
+    }
+
     /// Moves a file. At all times it exists under at least one of the two paths. A missing file is not an error.
     pub async fn rename(&self, from: &str, to: &str) -> Result<(), Error> {
         either!(self.rename(from, to))
@@ -118,6 +128,15 @@ impl Storage {
             Backend::Bucket(bucket) => bucket
                 .check_ready()
                 .map_err(|cause| self.failure("new files", &cause)),
+        }
+    }
+
+    /// Returns the runtime of a bucket's requests, on which a caller can wait for the bucket in the background.
+    #[must_use]
+    pub fn runtime(&self) -> Option<tokio::runtime::Handle> {
+        match &self.backend {
+            Backend::Filesystem(_) => None,
+            Backend::Bucket(bucket) => bucket.runtime.clone(),
         }
     }
 

@@ -21,6 +21,9 @@ pub const FILE: &str = "kalamdb.lease";
 /// The reason why a storage is read-only after its lease file has disappeared.
 pub const MISSING: &str = "its lease file is missing, possibly because the disk is not mounted";
 
+/// The reason why a server waits although it knows the lease's token.
+pub const UNEXPIRED: &str = "its lease is held by another server, or by this server before a crash, and expires within 3 minutes";
+
 /// The renewal interval. A lease lasts three intervals, which is how long a server waits after a crash before it writes
 /// again.
 pub const RENEWAL_MS: u64 = 60_000;
@@ -89,10 +92,7 @@ impl Renewal {
                     return Err(no_lease(storage, "another server has used it"));
                 }
                 Some(Ok(lease)) if lease.holder != holder && now < lease.expires_at => {
-                    return Err(no_lease(
-                        storage,
-                        "its lease is held by another server, or by this server before a crash, and expires within 3 minutes",
-                    ));
+                    return Err(no_lease(storage, UNEXPIRED));
                 }
                 _ => {}
             }

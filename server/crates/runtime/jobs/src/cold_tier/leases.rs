@@ -18,6 +18,8 @@ use parking_lot::Mutex;
 
 use super::handles::ColdTierHandles;
 use super::member_calls::NodePart;
+use super::requests::Requests;
+use super::worker::ColdTierWorker;
 
 /// How long a failure to get a lease is cached. Otherwise every slice of a job would query the storage again.
 const LEASE_FAILURE_CACHE_MS: u64 = 1_000;
@@ -171,20 +173,40 @@ impl ColdTierHandles {
     }
 
     /// Renews the lease of each storage that this database has written to, so that no copy of the database can take it.
-    pub fn renew_leases(&mut self) -> Result<(), Error> {
+    pub fn renew_leases(&mut self, requests: &Requests) -> Result<(), Error> {
         for def in system_records::STORAGES.all(&self.store.snapshot())? {
-            if let Some(maintainer) = self.maintainer_of(&def.id)?
-                && self.maintainers().contains(&maintainer)
-                && let Claim::Known(Some(_)) = self.claim(&def.id)?
-                && let Err(error) = self.writable(&def.id)
-            {
-                tracing::warn!(
-                    error = error.for_administrators(),
-                    "could not renew a storage lease"
-                );
+            if !self.has_lease_to_renew(&def.id)? {
+                continue;
             }
+            let storage = self.storage(&def.id).ok();
+            let Some((runtime, storage)) = storage.and_then(|own| Some((own.runtime()?, own)))
+            else {
+                warn_unless_renewed(self.writable(&def.id).map(drop));
+                continue;
+            };
+            // Waiting for a silent bucket on this thread would delay the flushes to every other storage.
+            let requests = requests.clone();
+            runtime.spawn(async move {
+                let renew = move |worker: &mut ColdTierWorker| match worker
+                    .handles
+                    .has_lease_to_renew(&def.id)?
+                {
+                    true => worker.handles.writable(&def.id).map(drop),
+                    false => Ok(()),
+                };
+                warn_unless_renewed(match storage.get(storage_lease::FILE).await {
+                    Ok(_) => requests.run(renew).await,
+                    Err(error) => Err(error.into()),
+                });
+            });
         }
         Ok(())
+    }
+
+    fn has_lease_to_renew(&self, id: &str) -> Result<bool, Error> {
+        let is_maintained =
+            (self.maintainer_of(id)?).is_some_and(|own| self.maintainers().contains(&own));
+        Ok(is_maintained && matches!(self.claim(id)?, Claim::Known(Some(_))))
     }
 
     /// Releases all leases, so that the next start does not have to wait for them to expire. A cluster keeps its leases
@@ -270,5 +292,16 @@ impl ColdTierHandles {
             maintainer,
             &[FileRecordChange::PutLease { storage, tokens }],
         )
+    }
+}
+
+fn warn_unless_renewed(renewed: Result<(), Error>) {
+    if let Err(error) = renewed
+        && !matches!(error, Error::ShuttingDown)
+    {
+        tracing::warn!(
+            error = error.for_administrators(),
+            "could not renew a storage lease"
+        );
     }
 }

@@ -19,7 +19,7 @@ use super::flush_policy::FlushScheduler;
 use super::group_jobs::GroupJob;
 use super::handles::ColdTierHandles;
 use super::job_progress::{RunningJob, TaskKind};
-use super::requests::Request;
+use super::requests::{Request, Requests};
 use super::segment_plan::{SegmentPlanner, SliceGoal};
 use super::{refill, storage_admin, upload_tasks, write_segments};
 use crate::registry::{Job, JobKind, Jobs, table_job_parameters};
@@ -55,6 +55,8 @@ pub(super) fn catch_panic<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<
 pub(super) struct ColdTierWorker {
     pub handles: ColdTierHandles,
     jobs: Arc<Jobs>,
+    /// The thread's own queue, for work that continues after a wait in the background.
+    requests: Requests,
     runs: VecDeque<RunningJob>,
     flush_scheduler: FlushScheduler,
     /// The version of the catalog from which the flush policies were loaded.
@@ -84,7 +86,7 @@ struct Schedule {
 }
 
 impl ColdTierWorker {
-    pub fn new(handles: ColdTierHandles, jobs: Arc<Jobs>) -> Self {
+    pub fn new(handles: ColdTierHandles, jobs: Arc<Jobs>, requests: Requests) -> Self {
         let now = Instant::now();
         // An initial notification makes the loop load the flush policies from the catalog.
         handles.state.cold_tier_inbox.notify(Vec::new(), false);
@@ -92,6 +94,7 @@ impl ColdTierWorker {
             upload_scan: handles.peers.is_some().then(Vec::new),
             handles,
             jobs,
+            requests,
             runs: VecDeque::new(),
             flush_scheduler: FlushScheduler::default(),
             catalog_version: 0,
@@ -332,7 +335,7 @@ impl ColdTierWorker {
             self.handles
                 .led_groups()
                 .try_for_each(|group| write_segments::abandon_all(&self.handles, group))?;
-            self.handles.renew_leases()?;
+            self.handles.renew_leases(&self.requests)?;
             self.next_pass = Some(Buckets::Included);
         }
         let now = Instant::now();

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures::{StreamExt as _, stream};
 use kalam_model::StorageKind;
 use object_store::list::PaginatedListOptions;
 use object_store::path::Path;
@@ -33,6 +34,9 @@ const BYTES_PER_SECOND_MIN: u64 = 256 << 10;
 /// The number of pages after which a listing is treated as endless. A page usually has 1,000 files.
 const PAGES_MAX: u32 = 20_000;
 
+/// The number of deletes that share a timeout. GCS has no batches, and deletes ten objects at a time.
+const DELETES_PER_REQUEST: usize = 250;
+
 /// An object store bucket, or an in-memory store in tests.
 pub(crate) struct Bucket {
     client: BucketClient,
@@ -40,7 +44,7 @@ pub(crate) struct Bucket {
     etag_form: Mutex<EtagForm>,
     prefix: String,
     /// The runtime on which requests are spawned. An in-memory bucket needs none.
-    runtime: Option<Handle>,
+    pub runtime: Option<Handle>,
     timeout: Duration,
     /// The deadline for requests, set when the server shuts down.
     closing: watch::Receiver<Option<Instant>>,
@@ -98,6 +102,23 @@ impl Bucket {
         let (store, path) = self.locate(path)?;
         let request = async move { unless_missing(store.delete(&path).await).map(drop) };
         self.call(&self.writes, 0, request).await
+    }
+
+    pub async fn remove_all(&self, paths: Vec<String>) -> io::Result<()> {
+        for batch in paths.chunks(DELETES_PER_REQUEST) {
+            let located = batch.iter().map(|path| Ok(self.locate(path)?.1));
+            let batch = located.collect::<io::Result<Vec<_>>>()?;
+            let store = Arc::clone(&self.client.store);
+            let request = async move {
+                let mut results = store.delete_stream(stream::iter(batch).map(Ok).boxed());
+                while let Some(result) = results.next().await {
+                    unless_missing(result)?;
+                }
+                Ok(())
+            };
+            self.call(&self.writes, 0, request).await?;
+        }
+        Ok(())
     }
 
     pub async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
