@@ -254,6 +254,7 @@ async fn settings(client: &Client, address: &str) -> Vec<Finding> {
     let sql = "SELECT metric_name, metric_value FROM system.stats";
     if settings.has_continuous_backups() {
         findings.extend(check_rows(client, "backup lag", sql, checks::backup_lag).await);
+        findings.extend(check_rows(client, "backup gaps", sql, checks::backup_gaps).await);
     }
     if let Some(id) = settings.backup_storage() {
         let probe = format!("STORAGE CHECK {}", quote::literal(&id));

@@ -103,6 +103,8 @@ pub struct Session {
     wire_ids: WireIds,
     queries: Queries,
     syncs: Syncs,
+    /// The id of the connected database's history. It is empty unless the database was restored or copied.
+    history: String,
     /// The only user that the session may be connected as.
     required_user: Option<UserId>,
     /// The outputs of the last input. The queue is bounded because the driver drains it before the next input.
@@ -127,6 +129,7 @@ impl Session {
             wire_ids: WireIds::default(),
             queries: Queries::default(),
             syncs: Syncs::default(),
+            history: String::new(),
             required_user: None,
             outputs: VecDeque::new(),
         }

@@ -28,6 +28,8 @@ pub(crate) struct Subscription {
     state: State,
     /// The resume point. `None` means that a full snapshot is needed.
     resume: Option<SeqId>,
+    /// The history to which the resume point belongs. `None` until it is known.
+    history: Option<String>,
     order: LoadOrder,
     flow_control: FlowControl,
     rows: Option<KeptRows>,
@@ -105,6 +107,7 @@ impl Subscription {
             request,
             state: State::Pending,
             resume: None,
+            history: None,
             order: LoadOrder::Seq,
             flow_control: FlowControl::Open,
             rows,
@@ -168,7 +171,15 @@ impl Subscription {
         &mut self,
         wire: SubscriptionId,
         seq: SeqSupport,
+        history: &str,
     ) -> SubscriptionRequest<Params> {
+        // A restored or copied database assigns the same sequence numbers to other changes.
+        let previous = self.history.replace(history.to_owned());
+        if previous.is_some_and(|previous| previous != history) && self.resume_point().is_some() {
+            self.forget_resume_point();
+            let reason = ResyncReason::AheadOfServer;
+            self.events.push(SubscriptionEvent::Resync { reason });
+        }
         if self.order == LoadOrder::Window || seq == SeqSupport::None {
             self.forget_resume_point();
         }

@@ -139,6 +139,13 @@ groups:
         annotations:
           summary: "The recent commits of {{ $labels.instance }} have not reached the backup destination."
           runbook_url: https://github.invalid/owner/kalamdb/blob/main/docs/operations/runbooks/back-up.md#schedule-backups
+      - alert: KalamDBBackupGap
+        expr: delta(kalamdb_backup_gap_seconds[15m]) > 10
+        labels:
+          severity: warning
+        annotations:
+          summary: "The continuous backups of {{ $labels.instance }} have a new period that cannot be restored."
+          runbook_url: https://github.invalid/owner/kalamdb/blob/main/docs/operations/runbooks/back-up.md#schedule-backups
       - alert: KalamDBBackupFailed
         expr: increase(kalamdb_backup_failures_total[1h]) > 0
         labels:

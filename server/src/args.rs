@@ -55,6 +55,9 @@ pub enum Command {
         /// restored if neither a time nor a backup is given.
         #[arg(long, value_parser = kalam_executor::restore_time)]
         time: Option<Timestamp>,
+        /// Id of the history to restore. It is required if a restored or copied database has also written to the source.
+        #[arg(long, value_name = "ID", conflicts_with = "backup")]
+        history: Option<String>,
     },
     /// Check every file of the backups against its checksum, and exit.
     Verify(BackupArgs),

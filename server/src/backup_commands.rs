@@ -1,6 +1,6 @@
 //! The commands `kalamdb-server restore` and `kalamdb-server verify`, which read backups without a running server.
 
-use kalam_backup::{Repository, RestoreTarget, Verified, iso_8601};
+use kalam_backup::{HistoryChoice, Repository, RestoreBase, RestoreTarget, Verified, iso_8601};
 use kalam_model::{BucketConfig, PathTemplates, StorageDef, StorageKind, Timestamp};
 use kalam_segment::{FileOptions, StorageRegistry};
 use kalam_serving::config::Config;
@@ -36,27 +36,32 @@ pub fn run(command: &Command, config: &Config, print: impl Fn(&str)) -> Result<(
         }
     };
     match command {
-        Command::Restore { time, .. } => restore(&repository, args, *time, config, print),
+        Command::Restore { time, history, .. } => {
+            let history =
+                (history.as_deref()).map_or(HistoryChoice::Unambiguous, HistoryChoice::Id);
+            let base =
+                (args.backup.as_deref()).map_or(RestoreBase::History(history), RestoreBase::Backup);
+            restore(&repository, base, *time, config, print)
+        }
         Command::Verify(_) => verify(&repository, args, print),
     }
 }
 
 fn restore(
     repository: &Repository,
-    args: &BackupArgs,
+    base: RestoreBase<'_>,
     time: Option<Timestamp>,
     config: &Config,
     print: impl Fn(&str),
 ) -> Result<(), Error> {
     let data = &config.data.dir;
-    let id = args.backup.as_deref();
-    let target = match (time, id) {
+    let target = match (time, base) {
         (Some(time), _) => RestoreTarget::Time(time),
-        (None, Some(_)) => RestoreTarget::Backup,
-        (None, None) => RestoreTarget::LastCommit,
+        (None, RestoreBase::Backup(_)) => RestoreTarget::Backup,
+        (None, RestoreBase::History(_)) => RestoreTarget::LastCommit,
     };
-    let restored = kalam_backup::restore_into_empty(repository, id, target, data)?;
-    let backup = restored.backup;
+    let restored = kalam_backup::restore_into_empty(repository, base, target, data)?;
+    let backup = &restored.backup;
     print(&format!(
         "restored backup {} into {}: {} files, {} bytes",
         backup.id,
@@ -72,6 +77,9 @@ fn restore(
         print(&format!(
             "later commits were not applied: to include them, restore again with --time {end}"
         ));
+    }
+    if let Some(warning) = restored.purge_warning() {
+        print(&warning);
     }
     for storage in restored.dropped_storages {
         print(&format!(

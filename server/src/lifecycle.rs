@@ -362,7 +362,7 @@ async fn open_single_node(config: &Config) -> Result<Arc<Engine>, Error> {
     let config = config.clone();
     blocking(move || {
         let store = database::with_storages(&config, database::open_database(&config)?)?;
-        Engine::open(store, database::engine_options(&config)).map_err(Error::Engine)
+        database::open_engine(&config, store)
     })
     .await
 }

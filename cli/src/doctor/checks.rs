@@ -355,6 +355,18 @@ pub fn backup_bucket(findings: &[Vec<Json>]) -> Option<Finding> {
     ))
 }
 
+/// Reports the earlier periods that continuous backups cannot restore. An older server does not find them.
+pub fn backup_gaps(stats: &[Vec<Json>]) -> Option<Finding> {
+    Some(match stat(stats, "backup_gaps")? {
+        "" => Finding::ok("backup gaps", "none"),
+        gaps => Finding::warn(
+            "backup gaps",
+            format!("these periods cannot be restored: {gaps}"),
+            "later times can be restored; unless the server crashed or changed its leader then, check the backup destination",
+        ),
+    })
+}
+
 fn stat<'a>(stats: &'a [Vec<Json>], name: &str) -> Option<&'a str> {
     stats.iter().find(|row| row[0] == name)?[1].as_str()
 }
@@ -494,6 +506,14 @@ mod tests {
             ];
             let stats = stats.map(|row| row.map(Json::from).to_vec());
             assert_eq!(backup_lag(&stats).unwrap().status, status);
+        }
+    }
+
+    #[test]
+    fn backup_gaps_are_reported() {
+        for (gaps, status) in [("", Status::Ok), ("12:00 to 12:01", Status::Warn)] {
+            let stats = [vec![Json::from("backup_gaps"), Json::from(gaps)]];
+            assert_eq!(backup_gaps(&stats).unwrap().status, status);
         }
     }
 

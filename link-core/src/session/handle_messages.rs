@@ -5,7 +5,7 @@ use super::wire_ids::RESERVED;
 use super::{DisconnectReason, Output, Session, SessionEvent, SubscriptionError};
 use crate::codec::{DecodeError, Frame, decode_with_deltas, encode_client};
 use crate::ids::{SeqId, SubscriptionId};
-use crate::json::{field, fields, number_field};
+use crate::json::{field, fields, number_field, text_field};
 use crate::message::{Change, ClientMessage, LiveErrorCode, Params, Serialization, ServerMessage};
 use crate::time::Millis;
 
@@ -31,6 +31,9 @@ impl Session {
         match decoded {
             Ok(message) => {
                 let was_authenticating = matches!(self.link, Link::Authenticating { .. });
+                if was_authenticating {
+                    self.history = text_field(text(), "history").unwrap_or_default();
+                }
                 self.message(message, now);
                 if was_authenticating {
                     self.restart_sync(field(text(), "sync") == Some("true"));

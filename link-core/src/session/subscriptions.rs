@@ -71,9 +71,10 @@ impl Session {
             && subscription.is_pending()
         {
             let wire = self.wire_ids.assign(id);
-            let request = subscription.attach(wire, seq);
+            let request = subscription.attach(wire, seq, &self.history);
             let frame = encode_subscribe(request, subscription.seq_sum(), serialization);
             self.send_frame(frame);
+            self.emit_events(id);
         }
     }
 

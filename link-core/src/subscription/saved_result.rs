@@ -3,7 +3,7 @@
 use super::{LoadOrder, Subscription};
 use crate::codec::{Frame, decode_server};
 use crate::ids::SeqId;
-use crate::json::{Object, array, field, items, number_field};
+use crate::json::{Object, array, field, items, number_field, text_field};
 use crate::message::{Row, Serialization, ServerMessage};
 use crate::session::{Load, SubscriptionEvent};
 use crate::time::Millis;
@@ -14,6 +14,7 @@ impl Subscription {
         let kept = self.rows.as_ref().filter(|kept| kept.is_settled())?;
         let mut saved = Object::new();
         saved.number("from", self.resume_point().map(|seq| seq.0));
+        saved.text("history", self.history.as_deref().unwrap_or_default());
         saved.raw("ack", &kept.rows.acknowledgement());
         saved.raw(
             "rows",
@@ -38,6 +39,7 @@ impl Subscription {
         };
         self.order = LoadOrder::of(&ack);
         self.resume = number_field(saved, "from").map(SeqId);
+        self.history = Some(text_field(saved, "history").unwrap_or_default());
         let (control, load) = (ack.batch_control, Load::Fresh);
         let acknowledged = SubscriptionEvent::Acknowledged { ack, load };
         self.events.push(acknowledged.clone());

@@ -1,10 +1,11 @@
 //! Opens and repairs the database in the data directory.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 pub(super) use kalam_backup::DATABASE_DIR;
 use kalam_backup::STORAGE_DIR;
-use kalam_engine::{Durability, EngineOptions};
+use kalam_engine::{Durability, Engine, EngineOptions};
 use kalam_model::Timestamp;
 use kalam_segment::FileOptions;
 use kalam_store::cold_tier::rebuild_database as segments;
@@ -50,6 +51,12 @@ pub(super) fn open_database(config: &Config) -> Result<Store, Error> {
         Some(damage) if is_member(config) => Error::MemberDamaged { damage },
         _ => error.into(),
     })
+}
+
+/// Starts the engine of a single node. Blocks.
+pub(super) fn open_engine(config: &Config, store: Store) -> Result<Arc<Engine>, Error> {
+    kalam_backup::open_history(&store, &config.data.dir)?;
+    Engine::open(store, engine_options(config)).map_err(Error::Engine)
 }
 
 /// Describes an error from which a single node can continue with `--recover`.

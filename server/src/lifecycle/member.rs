@@ -138,8 +138,8 @@ async fn start(config: &Config, store: Store, host: Arc<Host>) -> Result<Member,
 
 /// Runs the database as a single node once, which creates the default namespace and root, or recovers from a crash.
 async fn create_database(config: &Config, store: Store) -> Result<Option<FirstPassword>, Error> {
-    let options = engine_options(config);
-    let engine = blocking(move || Engine::open(store, options).map_err(Error::Engine)).await?;
+    let own_config = config.clone();
+    let engine = blocking(move || super::database::open_engine(&own_config, store)).await?;
     let started = async {
         engine.expire_presence_rows().await.map_err(Error::Engine)?;
         first_start(&engine, config).await

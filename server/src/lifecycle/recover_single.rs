@@ -1,9 +1,11 @@
 //! `--recover-single`, which turns the data directory of a cluster member into a single node's.
 
+use kalam_model::Timestamp;
 use kalam_raft::{Host, Recovered};
 use kalam_segment::{FileOptions, block_on, file_names};
 use kalam_serving::config::Config;
-use kalam_store::{Store, cold_tier};
+use kalam_store::history::History;
+use kalam_store::{LastSeqs, Store, cold_tier};
 
 use super::database::{DATABASE_DIR, open_database, prepare_data_dir, repair};
 use crate::error::Error;
@@ -35,7 +37,14 @@ pub fn recover_single(config: &Config, if_damaged: IfDamaged) -> Result<(), Erro
         repair(&config)?;
     }
     let store = open_database(&config)?;
-    match block_on(Host::recover_single(&store))? {
+    let history = History::read(&store.snapshot())?;
+    let recovered = block_on(Host::recover_single(&store))?;
+    // The other nodes may have writes that this one lacks, and may even continue.
+    if let Some(history) = history.filter(|_| recovered.is_some()) {
+        let last_change = LastSeqs::read(&store.snapshot())?.highest().unix_ms();
+        history.fork(&store, Timestamp::from_unix_ms(last_change), None)?;
+    }
+    match recovered {
         Some(Recovered {
             member,
             last_term,

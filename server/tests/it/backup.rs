@@ -2,8 +2,12 @@
 
 mod bank;
 mod bit_flips;
+#[cfg(target_os = "linux")]
+mod commit_log;
 mod consistency;
 mod damage;
+#[cfg(target_os = "linux")]
+mod histories;
 mod interruptions;
 mod point_in_time;
 mod restore_in_place;

@@ -1,6 +1,6 @@
 //! Servers whose system clock is wrong.
 
-mod shifted_clock;
+pub mod shifted_clock;
 
 use futures::future::join_all;
 use kalam_model::{SeqId, Timestamp};

@@ -43,6 +43,12 @@ fn ordered() -> serde_json::Value {
 
 /// Reconnects to a server that does not support the `seq` feature.
 fn reconnect_without_seqs(harness: &mut Harness) {
+    let mut success = auth_success();
+    success["protocol"]["features"] = json!([]);
+    reconnect_with(harness, &success);
+}
+
+fn reconnect_with(harness: &mut Harness, success: &serde_json::Value) {
     let connection = harness.connection();
     harness.input(Input::Closed {
         connection,
@@ -53,9 +59,27 @@ fn reconnect_without_seqs(harness: &mut Harness) {
     harness.input(credentials("token"));
     let connection = harness.connection();
     harness.input(Input::Opened { connection });
+    harness.receive(success);
+}
+
+#[test]
+fn i6_a_resume_point_is_used_only_in_its_own_history() {
+    let mut harness = loading();
+    harness.receive(&batch("s", &[1, 2], false, Some(2)));
     let mut success = auth_success();
-    success["protocol"]["features"] = json!([]);
-    harness.receive(&success);
+    success["history"] = json!("restored");
+    reconnect_with(&mut harness, &success);
+    let fresh = json!({"batch_size": 2, "last_rows": 9});
+    assert_eq!(options(&mut harness), fresh);
+
+    let mut harness = subscribed(SubscribeOptions::default());
+    reconnect_with(&mut harness, &success);
+    harness.receive(&ack("s"));
+    harness.receive(&batch("s", &[1], false, Some(1)));
+    reconnect_with(&mut harness, &success);
+    assert_eq!(options(&mut harness)["from"], 1);
+    harness.reconnect();
+    assert_eq!(options(&mut harness), json!({}));
 }
 
 #[test]

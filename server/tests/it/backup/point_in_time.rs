@@ -16,17 +16,17 @@ use super::{
 use crate::harness::{ServerProcess, Session, TestCluster, eventually};
 use crate::package_dir;
 
-const CONTINUOUS: (&str, &str) = ("KALAMDB_BACKUP_CONTINUOUS", "true");
+pub const CONTINUOUS: (&str, &str) = ("KALAMDB_BACKUP_CONTINUOUS", "true");
 const LAG: &str = "kalamdb_backup_lag_seconds";
 
-async fn start(directory: &Path, settings: &[(&str, &str)]) -> ServerProcess {
+pub async fn start(directory: &Path, settings: &[(&str, &str)]) -> ServerProcess {
     let destination = ("KALAMDB_BACKUP_DIRECTORY", directory.to_str().unwrap());
     let server = ServerProcess::start(&[&[CONTINUOUS, destination], settings].concat()).await;
     wait_for_backups(&server.session(), 1).await;
     server
 }
 
-async fn wait_for_backups(session: &Session, count: usize) {
+pub async fn wait_for_backups(session: &Session, count: usize) {
     eventually("the first backup of a timeline", async || {
         let listed = session.try_sql("SHOW BACKUPS", Value::Null).await?;
         let listed = listed["results"][0]["rows"].as_array()?;
@@ -35,12 +35,12 @@ async fn wait_for_backups(session: &Session, count: usize) {
     .await;
 }
 
-async fn now(session: &Session) -> String {
+pub async fn now(session: &Session) -> String {
     time_text(&rows(session, "SELECT now()").await[0][0])
 }
 
 /// Runs a write, waits until it is shipped, and returns the time before it.
-async fn shipped(session: &Session, sql: &str) -> String {
+pub async fn shipped(session: &Session, sql: &str) -> String {
     let before = now(session).await;
     rows(session, sql).await;
     // The log ends at the last commit, so another one must follow.
@@ -60,7 +60,7 @@ fn time_text(micros: &Value) -> String {
 }
 
 /// Returns the log files, oldest first.
-fn logs(directory: &Path) -> Vec<PathBuf> {
+pub fn logs(directory: &Path) -> Vec<PathBuf> {
     let all = files(&directory.join("log")).into_iter();
     Vec::from_iter(all.filter(|path| path.extension().is_some_and(|end| end == "log")))
 }
@@ -284,6 +284,10 @@ async fn i11_the_first_version_of_the_commit_log_stays_readable() {
     )
     .await;
     assert_eq!(rows(&past.session(), all).await, json!([["cold"], ["hot"]]));
+    // The empty file next to each directory matters only in a bucket.
+    let mut hours = files(dir.path());
+    hours.retain(|path| path.extension().is_some_and(|end| end == "hour"));
+    fs::remove_file(hours.last().unwrap()).unwrap();
     let latest = restored(&[source], &Vec::new()).await;
     assert_eq!(rows(&latest.session(), all).await, json!([["HOT"]]));
 }

@@ -416,6 +416,12 @@ pub fn assert_known(message: &Value) {
             written["more"] = true.into();
             written
         }
+        // A session reads the history from the text, because the type is released and cannot gain a field.
+        ServerMessage::AuthSuccess { .. } if message["history"].is_string() => {
+            let mut written = serde_json::to_value(&typed).unwrap();
+            written["history"] = message["history"].clone();
+            written
+        }
         typed => serde_json::to_value(typed).unwrap(),
     };
     assert_eq!(&written, message, "{typed:?}");

@@ -280,9 +280,12 @@ settings! {
         interval_seconds: u64 = 86_400,
         /// The number of scheduled backups that are kept. Backups that `BACKUP DATABASE` creates are never deleted.
         keep: usize = 7,
-        /// Whether commits are also shipped to the destination every second, for
+        /// Whether commits are also shipped to the destination, for
         /// [point-in-time recovery](../operations/backups.md#point-in-time-recovery).
         continuous: bool = false,
+        /// The time between two shipments of commits, at most 30,000. A lost disk costs the commits of this period.
+        /// Each shipment with commits is one request to a bucket.
+        shipping_interval_ms: u64 = 1_000,
     }
     /// Retention periods of data that the server deletes automatically.
     retention: RetentionConfig {

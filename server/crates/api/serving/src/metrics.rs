@@ -300,6 +300,7 @@ impl Metrics {
                 last_ms / 1_000,
             );
             set("kalamdb_backup_lag_seconds", backups.shipping.lag_seconds());
+            set("kalamdb_backup_gap_seconds", backups.shipping.gap_seconds());
             counter!("kalamdb_backup_failures_total").absolute(backups.failures());
         }
         set("kalamdb_tables", engine.catalog().tables().count() as u64);
@@ -469,6 +470,10 @@ fn describe() {
     describe_gauge!(
         "kalamdb_backup_lag_seconds",
         "Length of the recent period that a continuous backup cannot restore, or 0 if this node ships no commits"
+    );
+    describe_gauge!(
+        "kalamdb_backup_gap_seconds",
+        "Total length of the earlier periods that a continuous backup cannot restore, or 0 if this node ships no commits"
     );
     describe_counter!("kalamdb_backup_failures_total", "Backups that failed");
     describe_counter!(

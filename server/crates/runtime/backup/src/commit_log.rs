@@ -1,12 +1,9 @@
-//! The commit log of continuous backups: the names, contents and listing of its files.
+//! The files of the commit log of continuous backups: their names and contents. `log_index` lists them.
 //!
-//! A *timeline* is an unbroken sequence of one node's commits. Its files have one directory for each hour, because listing
-//! a file per second takes minutes in a bucket. A bucket lists no directories, so each has an empty index file next to it.
+//! A *timeline* is an unbroken sequence of one node's commits.
 
-use std::collections::BTreeSet;
-
-use kalam_model::Timestamp;
-use kalam_store::{CapturedCommits, Sync};
+use kalam_model::{SeqId, Timestamp, UserId};
+use kalam_store::Sync;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
@@ -14,16 +11,17 @@ use crate::manifest::{self, BackupFile, BackupInfo};
 use crate::repository::Repository;
 
 pub(crate) const LOG: &str = "log";
-pub(crate) const INDEX_SUFFIX: &str = ".hour";
-const LOG_SUFFIX: &str = ".log";
+pub(crate) const LOG_SUFFIX: &str = ".log";
+const PURGE_FLAG: &str = ".purge";
+const FINAL_FLAG: &str = ".final";
 
 /// The first byte of a log file.
 const VERSION: u8 = 1;
 
-const HOUR_MICROS: i64 = 3_600_000_000;
+pub(crate) const HOUR_MICROS: i64 = 3_600_000_000;
 
-/// The identity of a log file. Its fields are those of [`CapturedCommits`].
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// The identity of a log file. Its fields are those of [`kalam_store::CapturedCommits`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct LogName {
     pub timeline: String,
     pub until: Timestamp,
@@ -31,39 +29,47 @@ pub(crate) struct LogName {
     pub last: u64,
 }
 
-/// The directory with the log files that end in one hour.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct LogHour {
-    pub timeline: String,
-    /// The number of hours since the Unix epoch.
-    number: i64,
+/// A log file as a listing describes it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LogEntry {
+    pub name: LogName,
+    /// The size of the commits. `None` for the file of an older release, which is in the directory of its hour.
+    pub bytes: Option<u64>,
+    pub has_purges: bool,
+    /// Whether the timeline ends with this file, at a graceful shutdown or a step of the clock.
+    pub is_final: bool,
 }
 
 /// The contents of a log file.
+#[derive(Default)]
 pub(crate) struct LogFile {
+    pub summary: LogSummary,
+    pub commits: Vec<u8>,
+}
+
+/// The facts about a log file's commits that are known without applying them.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct LogSummary {
     /// The segments and uploads that the commits add.
     pub files: Vec<BackupFile>,
-    pub commits: Vec<u8>,
+    /// `None` in the file of an older release.
+    pub history: Option<String>,
+    /// The sequence number of the timeline's last change to a row, if it has one so far.
+    pub last_seq: Option<SeqId>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub purged_users: Vec<UserId>,
 }
 
 /// The line of JSON that precedes the commits.
 #[derive(Serialize, Deserialize)]
 struct Header {
     name: LogName,
-    files: Vec<BackupFile>,
+    #[serde(flatten)]
+    summary: LogSummary,
 }
 
 impl LogName {
-    pub fn new(timeline: &str, commits: &CapturedCommits) -> Self {
-        Self {
-            timeline: timeline.to_owned(),
-            until: commits.until,
-            after: commits.after,
-            last: commits.last,
-        }
-    }
-
-    /// Parses a name in the directory of an hour. It can have any suffix.
+    /// Parses the numbers at the start of a name.
     pub fn parse(timeline: &str, name: &str) -> Option<Self> {
         let mut numbers = name.split(['-', '.']);
         Some(Self {
@@ -74,10 +80,15 @@ impl LogName {
         })
     }
 
-    /// Returns the log file that a part belongs to, or `None` if it belongs to a backup.
-    pub fn of_part(part: &str) -> Option<Self> {
-        let (timeline, rest) = manifest::split_id(part.strip_prefix("log-")?)?;
+    /// Parses a name that starts with its timeline. It can have any suffix.
+    pub fn parse_with_timeline(name: &str) -> Option<Self> {
+        let (timeline, rest) = manifest::split_id(name)?;
         Self::parse(timeline, rest.strip_prefix('-')?)
+    }
+
+    /// Returns the log file that a part was shipped with, or `None` if it belongs to a backup.
+    pub fn of_part(part: &str) -> Option<Self> {
+        Self::parse_with_timeline(part.strip_prefix("log-")?)
     }
 
     /// Returns the start of the names of this file's parts. Each call returns another one, so that a retry replaces no part.
@@ -90,20 +101,14 @@ impl LogName {
         ))
     }
 
-    pub fn hour(&self) -> LogHour {
-        LogHour {
-            timeline: self.timeline.clone(),
-            number: self.until.0 / HOUR_MICROS,
-        }
-    }
-
     /// Returns whether the file covers a time after a backup of its timeline.
     pub fn follows(&self, backup: &BackupInfo) -> bool {
         Some(self.last) > backup.rocksdb_sequence || self.until > backup.created_at
     }
 
-    fn file(&self) -> String {
-        self.stem() + LOG_SUFFIX
+    /// Returns whether the file has all commits of `other`.
+    pub fn contains(&self, other: &Self) -> bool {
+        self.timeline == other.timeline && self.after <= other.after && self.until >= other.until
     }
 
     fn stem(&self) -> String {
@@ -111,98 +116,126 @@ impl LogName {
     }
 }
 
-impl LogHour {
-    pub fn name(&self) -> String {
-        format!("{}-{}", self.timeline, self.number)
+impl LogEntry {
+    /// Parses the name of a file in [`LOG`].
+    pub fn parse(file: &str) -> Option<Self> {
+        let (_, end) = file.strip_suffix(LOG_SUFFIX)?.rsplit_once('-')?;
+        Some(Self {
+            name: LogName::parse_with_timeline(file)?,
+            bytes: Some(end.split('.').next()?.parse().ok()?),
+            has_purges: end.contains(PURGE_FLAG),
+            is_final: end.contains(FINAL_FLAG),
+        })
     }
 
-    pub fn directory(&self) -> String {
-        format!("{LOG}/{}", self.name())
+    /// Returns the directory and the name of the file.
+    pub fn path(&self) -> (String, String) {
+        let (timeline, stem) = (&self.name.timeline, self.name.stem());
+        let Some(bytes) = self.bytes else {
+            let hour = self.name.until.0 / HOUR_MICROS;
+            return (format!("{LOG}/{timeline}-{hour}"), stem + LOG_SUFFIX);
+        };
+        let purge = if self.has_purges { PURGE_FLAG } else { "" };
+        let end = if self.is_final { FINAL_FLAG } else { "" };
+        let file = format!("{timeline}-{stem}-{bytes}{purge}{end}{LOG_SUFFIX}");
+        (LOG.to_owned(), file)
+    }
+}
+
+impl LogFile {
+    /// Returns the entry under which the file is stored.
+    pub fn entry(&self, name: LogName) -> LogEntry {
+        LogEntry {
+            name,
+            bytes: Some(self.commits.len() as u64),
+            has_purges: !self.summary.purged_users.is_empty(),
+            is_final: false,
+        }
     }
 
-    pub const fn start(&self) -> Timestamp {
-        Timestamp(self.number.saturating_mul(HOUR_MICROS))
+    /// Adds the contents of the next file.
+    pub fn append(&mut self, next: Self) {
+        self.commits.extend(next.commits);
+        self.summary.files.extend(next.summary.files);
+        self.summary.purged_users.extend(next.summary.purged_users);
+        self.summary.history = next.summary.history;
+        self.summary.last_seq = next.summary.last_seq;
     }
+}
 
-    pub const fn end(&self) -> Timestamp {
-        Timestamp(self.start().0.saturating_add(HOUR_MICROS))
+impl LogSummary {
+    /// Returns the files that a restore from `backup` needs. A merged log file also lists earlier ones, which may have expired.
+    pub fn files_after(self, backup: &BackupInfo) -> impl Iterator<Item = BackupFile> {
+        self.files.into_iter().filter(|file| {
+            let shipped = (file.parts.first()).and_then(|part| LogName::of_part(&part.file));
+            shipped.is_none_or(|name| name.follows(backup))
+        })
     }
 }
 
 impl Repository {
-    /// Returns the hours of all timelines, each timeline's in order.
-    pub(crate) fn log_hours(&self) -> Result<BTreeSet<LogHour>, Error> {
-        let parse = |name: &String| {
-            let (timeline, rest) = manifest::split_id(name.strip_suffix(INDEX_SUFFIX)?)?;
-            Some(LogHour {
-                timeline: timeline.to_owned(),
-                number: rest.strip_prefix('-')?.parse().ok()?,
-            })
-        };
-        Ok(self.list(LOG)?.iter().filter_map(parse).collect())
-    }
-
-    pub(crate) fn logs_in(&self, hour: &LogHour) -> Result<BTreeSet<LogName>, Error> {
-        let names = self.list(&hour.directory())?;
-        let logs = names.iter().filter(|name| name.ends_with(LOG_SUFFIX));
-        let parsed = logs.filter_map(|name| LogName::parse(&hour.timeline, name));
-        Ok(parsed.collect())
-    }
-
-    /// Creates the directory of an hour and its index file, durably.
-    pub(crate) fn create_log_hour(&self, hour: &LogHour) -> Result<(), Error> {
-        self.create_directory(&hour.directory())?;
-        self.write_file(LOG, &(hour.name() + INDEX_SUFFIX), Vec::new(), Sync::Yes)?;
-        self.sync_directory(LOG)
-    }
-
-    /// Writes a log file atomically and durably. Its hour and its parts must exist.
-    pub(crate) fn write_log(
-        &self,
-        name: &LogName,
-        files: Vec<BackupFile>,
-        commits: &[u8],
-    ) -> Result<(), Error> {
+    /// Writes a log file atomically and durably. Its directory and its parts must exist.
+    pub(crate) fn write_log(&self, entry: &LogEntry, log: LogFile) -> Result<(), Error> {
         let header = Header {
-            name: name.clone(),
-            files,
+            name: entry.name.clone(),
+            summary: log.summary,
         };
         let mut plain = serde_json::to_vec(&header).expect("a header is plain data");
         plain.push(b'\n');
-        plain.extend_from_slice(commits);
+        plain.extend(log.commits);
         let mut stored = vec![VERSION];
         stored.extend_from_slice(&lz4_flex::compress_prepend_size(&plain));
         let checksum = crc32c::crc32c(&stored);
         stored.extend_from_slice(&checksum.to_be_bytes());
-        let directory = name.hour().directory();
-        self.write_file(&directory, &name.file(), stored, Sync::Yes)?;
+        let (directory, file) = entry.path();
+        self.write_file(&directory, &file, stored, Sync::Yes)?;
         self.sync_directory(&directory)
     }
 
-    /// Reads a log file, and verifies its checksum.
-    pub(crate) fn read_log(&self, name: &LogName) -> Result<LogFile, Error> {
-        let directory = name.hour().directory();
-        let file = self.describe(&directory, &name.file());
-        let damaged = |problem| Error::Damaged {
-            file: file.clone(),
-            problem,
+    /// Reads a log file, and verifies its checksum. If the file has been merged since it was listed, returns the merged file.
+    pub(crate) fn read_log(&self, entry: &LogEntry) -> Result<LogFile, Error> {
+        if let Some(log) = self.read_exact_log(entry)? {
+            return Ok(log);
+        }
+        let listed = self.list(LOG)?;
+        let others = listed.iter().filter_map(|file| LogEntry::parse(file));
+        for merged in others.filter(|other| other.name.contains(&entry.name)) {
+            if let Some(log) = self.read_exact_log(&merged)? {
+                return Ok(log);
+            }
+        }
+        Err(self.damaged_log(entry, "is missing"))
+    }
+
+    /// Reads a log file, and verifies its checksum. Returns `None` if it is missing.
+    pub(crate) fn read_exact_log(&self, entry: &LogEntry) -> Result<Option<LogFile>, Error> {
+        let (directory, file) = entry.path();
+        let Some(stored) = self.read_file(&directory, &file)? else {
+            return Ok(None);
         };
-        let stored = self.read_file(&directory, &name.file())?;
-        let stored = stored.ok_or_else(|| damaged("is missing"))?;
-        let checked = (stored.split_last_chunk::<4>())
-            .filter(|(body, checksum)| crc32c::crc32c(body) == u32::from_be_bytes(**checksum));
-        let (body, _) = checked.ok_or_else(|| damaged("does not match its checksum"))?;
+        let (body, _) = (stored.split_last_chunk::<4>())
+            .filter(|(body, checksum)| crc32c::crc32c(body) == u32::from_be_bytes(**checksum))
+            .ok_or_else(|| self.damaged_log(entry, "does not match its checksum"))?;
         let Some(compressed) = body.strip_prefix(&[VERSION]) else {
+            let file = self.describe(&directory, &file);
             return Err(Error::NewerVersion { file });
         };
-        decode(compressed, name).ok_or_else(|| damaged("is not the log file of its name"))
+        let log = decode(compressed, &entry.name);
+        log.map(Some)
+            .ok_or_else(|| self.damaged_log(entry, "is not the log file of its name"))
+    }
+
+    fn damaged_log(&self, entry: &LogEntry, problem: &'static str) -> Error {
+        let (directory, file) = entry.path();
+        let file = self.describe(&directory, &file);
+        Error::Damaged { file, problem }
     }
 }
 
 fn decode(compressed: &[u8], name: &LogName) -> Option<LogFile> {
     let mut header = lz4_flex::decompress_size_prepended(compressed).ok()?;
     let commits = header.split_off(header.iter().position(|byte| *byte == b'\n')? + 1);
-    let Header { name: own, files } = serde_json::from_slice(&header).ok()?;
-    (own == *name && files.iter().all(BackupFile::has_plain_names))
-        .then_some(LogFile { files, commits })
+    let Header { name: own, summary } = serde_json::from_slice(&header).ok()?;
+    (own == *name && summary.files.iter().all(BackupFile::has_plain_names))
+        .then_some(LogFile { summary, commits })
 }

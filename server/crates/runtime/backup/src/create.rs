@@ -20,10 +20,10 @@ use kalam_store::{
 use crate::data_directory::KEYS;
 use crate::error::{Error, at};
 use crate::manifest::{self, BackupFile, BackupInfo, FileKind, Manifest, Part};
-use crate::private_files;
 use crate::prune::Marker;
 use crate::repository::{FILES, MANIFEST_SUFFIX, MANIFESTS, PART_BYTES, Repository};
 use crate::transfer::{Transfer, in_parallel};
+use crate::{private_files, purged_users};
 
 /// The number of parts above which a growing file is copied in full. Each backup adds a part to such a file.
 const REUSED_PARTS_MAX: usize = 64;
@@ -72,7 +72,11 @@ pub(crate) fn copy_files(
     transfer.check_running()?;
 
     info.finished_at = Timestamp::now();
-    let manifest = Manifest::new(info, files);
+    let mut manifest = Manifest::new(info, files);
+    if let Some(oldest) = repository.ids()?.with_manifest.first() {
+        let since = manifest::time_of(oldest).unwrap_or_default();
+        manifest.purged_users = purged_users::since(&checkpoint.snapshot, since)?;
+    }
     manifest.check(&repository.describe_manifest(&manifest.info.id))?;
     Ok(manifest)
 }
@@ -85,7 +89,8 @@ pub(crate) fn copy_new_files(
     engine: &Engine,
 ) -> Result<Vec<BackupFile>, Error> {
     let snapshot = engine.snapshot();
-    let (segments, uploads) = commits.new_files(&snapshot)?;
+    let (segments, uploads) =
+        (commits.new_files(&snapshot)).map_err(|error| deleted_source(error.into()))?;
     let sources = segments.into_iter().map(Source::segment);
     let mut sources = Vec::from_iter(sources.chain(uploads.into_iter().map(Source::upload)));
     if sources.is_empty() {
@@ -103,10 +108,22 @@ pub(crate) fn copy_new_files(
         marker: None,
         transfer: &Transfer::default(),
     };
-    let files = in_parallel(&sources, |source| upload.copy(source))?;
+    let files = in_parallel(&sources, |source| upload.copy(source)).map_err(deleted_source)?;
     let parts = Vec::from_iter(files.iter().flat_map(|file| &file.parts));
     repository.sync_parts(&parts, new_directories)?;
     Ok(files)
+}
+
+/// Recognises the errors that no retry can cure, as after `DROP STORAGE`.
+fn deleted_source(error: Error) -> Error {
+    use kalam_segment::Error::{Missing, NoStorage};
+    match error {
+        Error::Storage(Missing { .. } | NoStorage { .. })
+        | Error::Store(kalam_store::Error::Files(Missing { .. } | NoStorage { .. })) => {
+            Error::SourceDeleted
+        }
+        other => other,
+    }
 }
 
 /// Skips the SST files if each copy matches RocksDB's checksum. A file without one must come from an earlier backup, which

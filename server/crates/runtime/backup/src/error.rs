@@ -30,9 +30,35 @@ pub enum Error {
     #[error("backup not found: `{id}` in {repository}")]
     BackupNotFound { id: String, repository: String },
     #[error(
-        "{repository} contains backups of several databases: choose one by its id, with --backup ID or BACKUP 'id'; their newest backups are {newest}"
+        "{repository} contains backups of several databases: choose one by its id, with --backup ID or BACKUP 'id'; it has {histories}"
     )]
-    SeveralDatabases { repository: String, newest: String },
+    SeveralDatabases {
+        repository: String,
+        histories: String,
+    },
+    #[error(
+        "{repository} contains backups of several histories, because a restored or copied database has written to it: choose one with --history ID, --backup ID or BACKUP 'id'; it has {histories}"
+    )]
+    SeveralHistories {
+        repository: String,
+        histories: String,
+    },
+    #[error("history not found: `{id}` in {repository}, which has {histories}")]
+    HistoryNotFound {
+        id: String,
+        repository: String,
+        histories: String,
+    },
+    #[error(
+        "the commits up to {until} cannot be restored, because the log {log} has no backup: to restore the last state before them, use {option}"
+    )]
+    LogWithoutBackup {
+        log: String,
+        until: String,
+        option: String,
+    },
+    #[error("a new file was deleted before it was copied")]
+    SourceDeleted,
     #[error("cannot restore the state at {time}: {repository} covers {covered}")]
     TimeNotCovered {
         time: String,
@@ -86,17 +112,22 @@ impl Error {
             Self::Storage(error) => error.code(),
             Self::Store(error) => error.code(),
             Self::Engine(error) => error.code(),
-            Self::Damaged { .. } | Self::Incomplete { .. } => ErrorCode::DataCorrupt,
-            Self::NoDirectory { .. } | Self::NoBackup { .. } | Self::BackupNotFound { .. } => {
-                ErrorCode::NotFound
+            Self::Damaged { .. } | Self::Incomplete { .. } | Self::LogWithoutBackup { .. } => {
+                ErrorCode::DataCorrupt
             }
+            Self::NoDirectory { .. }
+            | Self::HistoryNotFound { .. }
+            | Self::NoBackup { .. }
+            | Self::BackupNotFound { .. } => ErrorCode::NotFound,
             Self::SeveralDatabases { .. }
+            | Self::SeveralHistories { .. }
             | Self::TimeNotCovered { .. }
             | Self::Location { .. }
             | Self::NotEmpty { .. } => ErrorCode::InvalidInput,
-            Self::Abandoned | Self::InUse { .. } | Self::Interrupted { .. } => {
-                ErrorCode::StorageUnavailable
-            }
+            Self::Abandoned
+            | Self::SourceDeleted
+            | Self::InUse { .. }
+            | Self::Interrupted { .. } => ErrorCode::StorageUnavailable,
             Self::NewerVersion { .. }
             | Self::MountPoint { .. }
             | Self::InMemory

@@ -7,27 +7,30 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use kalam_engine::cluster::UserRows;
+use kalam_engine::cluster::{Leader, UserRows};
 use kalam_engine::{Engine, Job, JobKind, JobStatus};
 use kalam_model::{BackupLocation, BackupSource, StorageKind, TableOptions, Timestamp, UserId};
-use kalam_segment::{block_on, file_names};
+use kalam_segment::{block_on, file_names, storage_lease};
 use kalam_store::cluster_records::Identity;
 use kalam_store::cold_tier;
+use kalam_store::history::History;
 use kalam_store::system_records::{STORAGES, USERS};
 use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::error::Error;
 use crate::listing::ListedBackup;
-use crate::manifest::BackupInfo;
+use crate::log_index::LogIndex;
+use crate::manifest::{BackupInfo, iso_8601};
 use crate::node_record::NodeRecord;
 use crate::prune::Retention;
 use crate::repository::Repository;
-use crate::restore::{self, OpenBackup};
-use crate::restore_point::{RestorePoint, RestoreTarget, iso_8601};
+use crate::restore::{self, OpenBackup, Replaced};
+use crate::restore_point::{RestoreBase, RestorePoint, RestoreTarget};
+use crate::select_history::{self, HistoryChoice};
 use crate::shipping_status::ShippingStatus;
 use crate::transfer::Transfer;
-use crate::{checkpoint, create, data_directory, private_files, prune};
+use crate::{checkpoint, create, data_directory, private_files, prune, purged_users};
 
 /// The number of jobs that can run or wait for their turn.
 const JOBS_MAX: usize = 16;
@@ -52,8 +55,24 @@ pub struct Backups {
 /// A backup or restore job.
 pub struct BackupJob {
     pub job: Job,
-    /// The backup that the job has created or restored. It is set before the job completes.
-    pub backup: Arc<OnceLock<BackupInfo>>,
+    /// It is set before the job completes.
+    pub outcome: Arc<OnceLock<BackupOutcome>>,
+}
+
+/// The result of a backup or restore job.
+pub struct BackupOutcome {
+    /// The backup that the job has created or restored.
+    pub backup: BackupInfo,
+    pub warning: Option<String>,
+}
+
+/// The way in which the lease of a destination is checked.
+#[derive(Clone, Copy)]
+pub(crate) enum LeaseCheck {
+    /// The lease is read again, and the storage is probed.
+    Probe,
+    /// A lease that is held is trusted.
+    Cached,
 }
 
 /// A restore whose backup has been found, and whose job has not started.
@@ -85,12 +104,20 @@ impl Backups {
     /// Starts a backup that never expires. Blocks briefly.
     pub fn start_backup(self: &Arc<Self>, destination: BackupLocation) -> Result<BackupJob, Error> {
         self.destination(&destination)?;
+        if let BackupLocation::Storage(id) = &destination {
+            cold_tier::storage(&self.engine.snapshot(), id)?.reset_circuit_breakers();
+        }
         self.start_backup_job(destination, None)
     }
 
     /// Finds the backup that a restore reads. It changes nothing, so the caller may stop waiting for it. Blocks.
     pub fn prepare_restore(&self, source: &BackupSource) -> Result<PreparedRestore, Error> {
         data_directory::check_replaceable(self.data()?)?;
+        // On a new server, the own history's newest backup is that of an empty database.
+        if source.id.is_none() {
+            let repository = self.source(&source.location)?;
+            select_history::require_one_database(&repository, &repository.complete_backups()?)?;
+        }
         let (repository, point) = self.find(source)?;
         let parameters = json!({
             "source": source.location.to_string(),
@@ -113,16 +140,34 @@ impl Backups {
         } = prepared;
         self.spawn(JobKind::Restore, parameters, move |backups, job| {
             let transfer = Transfer::of_job(job, backups.engine.store());
-            let restored = restore::stage(&repository, &point, backups.data()?, &transfer)?;
+            let is_same_database = point.manifest.info.database_id == backups.database_id()?;
+            let mut replaced = Replaced {
+                history: backups.history()?,
+                purged_users: Vec::new(),
+            };
+            if is_same_database {
+                replaced.purged_users =
+                    purged_users::since(&backups.engine.snapshot(), Timestamp::default())?;
+            }
+            let restored = restore::stage(
+                &repository,
+                &point,
+                Some(&replaced),
+                backups.data()?,
+                &transfer,
+            )?;
+            let warning = restored.purge_warning();
             tracing::warn!(
                 backup = restored.backup.id,
                 dropped_storages = ?restored.dropped_storages,
+                warning,
                 "a restore is staged, and replaces all data at the next start"
             );
             job.update(|info| {
                 (info.files, info.bytes) = (restored.backup.files, restored.backup.bytes)
             });
-            Ok(restored.backup)
+            let backup = restored.backup;
+            Ok(BackupOutcome { backup, warning })
         })
     }
 
@@ -144,9 +189,11 @@ impl Backups {
     pub fn list(&self, location: &BackupLocation) -> Result<Vec<ListedBackup>, Error> {
         let repository = self.source(location)?;
         let mut backups = repository.backups()?;
-        repository.add_log_ends(backups.iter_mut().filter_map(|backup| match backup {
-            ListedBackup::Complete(info) => Some(&mut **info),
-            ListedBackup::Incomplete { .. } | ListedBackup::Damaged { .. } => None,
+        LogIndex::read(&repository)?.add_log_ends(backups.iter_mut().filter_map(|backup| {
+            match backup {
+                ListedBackup::Complete(info) => Some(&mut **info),
+                ListedBackup::Incomplete { .. } | ListedBackup::Damaged { .. } => None,
+            }
         }))?;
         Ok(backups)
     }
@@ -202,7 +249,8 @@ impl Backups {
             if outcome.is_err() && !job.is_finished() {
                 backups.failures.fetch_add(1, Ordering::Relaxed);
             }
-            outcome
+            let warning = None;
+            outcome.map(|backup| BackupOutcome { backup, warning })
         })
     }
 
@@ -212,6 +260,17 @@ impl Backups {
             Some(identity) => Ok(identity.cluster.to_string()),
             None => self.node_id(),
         }
+    }
+
+    /// Returns the database's history. Only a database that was opened without `open_history` has none.
+    pub(crate) fn history(&self) -> Result<History, Error> {
+        let stored = History::read(&self.engine.snapshot())?;
+        stored.map_or_else(|| self.owner().map(History::first), Ok)
+    }
+
+    /// Returns the leader of this node's cluster, if there is one.
+    pub(crate) fn leader(&self) -> Option<Leader> {
+        self.engine.cluster()?.leader()
     }
 
     /// Returns whether this node is a single node, or believes that it leads its cluster.
@@ -234,13 +293,31 @@ impl Backups {
     pub(crate) fn writable_destination(
         &self,
         location: &BackupLocation,
+        check: LeaseCheck,
     ) -> Result<Repository, Error> {
         let repository = self.destination(location)?;
-        if let BackupLocation::Storage(id) = location {
-            let probe = block_on(self.engine.cold().probe(id.clone()))?;
-            probe.error.map_or(Ok(()), Err)?;
+        let BackupLocation::Storage(id) = location else {
+            return Ok(repository);
+        };
+        // The lease belongs to the thread that flushes, which must not wait for a silent bucket. This thread does.
+        block_on(cold_tier::storage(&self.engine.snapshot(), id)?.get(storage_lease::FILE))?;
+        let cold = self.engine.cold();
+        let failure = match check {
+            LeaseCheck::Probe => block_on(cold.probe(id.clone()))?.error,
+            LeaseCheck::Cached => match block_on(cold.require_lease(id)) {
+                Err(kalam_engine::Error::Store(kalam_store::Error::Files(error))) => Some(error),
+                other => other.map(|()| None)?,
+            },
+        };
+        match failure {
+            // After a crash, the server waits for its own lease. That protects segments, whereas backups replace no file.
+            None
+            | Some(kalam_segment::Error::NoLease {
+                reason: storage_lease::UNEXPIRED,
+                ..
+            }) => Ok(repository),
+            Some(error) => Err(error.into()),
         }
-        Ok(repository)
     }
 
     /// Opens the repository to which backups are written. It need not exist yet.
@@ -257,7 +334,10 @@ impl Backups {
     fn find(&self, source: &BackupSource) -> Result<(Repository, RestorePoint), Error> {
         let repository = self.source(&source.location)?;
         let target = (source.time).map_or(RestoreTarget::Backup, RestoreTarget::Time);
-        let find = || repository.restore_point(source.id.as_deref(), target);
+        let history = self.history()?;
+        let own = RestoreBase::History(HistoryChoice::Own(&history));
+        let base = source.id.as_deref().map_or(own, RestoreBase::Backup);
+        let find = || repository.restore_point(base, target);
         let point = match find() {
             // The log ends at its last commit. The next one, such as the mistake that is being undone, may be waiting.
             Err(Error::TimeNotCovered { .. }) if self.shipping.wait_for_shipment() => find()?,
@@ -303,7 +383,8 @@ impl Backups {
         keep: Option<Retention>,
         job: &Job,
     ) -> Result<BackupInfo, Error> {
-        let (repository, store) = (self.writable_destination(destination)?, self.engine.store());
+        let repository = self.writable_destination(destination, LeaseCheck::Probe)?;
+        let store = self.engine.store();
         let info = self.describe_new_backup(create::next_id(&repository)?, keep)?;
         job.update(|job| job.parameters["backup_id"] = info.id.as_str().into());
         let (node, transfer) = (info.node.clone(), Transfer::of_job(job, store));
@@ -314,9 +395,9 @@ impl Backups {
 
         let info = manifest.info;
         self.record_success(destination, info.created_at)?;
-        self.shipping.record_backup(info.timeline.as_deref());
+        self.shipping.record_backup(&info);
         if let Some(keep) = keep {
-            warn_if_failed(prune::expire(&repository, &info.owner, keep));
+            warn_if_failed(prune::expire(&repository, &info, keep));
         }
         warn_if_failed(prune::remove_unused(&repository, &node));
         job.update(|job| (job.files, job.bytes) = (info.copied_files, info.copied_bytes));
@@ -329,12 +410,11 @@ impl Backups {
         id: String,
         keep: Option<Retention>,
     ) -> Result<BackupInfo, Error> {
-        // Root's account is created once, replicated, and never dropped.
-        let root = UserId::new(kalam_engine::users::ROOT).expect("the name is valid");
-        let root = USERS.get(&self.engine.snapshot(), &root)?;
         Ok(BackupInfo {
             id,
-            database_id: format!("{:x}", root.map_or(0, |root| root.created_at.0)),
+            database_id: self.database_id()?,
+            history: Some(self.history()?),
+            lapse_ms: keep.map(|keep| keep.lapse_ms),
             owner: self.owner()?,
             node: self.node_id()?,
             server_version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -343,6 +423,13 @@ impl Backups {
             timeline: keep.and_then(|_| self.shipping.timeline()),
             ..BackupInfo::default()
         })
+    }
+
+    fn database_id(&self) -> Result<String, Error> {
+        // Root's account is created once, replicated, and never dropped.
+        let root = UserId::new(kalam_engine::users::ROOT).expect("the name is valid");
+        let root = USERS.get(&self.engine.snapshot(), &root)?;
+        Ok(format!("{:x}", root.map_or(0, |root| root.created_at.0)))
     }
 
     fn node_id(&self) -> Result<String, Error> {
@@ -376,7 +463,7 @@ impl Backups {
         self: &Arc<Self>,
         kind: JobKind,
         parameters: serde_json::Value,
-        work: impl FnOnce(&Self, &Job) -> Result<BackupInfo, Error> + Send + 'static,
+        work: impl FnOnce(&Self, &Job) -> Result<BackupOutcome, Error> + Send + 'static,
     ) -> Result<BackupJob, Error> {
         let mut threads = self.threads.lock();
         threads.retain(|(_, thread)| !thread.is_finished());
@@ -384,22 +471,22 @@ impl Backups {
             return Err(kalam_engine::Error::TooManyJobs.into());
         }
         let job = self.engine.cold().jobs().add(kind, parameters)?;
-        let backup = Arc::new(OnceLock::new());
-        let (backups, own_job, result) = (Arc::clone(self), job.clone(), Arc::clone(&backup));
+        let outcome = Arc::new(OnceLock::new());
+        let (backups, own_job, result) = (Arc::clone(self), job.clone(), Arc::clone(&outcome));
         let thread = std::thread::Builder::new()
             .name("kalam-backup".to_owned())
             .spawn(move || backups.run(&own_job, &result, work))
             .map_err(kalam_engine::Error::Thread)
             .inspect_err(|error| job.fail(error))?;
         threads.push((job.clone(), thread));
-        Ok(BackupJob { job, backup })
+        Ok(BackupJob { job, outcome })
     }
 
     fn run(
         &self,
         job: &Job,
-        result: &OnceLock<BackupInfo>,
-        work: impl FnOnce(&Self, &Job) -> Result<BackupInfo, Error>,
+        result: &OnceLock<BackupOutcome>,
+        work: impl FnOnce(&Self, &Job) -> Result<BackupOutcome, Error>,
     ) {
         let _turn = self.turn.lock();
         let started = (JobStatus::Running, Some(Timestamp::now()));
@@ -408,8 +495,8 @@ impl Backups {
         }
         let outcome = catch_unwind(AssertUnwindSafe(|| work(self, job)));
         match outcome.unwrap_or_else(|_| Err(kalam_engine::Error::JobPanicked.into())) {
-            Ok(backup) => {
-                result.get_or_init(|| backup);
+            Ok(outcome) => {
+                result.get_or_init(|| outcome);
                 // A restore that was reported as cancelled or failed must not replace the data at the next start.
                 if !job.finish(JobStatus::Completed, None) && job.info().kind == JobKind::Restore {
                     match self.data().and_then(data_directory::discard_staged) {

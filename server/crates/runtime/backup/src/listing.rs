@@ -1,4 +1,4 @@
-//! Lists the backups in a repository, and chooses the one that a restore reads.
+//! Lists the backups in a repository.
 
 use std::collections::BTreeSet;
 
@@ -28,6 +28,13 @@ impl ListedBackup {
         match self {
             Self::Complete(info) => &info.id,
             Self::Incomplete { id } | Self::Damaged { id } => id,
+        }
+    }
+
+    pub(crate) fn info(&self) -> Option<&BackupInfo> {
+        match self {
+            Self::Complete(info) => Some(info),
+            Self::Incomplete { .. } | Self::Damaged { .. } => None,
         }
     }
 
@@ -84,40 +91,20 @@ impl Repository {
 
     /// Returns the complete backups, newest first.
     pub(crate) fn complete_backups(&self) -> Result<Vec<BackupInfo>, Error> {
-        let info = |backup| match backup {
-            ListedBackup::Complete(info) => Some(*info),
-            ListedBackup::Incomplete { .. } | ListedBackup::Damaged { .. } => None,
-        };
-        Ok(self.backups()?.into_iter().filter_map(info).collect())
+        let backups = self.backups()?;
+        Ok(backups
+            .iter()
+            .filter_map(ListedBackup::info)
+            .cloned()
+            .collect())
     }
 
-    /// Returns the manifest of the backup `id`, or of the newest finished backup. If that backup is damaged, this fails,
-    /// because restoring an older one must be a deliberate choice.
-    pub(crate) fn choose(&self, id: Option<&str>) -> Result<Manifest, Error> {
-        if let Some(id) = id {
-            return self.require_manifest(id);
-        }
-        let complete = self.complete_backups()?;
-        let databases = BTreeSet::from_iter(complete.iter().map(|info| &info.database_id));
-        if databases.len() > 1 {
-            return Err(self.several_databases(&complete));
-        }
+    /// Returns the reason why the repository has no complete backup.
+    pub(crate) fn no_complete_backup(&self) -> Result<Error, Error> {
         let (repository, ids) = (self.to_string(), self.ids()?);
         let newest = ids.with_manifest.last().or(ids.with_marker.last());
-        self.require_manifest(newest.ok_or(Error::NoBackup { repository })?)
-    }
-
-    /// Returns the error that asks for an id. `backups` has the newest one first.
-    pub(crate) fn several_databases(&self, backups: &[BackupInfo]) -> Error {
-        let mut seen = BTreeSet::new();
-        let newest = backups
-            .iter()
-            .filter(|info| seen.insert(info.owner.clone()));
-        let describe = |info: &BackupInfo| format!("{} ({} bytes)", info.id, info.bytes);
-        Error::SeveralDatabases {
-            repository: self.to_string(),
-            newest: Vec::from_iter(newest.map(describe)).join(", "),
-        }
+        let problem = newest.and_then(|id| self.require_manifest(id).err());
+        Ok(problem.unwrap_or(Error::NoBackup { repository }))
     }
 
     pub(crate) fn require_manifest(&self, id: &str) -> Result<Manifest, Error> {

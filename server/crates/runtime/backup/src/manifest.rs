@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use chrono::{DateTime, NaiveDateTime};
-use kalam_model::{RaftGroup, SeqId, Timestamp, UploadId};
+use chrono::{DateTime, NaiveDateTime, SecondsFormat};
+use kalam_model::{RaftGroup, SeqId, Timestamp, UploadId, UserId};
+use kalam_store::history::History;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::error::Error;
 
-/// The newest version of the backup format, which adds the Raft groups of other nodes. A backup without them has version 2,
-/// or version 1 if it has no uploaded files either.
-const VERSION: u32 = 3;
+/// The newest version of the backup format, whose commit log has no directories. A backup without a log has the lowest
+/// version that has all its kinds of files.
+const VERSION: u32 = 4;
 
 /// The format of the time at the start of an id. Ids therefore sort by time.
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%S%3fZ";
@@ -25,6 +26,9 @@ pub(crate) struct Manifest {
     version: u32,
     pub info: BackupInfo,
     pub files: Vec<BackupFile>,
+    /// The users that were purged since the repository's oldest backup, so that a restore of an earlier state can name them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub purged_users: Vec<UserId>,
 }
 
 /// The summary of a backup.
@@ -33,12 +37,16 @@ pub struct BackupInfo {
     pub id: String,
     /// Identifies the data. It is the same on all members of a cluster, and a restore keeps it.
     pub database_id: String,
-    /// The cluster or single node that created the backup. Only the owner lets the backup expire or reuses its files.
+    /// `None` in the backup of an older release.
+    pub(crate) history: Option<History>,
+    /// The cluster or single node that created the backup. Only the owner reuses its files.
     pub(crate) owner: String,
     /// The node that created the backup. The names of RocksDB's files are unique only within one node.
     pub(crate) node: String,
     pub server_version: String,
     pub is_scheduled: bool,
+    /// The time without a newer scheduled backup after which the history counts as stopped.
+    pub(crate) lapse_ms: Option<u64>,
     /// The time of the state that the backup contains.
     pub created_at: Timestamp,
     pub finished_at: Timestamp,
@@ -116,14 +124,16 @@ impl Manifest {
             info.copied_bytes += copied_bytes;
         }
         let version_of = |file: &BackupFile| match file.kind {
-            FileKind::Group => VERSION,
+            FileKind::Group => 3,
             FileKind::Upload => 2,
             FileKind::Database | FileKind::Segment | FileKind::Key => 1,
         };
+        let lowest = if info.timeline.is_some() { VERSION } else { 1 };
         Self {
-            version: files.iter().map(version_of).fold(1, u32::max),
+            version: files.iter().map(version_of).fold(lowest, u32::max),
             info,
             files,
+            purged_users: Vec::new(),
         }
     }
 
@@ -180,6 +190,24 @@ impl Manifest {
 }
 
 impl BackupInfo {
+    /// Returns the id of the backup's history. An older release has recorded only the owner, whose first history has the same id.
+    #[must_use]
+    pub fn history_id(&self) -> &str {
+        self.history.as_ref().map_or(&self.owner, |own| &own.id)
+    }
+
+    /// Returns the parent of the backup's history, and the time of the state that it has inherited.
+    #[must_use]
+    pub fn fork(&self) -> Option<(&str, Timestamp)> {
+        let parent = self.history.as_ref()?.parent()?;
+        Some((&parent.id, parent.forked_at?))
+    }
+
+    /// Returns the time of the last state in the backup or its log.
+    pub(crate) fn last_time(&self) -> Timestamp {
+        self.restorable_until.unwrap_or(self.created_at)
+    }
+
     /// Returns the end of the commit log, if it is known and later than the backup.
     #[must_use]
     pub fn later_log_end(&self) -> Option<Timestamp> {
@@ -236,6 +264,13 @@ pub(crate) fn split_id(name: &str) -> Option<(&str, &str)> {
 pub(crate) fn format_time(at: Timestamp) -> String {
     let time = DateTime::from_timestamp_micros(at.0).unwrap_or_default();
     time.format(TIME_FORMAT).to_string()
+}
+
+/// Formats a time as a restore accepts it.
+#[must_use]
+pub fn iso_8601(time: Timestamp) -> String {
+    let time = DateTime::from_timestamp_micros(time.0).unwrap_or_default();
+    time.to_rfc3339_opts(SecondsFormat::AutoSi, true)
 }
 
 pub(crate) fn random() -> Result<u64, Error> {

@@ -18,7 +18,7 @@ pub(crate) struct NodeRecord {
     /// A random id, which identifies the node in manifests and markers.
     pub id: String,
     /// The database that the record belongs to. A copy of the data directory must not use the original's id.
-    directory: DirectoryId,
+    pub directory: DirectoryId,
     pub last_success: Option<Timestamp>,
     pub last_destination: Option<BackupLocation>,
 }
@@ -26,10 +26,13 @@ pub(crate) struct NodeRecord {
 impl NodeRecord {
     /// Reads the record. Without a valid one, the node gets a new id, and its next backup copies every file.
     pub fn load(data: &Path, store: &Store) -> Option<Self> {
-        let bytes = std::fs::read(data.join(NODE_RECORD)).ok()?;
-        let record: Self = serde_json::from_slice(&bytes).ok()?;
         let directory = DirectoryId::of(store).ok()?;
-        record.directory.matches(directory).then_some(record)
+        Self::read(data).filter(|record| record.directory.matches(directory))
+    }
+
+    /// Reads the record, even if it was copied from another data directory.
+    pub fn read(data: &Path) -> Option<Self> {
+        serde_json::from_slice(&std::fs::read(data.join(NODE_RECORD)).ok()?).ok()
     }
 
     pub fn new(store: &Store) -> Result<Self, Error> {

@@ -11,12 +11,13 @@ use kalam_store::Sync;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::commit_log::{INDEX_SUFFIX, LOG, LogHour, LogName};
+use crate::commit_log::{LOG, LogName};
 use crate::error::Error;
+use crate::log_index::{HOUR_SUFFIX, LogHour, LogIndex};
 use crate::manifest::{self, BackupInfo};
 use crate::private_files::UNFINISHED;
 use crate::repository::{FILES, MANIFEST_SUFFIX, MANIFESTS, MARKER_SUFFIX, Repository};
-use crate::transfer::in_parallel;
+use crate::select_history;
 
 /// How often a running backup rewrites its marker.
 const RENEWAL_MS: u64 = 60_000;
@@ -83,16 +84,32 @@ impl MarkerContents {
 pub(crate) struct Retention {
     pub count: usize,
     pub period_ms: u64,
+    /// The time without a newer backup after which other histories may delete these backups.
+    pub lapse_ms: u64,
 }
 
-/// Deletes the manifests of the owner's scheduled backups that are not kept.
-pub(crate) fn expire(repository: &Repository, owner: &str, keep: Retention) -> Result<(), Error> {
-    let mut backups = repository.complete_backups()?;
-    backups.retain(|info| info.is_scheduled && info.owner == owner);
-    let now = Timestamp::now();
+/// Deletes the manifests of the scheduled backups that are not kept. Those are the backups of the history that has just created
+/// `newest`, and of the database's other histories that have stopped.
+pub(crate) fn expire(
+    repository: &Repository,
+    newest: &BackupInfo,
+    keep: Retention,
+) -> Result<(), Error> {
+    let (mut all, now) = (repository.complete_backups()?, Timestamp::now());
+    all.retain(|info| info.database_id == newest.database_id);
+    let is_own = |id: &str| {
+        id == newest.history_id() || newest.history.as_ref().is_some_and(|own| own.replaces(id))
+    };
+    if !all.iter().all(|info| is_own(info.history_id())) {
+        LogIndex::read(repository)?.add_log_ends(all.iter_mut())?;
+    }
+    let mut expiring = select_history::by_history(&all);
+    expiring.retain(|id, backups| is_own(id) || backups.has_lapsed(now));
+    let backups =
+        (all.iter()).filter(|info| info.is_scheduled && expiring.contains_key(info.history_id()));
     let is_old =
         |info: &&BackupInfo| now.unix_ms().abs_diff(info.created_at.unix_ms()) >= keep.period_ms;
-    for expired in backups.iter().skip(keep.count).filter(is_old) {
+    for expired in backups.skip(keep.count).filter(is_old) {
         tracing::info!(backup = expired.id, "deleting an expired backup");
         repository.remove(MANIFESTS, &format!("{}{MANIFEST_SUFFIX}", expired.id))?;
     }
@@ -126,13 +143,16 @@ pub(crate) fn remove_unused(repository: &Repository, node: &str) -> Result<(), E
         Some(log) => logs.is_unused(&log),
         None => manifest::split_id(name).is_some(),
     });
-    let hours = repository.log_hours()?;
-    if !unused.is_empty() || !hours.is_empty() {
+    let mut unused_logs = repository.list(LOG)?;
+    unused_logs
+        .retain(|name| LogName::parse_with_timeline(name).is_some_and(|log| logs.is_unused(&log)));
+    let hours = LogIndex::read(repository)?.hours;
+    if !unused.is_empty() || !unused_logs.is_empty() || !hours.is_empty() {
         // Otherwise a crash could bring back a deleted manifest without its files.
         repository.sync_directory(MANIFESTS)?;
     }
-    let unused = Vec::from_iter(unused);
-    in_parallel(&unused, |name| repository.remove(FILES, name))?;
+    repository.remove_all(FILES, &Vec::from_iter(unused))?;
+    repository.remove_all(LOG, &unused_logs)?;
     hours
         .iter()
         .try_for_each(|hour| logs.prune(repository, hour))
@@ -150,7 +170,11 @@ impl LogRetention {
     fn is_unused(&self, log: &LogName) -> bool {
         match self.oldest_backups.get(&log.timeline) {
             Some(backup) => !log.follows(backup),
-            None => log.until < self.abandoned_before,
+            // A wrong clock may have dated the file in the future.
+            None => {
+                log.until < self.abandoned_before
+                    || log.until > self.abandoned_before.plus_ms(2 * ABANDONED_MS)
+            }
         }
     }
 
@@ -165,10 +189,10 @@ impl LogRetention {
         };
         let names = repository.list(&directory)?;
         let (unused, kept): (Vec<_>, Vec<_>) = names.into_iter().partition(is_unused);
-        in_parallel(&unused, |name| repository.remove(&directory, name))?;
+        repository.remove_all(&directory, &unused)?;
         if kept.is_empty() && hour.end() < self.abandoned_before {
             repository.remove_directory(&directory)?;
-            repository.remove(LOG, &(hour.name() + INDEX_SUFFIX))?;
+            repository.remove(LOG, &(hour.name() + HOUR_SUFFIX))?;
         }
         Ok(())
     }

@@ -65,6 +65,21 @@ impl Repository {
         Self(Backend::Bucket { storage, name })
     }
 
+    pub(crate) const fn is_bucket(&self) -> bool {
+        matches!(self.0, Backend::Bucket { .. })
+    }
+
+    /// Fails if a directory that has held backups has disappeared.
+    pub(crate) fn check_present(&self) -> Result<(), Error> {
+        match &self.0 {
+            Backend::Directory(root) if !root.join(MANIFESTS).exists() => {
+                let path = root.join(MANIFESTS);
+                Err(Error::NoDirectory { path })
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the full name of a file, for messages.
     pub(crate) fn describe(&self, directory: &str, name: &str) -> String {
         match &self.0 {
@@ -123,6 +138,18 @@ impl Repository {
                 private_files::remove_file(&root.join(directory).join(name))
             }
             Backend::Bucket { storage, .. } => Ok(block_on(storage.remove(&key(directory, name)))?),
+        }
+    }
+
+    /// Removes files of one directory, in batches. A missing file is not an error.
+    pub(crate) fn remove_all(&self, directory: &str, names: &[String]) -> Result<(), Error> {
+        match &self.0 {
+            Backend::Directory(_) => {
+                in_parallel(names, |name| self.remove(directory, name)).map(drop)
+            }
+            Backend::Bucket { storage, .. } => Ok(block_on(
+                storage.remove_all(&format!("{BACKUPS}/{directory}"), names),
+            )?),
         }
     }
 

@@ -1,28 +1,32 @@
 //! Builds a data directory from a backup and the commit log that follows it. Every part is verified as it is read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write as _;
 use std::path::Path;
 
 use kalam_model::{Scope, Timestamp, UserId};
 use kalam_segment::{FileOptions, file_names};
+use kalam_store::history::History;
 use kalam_store::restored_database::{self, Detached};
 use kalam_store::{LastSeqs, Store, StoreOptions, Sync, raft_groups, replicated_keys};
 
 use crate::data_directory::{self, DATABASE_DIR, KEYS, STORAGE_DIR, ScratchDirectory};
 use crate::error::{Error, at};
 use crate::manifest::{self, BackupFile, BackupInfo, FileKind};
-use crate::private_files;
 use crate::repository::Repository;
-use crate::restore_point::{RestorePoint, RestoreTarget};
-use crate::transfer::{Transfer, in_parallel};
+use crate::restore_point::{RestoreBase, RestorePoint, RestoreTarget};
+use crate::transfer::{Transfer, in_parallel, in_parallel_requests};
+use crate::{private_files, purged_users};
 
 /// The size of each cache of a backup's database. That database can be open next to the server's own.
 const CACHE_BYTES: usize = 16 << 20;
 
-/// The number of log files that are read concurrently, and held in memory.
-const LOGS_PER_READ: usize = 8;
+/// The size of the log files that are read concurrently, and held in memory.
+const LOG_BYTES_PER_READ: u64 = 64 << 20;
+
+/// The size that is assumed for the log file of an older release, whose name has none.
+const UNKNOWN_LOG_BYTES: u64 = 1 << 20;
 
 /// The result of a restore.
 #[derive(Debug)]
@@ -32,6 +36,24 @@ pub struct Restored {
     pub time: Timestamp,
     /// The ids of the original's storages. Their files are now in the storage `local`.
     pub dropped_storages: Vec<String>,
+    /// The users that exist again, although they were purged after the restored state.
+    pub revived_users: Vec<UserId>,
+}
+
+/// The running database that a staged restore will replace.
+pub(crate) struct Replaced {
+    pub history: History,
+    pub purged_users: Vec<UserId>,
+}
+
+impl Restored {
+    /// Returns the warning about the revived users, if there are any.
+    #[must_use]
+    pub fn purge_warning(&self) -> Option<String> {
+        let names =
+            Vec::from_iter(self.revived_users.iter().map(|user| format!("'{user}'"))).join(", ");
+        (!names.is_empty()).then(|| format!("these users were purged later, and exist again: {names}; repeat DROP USER … PURGE for each"))
+    }
 }
 
 /// A temporary copy of a backup, from which one user's rows can be read. Dropping it deletes the copy.
@@ -55,24 +77,24 @@ impl OpenBackup {
     }
 }
 
-/// Restores a target into an empty or new data directory, starting from the backup `id` if that is given. After a failure,
-/// the directory is as it was.
+/// Restores a target into an empty or new data directory. After a failure, the directory is as it was.
 pub fn restore_into_empty(
     repository: &Repository,
-    id: Option<&str>,
+    base: RestoreBase<'_>,
     target: RestoreTarget,
     data: &Path,
 ) -> Result<Restored, Error> {
-    let point = repository.restore_point(id, target)?;
+    let point = repository.restore_point(base, target)?;
     let is_new = !data.exists();
     private_files::create_directory(data)?;
     let _lock = data_directory::lock(data)?;
     data_directory::check_empty(data)?;
-    let restored = stage(repository, &point, data, &Transfer::default()).inspect_err(|_| {
-        if is_new {
-            let _ = fs::remove_dir(data);
-        }
-    })?;
+    let restored =
+        stage(repository, &point, None, data, &Transfer::default()).inspect_err(|_| {
+            if is_new {
+                let _ = fs::remove_dir(data);
+            }
+        })?;
     data_directory::install(data)?;
     Ok(restored)
 }
@@ -81,6 +103,7 @@ pub fn restore_into_empty(
 pub(crate) fn stage(
     repository: &Repository,
     point: &RestorePoint,
+    replaced: Option<&Replaced>,
     data: &Path,
     transfer: &Transfer<'_>,
 ) -> Result<Restored, Error> {
@@ -97,6 +120,16 @@ pub(crate) fn stage(
         let store = download.database()?;
         let logged_files = download.replay_logs(&store)?;
         let detached = restored_database::detach(&store)?;
+        let parent = (manifest.info.history.clone())
+            .unwrap_or_else(|| History::first(manifest.info.owner.clone()));
+        parent.fork(&store, point.time, replaced.map(|own| &own.history))?;
+        let purged = BTreeSet::from_iter(
+            replaced
+                .into_iter()
+                .flat_map(|own| own.purged_users.clone()),
+        );
+        let revived_users = purged_users::revived(repository, point, &store.snapshot(), purged)?;
+        store.flush()?;
         drop(store);
         download.storage(&detached, &logged_files)?;
         download.keys()?;
@@ -105,6 +138,7 @@ pub(crate) fn stage(
             backup: manifest.info.clone(),
             time: point.time,
             dropped_storages: detached.dropped_storages,
+            revived_users,
         })
     })
 }
@@ -205,13 +239,23 @@ impl Download<'_> {
 
     /// Applies the commits after the backup, and returns the files that they add. Detaching the database syncs them.
     fn replay_logs(&self, store: &Store) -> Result<Vec<BackupFile>, Error> {
-        let after = self.point.manifest.info.rocksdb_sequence.unwrap_or(0);
-        let mut files = Vec::new();
-        for names in self.point.logs.chunks(LOGS_PER_READ) {
-            for log in in_parallel(names, |name| self.repository.read_log(name))? {
+        let (info, mut remaining) = (&self.point.manifest.info, self.point.logs.as_slice());
+        let (mut after, mut files) = (info.rocksdb_sequence.unwrap_or(0), Vec::new());
+        while !remaining.is_empty() {
+            let mut bytes = 0;
+            let fitting = remaining.iter().take_while(|entry| {
+                bytes += entry.bytes.unwrap_or(UNKNOWN_LOG_BYTES);
+                bytes <= LOG_BYTES_PER_READ
+            });
+            let entries;
+            (entries, remaining) = remaining.split_at(fitting.count().max(1));
+            let logs = in_parallel_requests(entries, |entry| self.repository.read_log(entry))?;
+            for (entry, log) in entries.iter().zip(logs) {
                 (self.transfer).check_room(self.target, log.commits.len() as u64)?;
-                store.replay(&log.commits, after, self.point.time)?;
-                files.extend(log.files);
+                // A file that was merged in the meantime also has the commits of its neighbours.
+                store.replay(&log.commits, after, self.point.time.min(entry.name.until))?;
+                after = after.max(entry.name.last);
+                files.extend(log.summary.files_after(info));
             }
             self.transfer.check_running()?;
         }

@@ -1,14 +1,16 @@
 //! Chooses the backup and the log files from which a restore builds the state at a time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use chrono::{DateTime, SecondsFormat};
-use kalam_model::Timestamp;
+use kalam_model::{SeqId, Timestamp};
 
-use crate::commit_log::{LOG, LogHour, LogName};
+use crate::commit_log::{LOG, LogEntry};
 use crate::error::Error;
-use crate::manifest::{BackupInfo, Manifest};
+use crate::listing::ListedBackup;
+use crate::log_index::{LogChain, LogIndex};
+use crate::manifest::{BackupInfo, Manifest, iso_8601};
 use crate::repository::Repository;
+use crate::select_history::{self, HistoryChoice};
 
 /// The state that a restore is asked for.
 #[derive(Clone, Copy, Debug)]
@@ -20,40 +22,49 @@ pub enum RestoreTarget {
     LastCommit,
 }
 
+/// The backups from which a restore may start.
+#[derive(Clone, Copy, Debug)]
+pub enum RestoreBase<'a> {
+    Backup(&'a str),
+    History(HistoryChoice<'a>),
+}
+
 /// The files that contain the state of the database at one time.
 pub(crate) struct RestorePoint {
     pub manifest: Manifest,
     /// The log files after the backup, in order and without a gap.
-    pub logs: Vec<LogName>,
+    pub logs: Vec<LogEntry>,
     pub time: Timestamp,
 }
 
 impl Repository {
-    /// Finds the files for a target. `id` names the backup from which the restore starts.
+    /// Finds the files for a target.
     pub(crate) fn restore_point(
         &self,
-        id: Option<&str>,
+        base: RestoreBase<'_>,
         target: RestoreTarget,
     ) -> Result<RestorePoint, Error> {
-        let manifest = match target {
-            RestoreTarget::Time(time) => self.backup_before(time, id)?,
-            RestoreTarget::Backup => {
-                let mut manifest = self.choose(id)?;
-                self.add_log_ends(std::iter::once(&mut manifest.info))?;
-                manifest
+        let index = LogIndex::read(self)?;
+        let backups = self.candidates(&index, base, target)?;
+        let (backup, logs, time) = match target {
+            RestoreTarget::Backup => (&backups[0], Vec::new(), backups[0].created_at),
+            RestoreTarget::Time(time) => {
+                let backup = self.backup_before(&backups, time)?;
+                (
+                    backup,
+                    self.whole_chain(&index, backup, Some(time))?.logs,
+                    time,
+                )
             }
-            RestoreTarget::LastCommit => self.backup_with_last_commit(id)?,
-        };
-        let created_at = manifest.info.created_at;
-        let (logs, time) = match target {
-            RestoreTarget::Backup => (Vec::new(), created_at),
-            RestoreTarget::Time(time) => (self.logs_after(&manifest.info, Some(time))?, time),
             RestoreTarget::LastCommit => {
-                let logs = self.logs_after(&manifest.info, None)?;
-                let time = logs.last().map_or(created_at, |last| last.until);
-                (logs, time.max(created_at))
+                let (backup, chain) = self.last_commit(&index, &backups)?;
+                (backup, chain.logs, chain.end)
             }
         };
+        let mut manifest = self.require_manifest(&backup.id)?;
+        if matches!(target, RestoreTarget::Backup) {
+            manifest.info.restorable_until = backup.restorable_until;
+        }
         Ok(RestorePoint {
             manifest,
             logs,
@@ -61,127 +72,145 @@ impl Repository {
         })
     }
 
-    /// Sets `restorable_until` in the backups that have a timeline.
-    pub(crate) fn add_log_ends<'a>(
-        &self,
-        backups: impl Iterator<Item = &'a mut BackupInfo>,
-    ) -> Result<(), Error> {
-        let backups = Vec::from_iter(backups.filter(|info| info.timeline.is_some()));
-        if backups.is_empty() {
-            return Ok(());
-        }
-        let mut ends = BTreeMap::<Option<String>, Timestamp>::new();
-        for hour in self.log_hours()?.iter().rev() {
-            let timeline = Some(hour.timeline.clone());
-            if !ends.contains_key(&timeline)
-                && backups.iter().any(|info| info.timeline == timeline)
-                && let Some(last) = self.logs_in(hour)?.pop_last()
-            {
-                ends.insert(timeline, last.until);
-            }
-        }
-        for info in backups {
-            let end = ends.get(&info.timeline).copied().unwrap_or_default();
-            info.restorable_until = Some(end.max(info.created_at));
-        }
-        Ok(())
-    }
-
     /// Returns the log files from a backup up to a time, or to the end of its timeline. Fails if one is missing.
-    pub(crate) fn logs_after(
+    pub(crate) fn whole_chain(
         &self,
+        index: &LogIndex<'_>,
         backup: &BackupInfo,
         until: Option<Timestamp>,
-    ) -> Result<Vec<LogName>, Error> {
-        let (Some(timeline), Some(mut reached)) = (&backup.timeline, backup.rocksdb_sequence)
-        else {
-            return Ok(Vec::new());
-        };
-        let missing_after = |logs: &[LogName]| {
-            let time = logs.last().map_or(backup.created_at, |last| last.until);
-            Error::Damaged {
-                file: format!("{} after {}", self.describe(LOG, timeline), iso_8601(time)),
-                problem: "lacks a log file",
-            }
-        };
-        // The checkpoint precedes `created_at`, so its next commits can be in the hour before.
-        let first_end = backup.created_at.minus_ms(3_600_000);
-        let is_needed = |hour: &&LogHour| hour.timeline == *timeline && hour.end() > first_end;
-        let mut logs = Vec::new();
-        for hour in self.log_hours()?.iter().filter(is_needed) {
-            for log in self.logs_in(hour)? {
-                if !log.follows(backup) {
-                    continue;
+    ) -> Result<LogChain, Error> {
+        let chain = index.chain(backup, until)?;
+        if until.map_or(!chain.is_broken, |until| until <= chain.end) {
+            return Ok(chain);
+        }
+        let timeline = self.describe(LOG, backup.timeline.as_deref().unwrap_or_default());
+        Err(Error::Damaged {
+            file: format!("{timeline} after {}", iso_8601(chain.end)),
+            problem: "lacks a log file",
+        })
+    }
+
+    /// Returns the backup and the log that reach the last commit of a history. `backups` are that history's, newest first.
+    /// Fails if the log has later changes to rows, which cannot be applied.
+    pub(crate) fn last_commit<'a>(
+        &self,
+        index: &LogIndex<'_>,
+        backups: &'a [BackupInfo],
+    ) -> Result<(&'a BackupInfo, LogChain), Error> {
+        // A manual backup has no log, so the log of an older backup can reach further.
+        let reaches_further =
+            |info: &&BackupInfo| info.restorable_until > Some(backups[0].created_at);
+        let continued = backups.iter().find(|info| info.timeline.is_some());
+        let mut backup = continued.filter(reaches_further).unwrap_or(&backups[0]);
+        let mut chain = self.whole_chain(index, backup, None)?;
+        for timeline in index.timelines() {
+            let last = index.last_log(timeline)?;
+            let Some(last) = last.filter(|last| last.name.until > chain.end) else {
+                continue;
+            };
+            let base = (backups.iter()).find(|info| info.timeline.as_ref() == Some(timeline));
+            let summary = self.read_log(&last)?.summary;
+            let is_ahead = match summary.history {
+                // Times cannot decide this, because the clock may have been wrong.
+                Some(history) => {
+                    history == backup.history_id()
+                        && summary.last_seq > Some(self.last_seq(backup, &chain)?)
                 }
-                if log.after > reached {
-                    return Err(missing_after(&logs));
-                }
-                reached = reached.max(log.last);
-                let is_last = until.is_some_and(|until| log.until >= until);
-                logs.push(log);
-                if is_last {
-                    return Ok(logs);
+                None => !self.has_backup_of(timeline)?,
+            };
+            match base {
+                _ if !is_ahead => {}
+                Some(base) => (backup, chain) = (base, self.whole_chain(index, base, None)?),
+                None => {
+                    return Err(Error::LogWithoutBackup {
+                        log: self.describe(LOG, timeline),
+                        until: iso_8601(last.name.until),
+                        option: match backup.timeline {
+                            Some(_) => {
+                                format!("--backup {} --time {}", backup.id, iso_8601(chain.end))
+                            }
+                            None => format!("--backup {}", backup.id),
+                        },
+                    });
                 }
             }
         }
-        if until.is_some_and(|until| until > backup.created_at) {
-            return Err(missing_after(&logs));
+        Ok((backup, chain))
+    }
+
+    /// Returns the backups that a restore may start from, newest first. There is at least one.
+    fn candidates(
+        &self,
+        index: &LogIndex<'_>,
+        base: RestoreBase<'_>,
+        target: RestoreTarget,
+    ) -> Result<Vec<BackupInfo>, Error> {
+        let (listed, choice) = match base {
+            RestoreBase::Backup(id) => {
+                let info = Box::new(self.require_manifest(id)?.info);
+                (
+                    vec![ListedBackup::Complete(info)],
+                    HistoryChoice::Unambiguous,
+                )
+            }
+            RestoreBase::History(choice) => (self.backups()?, choice),
+        };
+        let mut backups = Vec::from_iter(listed.iter().filter_map(ListedBackup::info).cloned());
+        if backups.is_empty() {
+            return Err(self.no_complete_backup()?);
         }
-        Ok(logs)
+        index.add_log_ends(backups.iter_mut())?;
+        let time = match target {
+            RestoreTarget::Time(time) => Some(time),
+            RestoreTarget::Backup | RestoreTarget::LastCommit => None,
+        };
+        let history = select_history::select(self, &backups, choice, time)?;
+        backups.retain(|info| info.history_id() == history);
+        // A damaged manifest may be the history's newest. Restoring an older backup must be a deliberate choice.
+        for newer in listed
+            .iter()
+            .take_while(|one| time.is_none() && one.id() != backups[0].id)
+        {
+            if let ListedBackup::Damaged { id } = newer {
+                self.require_manifest(id)?;
+            }
+        }
+        Ok(backups)
     }
 
     /// Returns the newest backup from which the log reaches a time.
-    fn backup_before(&self, time: Timestamp, id: Option<&str>) -> Result<Manifest, Error> {
-        let mut backups = match id {
-            Some(id) => vec![self.require_manifest(id)?.info],
-            None => self.complete_backups()?,
-        };
-        self.add_log_ends(backups.iter_mut())?;
+    fn backup_before<'a>(
+        &self,
+        backups: &'a [BackupInfo],
+        time: Timestamp,
+    ) -> Result<&'a BackupInfo, Error> {
         let covers =
             |info: &&BackupInfo| info.created_at <= time && Some(time) <= info.restorable_until;
-        let databases = BTreeSet::from_iter(backups.iter().map(|info| &info.database_id));
-        let owners = BTreeSet::from_iter(backups.iter().filter(covers).map(|info| &info.owner));
-        if databases.len() > 1 || owners.len() > 1 {
-            return Err(self.several_databases(&backups));
-        }
-        match backups.iter().find(covers) {
-            Some(backup) => self.require_manifest(&backup.id),
-            None => Err(Error::TimeNotCovered {
-                time: iso_8601(time),
-                repository: self.to_string(),
-                covered: describe_ranges(&backups),
-            }),
-        }
+        let backup = backups.iter().find(covers);
+        backup.ok_or_else(|| Error::TimeNotCovered {
+            time: iso_8601(time),
+            repository: self.to_string(),
+            covered: describe_ranges(backups),
+        })
     }
 
-    /// Returns the backup `id` or the newest one, unless that is a manual backup and the log of an older one reaches further.
-    fn backup_with_last_commit(&self, id: Option<&str>) -> Result<Manifest, Error> {
-        let newest = self.choose(id)?;
-        if id.is_some() || newest.info.timeline.is_some() {
-            return Ok(newest);
-        }
-        let mut backups = self.complete_backups()?;
-        self.add_log_ends(backups.iter_mut())?;
-        let reaches_further =
-            |info: &&BackupInfo| info.restorable_until > Some(newest.info.created_at);
-        match backups.iter().find(reaches_further) {
-            Some(backup) => self.require_manifest(&backup.id),
-            None => Ok(newest),
-        }
+    /// Returns the sequence number of the last change to a row in a backup and its log.
+    fn last_seq(&self, backup: &BackupInfo, chain: &LogChain) -> Result<SeqId, Error> {
+        let last = chain.logs.last().map(|last| self.read_log(last));
+        let logged = last.transpose()?.and_then(|log| log.summary.last_seq);
+        Ok(backup.last_seq.max(logged.unwrap_or_default()))
+    }
+
+    fn has_backup_of(&self, timeline: &String) -> Result<bool, Error> {
+        let backups = self.complete_backups()?;
+        Ok((backups.iter()).any(|info| info.timeline.as_ref() == Some(timeline)))
     }
 }
 
-/// Formats a time as a restore accepts it.
-#[must_use]
-pub fn iso_8601(time: Timestamp) -> String {
-    let time = DateTime::from_timestamp_micros(time.0).unwrap_or_default();
-    time.to_rfc3339_opts(SecondsFormat::AutoSi, true)
-}
-
-/// Lists the period of each timeline. The newest backup comes first.
+/// Lists the periods that the backups cover. The newest backup comes first.
 fn describe_ranges(backups: &[BackupInfo]) -> String {
     let mut seen = BTreeSet::new();
-    let oldest = (backups.iter().rev()).filter(|info| seen.insert(info.timeline.clone()));
+    let oldest = (backups.iter().rev()).filter(|info| seen.insert(info.restorable_until));
     let ranges = Vec::from_iter(oldest.filter_map(|info| {
         let (start, end) = (info.created_at, info.restorable_until?);
         Some(format!("{} to {}", iso_8601(start), iso_8601(end)))

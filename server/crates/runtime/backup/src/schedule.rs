@@ -23,6 +23,12 @@ const LEADERSHIP_CHECK: Duration = Duration::from_secs(5);
 /// The time after which a failed backup is repeated, unless the interval is shorter.
 const RETRY_DELAY: Duration = Duration::from_secs(300);
 
+/// The same time for the first backup of a timeline, until which no commit can be restored.
+const FIRST_BACKUP_RETRY_DELAY: Duration = Duration::from_secs(15);
+
+/// The shortest downtime after which another history may delete this one's backups.
+const LAPSE_MS_MIN: u64 = 3_600_000;
+
 /// The settings of scheduled backups.
 #[derive(Clone, Debug)]
 pub struct Schedule {
@@ -32,6 +38,7 @@ pub struct Schedule {
     pub keep: usize,
     /// Whether the commits between the backups are shipped too.
     pub is_continuous: bool,
+    pub shipping_interval: Duration,
 }
 
 /// The threads of a schedule.
@@ -57,6 +64,7 @@ impl Schedule {
             shipping::start(
                 Arc::clone(&backups),
                 self.destination.clone(),
+                self.shipping_interval,
                 signal.clone(),
             )
         };
@@ -76,6 +84,9 @@ impl Schedule {
         Retention {
             count: self.keep,
             period_ms: interval_ms.saturating_mul(intervals as u64),
+            lapse_ms: interval_ms
+                .saturating_mul((self.keep as u64).saturating_add(1))
+                .max(LAPSE_MS_MIN),
         }
     }
 }
@@ -131,5 +142,9 @@ fn back_up(backups: &Arc<Backups>, schedule: &Schedule) -> Duration {
         Ok(_) => {}
         Err(error) => tracing::error!(%error, "cannot start a scheduled backup"),
     }
-    RETRY_DELAY.min(schedule.interval)
+    let delay = match backups.shipping.needs_backup() {
+        true => (began.elapsed() * 4).clamp(FIRST_BACKUP_RETRY_DELAY, RETRY_DELAY),
+        false => RETRY_DELAY,
+    };
+    delay.min(schedule.interval)
 }

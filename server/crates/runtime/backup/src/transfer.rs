@@ -11,6 +11,9 @@ use crate::error::Error;
 /// The number of files that are copied concurrently. Each thread holds about one part in memory.
 const THREADS: usize = 4;
 
+/// The number of small files that are read concurrently. Their time is the latency of a request.
+const REQUESTS: usize = 64;
+
 /// The copying that one job or command does. The default belongs to no job, and cannot be cancelled.
 #[derive(Default)]
 pub(crate) struct Transfer<'a> {
@@ -68,6 +71,22 @@ pub(crate) fn in_parallel<T: Sync, R: Send>(
     items: &[T],
     work: impl Fn(&T) -> Result<R, Error> + Sync,
 ) -> Result<Vec<R>, Error> {
+    on_threads(THREADS, items, &work)
+}
+
+/// Works like [`in_parallel`], for reads whose total size the caller has bounded.
+pub(crate) fn in_parallel_requests<T: Sync, R: Send>(
+    items: &[T],
+    work: impl Fn(&T) -> Result<R, Error> + Sync,
+) -> Result<Vec<R>, Error> {
+    on_threads(REQUESTS, items, &work)
+}
+
+fn on_threads<T: Sync, R: Send>(
+    count: usize,
+    items: &[T],
+    work: &(dyn Fn(&T) -> Result<R, Error> + Sync),
+) -> Result<Vec<R>, Error> {
     let next = AtomicUsize::new(0);
     let run = || -> Result<Vec<(usize, R)>, Error> {
         let mut results = Vec::new();
@@ -81,7 +100,7 @@ pub(crate) fn in_parallel<T: Sync, R: Send>(
         }
     };
     let per_thread = std::thread::scope(|scope| {
-        let threads = Vec::from_iter((0..THREADS.min(items.len())).map(|_| scope.spawn(run)));
+        let threads = Vec::from_iter((0..count.min(items.len())).map(|_| scope.spawn(run)));
         let joined = threads.into_iter().map(|thread| match thread.join() {
             Ok(results) => results,
             Err(panic) => std::panic::resume_unwind(panic),

@@ -13,6 +13,7 @@ mod related_rows;
 mod restored_files;
 mod select_tables;
 mod serial_counters;
+mod table_lineage;
 mod table_pair;
 mod write_differences;
 

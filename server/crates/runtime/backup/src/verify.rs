@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kalam_store::record_checksums;
 
-use crate::commit_log::LogName;
+use crate::commit_log::LogEntry;
 use crate::error::{Error, at};
+use crate::log_index::LogIndex;
 use crate::manifest::{BackupInfo, Manifest, Part};
 use crate::repository::Repository;
+use crate::select_history;
 use crate::transfer::in_parallel;
 
 /// The outcome of verifying one backup.
@@ -34,14 +36,20 @@ pub fn verify(repository: &Repository, id: Option<&str>) -> Result<Vec<Verified>
     let all = repository.ids()?;
     let ids = match id {
         Some(id) => BTreeSet::from([id.to_owned()]),
-        None if all.with_manifest.is_empty() => BTreeSet::from([repository.choose(None)?.info.id]),
+        None if all.with_manifest.is_empty() => return Err(repository.no_complete_backup()?),
         None => &all.with_manifest | &all.with_marker,
     };
     let (is_only_one, mut checked, mut outcomes) = (ids.len() == 1, BTreeMap::new(), Vec::new());
-    let mut checked_logs = BTreeMap::new();
+    let (index, mut checked_logs) = (LogIndex::read(repository)?, BTreeMap::new());
+    let mut last_commits = match id {
+        Some(_) => BTreeMap::new(),
+        None => verify_last_commits(repository, &index)?,
+    };
     for id in ids {
         let verified = repository.require_manifest(&id).and_then(|manifest| {
-            let problems = verify_commit_log(repository, &manifest.info, &mut checked_logs)?;
+            let mut problems =
+                verify_commit_log(repository, &index, &manifest.info, &mut checked_logs)?;
+            problems.extend(last_commits.remove(&id));
             verify_parts(repository, manifest, problems, &mut checked)
         });
         outcomes.push(match verified {
@@ -90,22 +98,43 @@ fn verify_parts(
     })
 }
 
+/// Returns the problem of each history whose last commit cannot be restored, by the id of the history's newest backup.
+fn verify_last_commits(
+    repository: &Repository,
+    index: &LogIndex<'_>,
+) -> Result<BTreeMap<String, String>, Error> {
+    let (mut all, mut problems) = (repository.complete_backups()?, BTreeMap::new());
+    index.add_log_ends(all.iter_mut())?;
+    for history in select_history::by_history(&all).into_keys() {
+        let backups = Vec::from_iter(
+            all.iter()
+                .filter(|info| info.history_id() == history)
+                .cloned(),
+        );
+        if let Err(error) = repository.last_commit(index, &backups) {
+            problems.insert(backups[0].id.clone(), problem_of(error)?);
+        }
+    }
+    Ok(problems)
+}
+
 /// Returns the problems of the log files after a backup, and of their parts. `checked` has the files that were already read.
 fn verify_commit_log(
     repository: &Repository,
+    index: &LogIndex<'_>,
     backup: &BackupInfo,
-    checked: &mut BTreeMap<LogName, Option<String>>,
+    checked: &mut BTreeMap<LogEntry, Option<String>>,
 ) -> Result<Vec<String>, Error> {
-    let logs = match repository.logs_after(backup, None) {
-        Ok(logs) => logs,
+    let logs = match repository.whole_chain(index, backup, None) {
+        Ok(chain) => chain.logs,
         Err(error) => return Ok(vec![problem_of(error)?]),
     };
     let unchecked = logs.iter().filter(|name| !checked.contains_key(*name));
     let unchecked = Vec::from_iter(unchecked.cloned());
-    let read = |name: &LogName| {
-        let files = repository.read_log(name)?.files;
-        let mut parts = files.iter().flat_map(|file| &file.parts);
-        parts.try_for_each(|part| repository.read_part(part).map(drop))
+    let read = |name: &LogEntry| {
+        let files = repository.read_log(name)?.summary.files_after(backup);
+        let mut parts = files.flat_map(|file| file.parts);
+        parts.try_for_each(|part| repository.read_part(&part).map(drop))
     };
     let found = in_parallel(&unchecked, |name| {
         read(name).err().map(problem_of).transpose()
@@ -143,6 +172,7 @@ fn verify_logs(repository: &Repository, manifest: &Manifest) -> Result<(), Error
 fn problem_of(error: Error) -> Result<String, Error> {
     match error {
         Error::Damaged { file, problem } => Ok(format!("{file} {problem}")),
+        Error::LogWithoutBackup { .. } => Ok(error.to_string()),
         other => Err(other),
     }
 }

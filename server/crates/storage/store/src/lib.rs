@@ -14,6 +14,7 @@ mod db;
 pub mod erased_users;
 mod error;
 pub mod foreign_key;
+pub mod history;
 pub mod hot_tier;
 pub mod idempotent_requests;
 pub mod index;

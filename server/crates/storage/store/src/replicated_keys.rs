@@ -9,6 +9,7 @@ use crate::db::Family;
 use crate::db::reclaim::garbage::DELETED_RANGES;
 use crate::erased_users::ERASED_USERS;
 use crate::error::Error;
+use crate::history::HISTORY_DIRECTORY;
 use crate::key_encoding::{self, KeyParser};
 use crate::snapshot::Snapshot;
 use crate::system_records::{
@@ -40,6 +41,7 @@ fn node_prefixes() -> Vec<Vec<u8>> {
         DELETED_RANGES.key(&EmptyKey),
         ERASED_USERS.key(&EmptyKey),
         STORAGE_OWNERS.key(&EmptyKey),
+        HISTORY_DIRECTORY.key(&EmptyKey),
         IDENTITY.key(&EmptyKey),
         RUN.key(&EmptyKey),
         MEMBER_SNOWFLAKE_WATERMARK.key(&EmptyKey),

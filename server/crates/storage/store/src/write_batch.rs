@@ -19,7 +19,7 @@ use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
 pub use conflicts::{ReadSet, WrittenKeys};
 pub(crate) use entries::Entries;
 
-use crate::db::commit_capture::{commit_and_capture, names_file};
+use crate::db::commit_capture::{commit_and_capture, is_noted_record};
 use crate::db::erasure::stale_ranges::{StaleWrites, Write};
 use crate::db::reclaim::garbage::{
     DELETED_RANGES, DeletedRanges, KeySpan, MarkerCounter, stop_counting,
@@ -77,7 +77,7 @@ pub struct Batch {
     may_change_cached_records: bool,
     stale: StaleWrites,
     /// The encoded records of segments and uploads, whose files a continuous backup must copy.
-    file_records: Vec<Entry>,
+    noted_records: Vec<Entry>,
 }
 
 /// Writes in RocksDB's format.
@@ -133,7 +133,7 @@ impl Batch {
             unused: Default::default(),
             may_change_cached_records: false,
             stale: StaleWrites::default(),
-            file_records: Vec::new(),
+            noted_records: Vec::new(),
         }
     }
 
@@ -361,8 +361,8 @@ impl Batch {
                     Some(value) => writes.put_cf(handle, key, value),
                     None => writes.delete_cf(handle, key),
                 }
-                if let Some(record) = entry.as_ref().filter(|_| names_file(family, key)) {
-                    self.file_records.push((key.clone(), record.clone()));
+                if let Some(record) = entry.as_ref().filter(|_| is_noted_record(family, key)) {
+                    self.noted_records.push((key.clone(), record.clone()));
                 }
                 let write = entry.as_ref().map_or(Write::Delete, |_| Write::Put);
                 self.stale.record(family, write, key, key);
@@ -385,7 +385,7 @@ impl Batch {
         let has_data = |family: Family| self.overlays[family as usize].has_writes();
         let is_raft_log = self.encoded.is_none() && !Family::ALL.into_iter().any(has_data);
         let writes = self.encode(sync);
-        let file_records = std::mem::take(&mut self.file_records);
+        let noted_records = std::mem::take(&mut self.noted_records);
         let mut options = WriteOptions::default();
         options.set_sync(sync == Sync::Yes);
         let database = &self.inner.database;
@@ -407,7 +407,7 @@ impl Batch {
         if is_raft_log {
             commit(writes)?;
         } else {
-            commit_and_capture(&self.inner, writes, file_records, commit)?;
+            commit_and_capture(&self.inner, writes, noted_records, commit)?;
         }
         self.inner.stale_ranges.add(self.stale, sequence);
         if sync == Sync::Yes {

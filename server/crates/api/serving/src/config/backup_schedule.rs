@@ -22,6 +22,7 @@ impl Config {
             interval: Duration::from_secs(settings.interval_seconds),
             keep: settings.keep,
             is_continuous: settings.continuous,
+            shipping_interval: Duration::from_millis(settings.shipping_interval_ms),
         })
     }
 
@@ -31,6 +32,11 @@ impl Config {
             settings.interval_seconds == 0,
             "backup.interval_seconds",
             "must be at least 1",
+        )?;
+        reject_if(
+            !(1..=30_000).contains(&settings.shipping_interval_ms),
+            "backup.shipping_interval_ms",
+            "must be between 1 and 30000",
         )?;
         reject_if(settings.keep == 0, "backup.keep", "must be at least 1")?;
         reject_if(

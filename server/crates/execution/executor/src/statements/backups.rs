@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use kalam_backup::{BackupInfo, BackupJob, Backups, ListedBackup, iso_8601};
+use kalam_backup::{BackupInfo, BackupJob, BackupOutcome, Backups, ListedBackup, iso_8601};
 use kalam_link_core::{DataType, Value};
 use kalam_model::{BackupLocation, BackupSource};
 use kalam_query::request::statement_env::StatementEnv;
@@ -25,7 +25,7 @@ pub(super) const JOB_COLUMNS: [(&str, DataType); 6] = [
 ];
 pub(super) const RESTORE_COLUMNS: usize = 4;
 
-pub(super) const SHOW_COLUMNS: [(&str, DataType); 13] = [
+pub(super) const SHOW_COLUMNS: [(&str, DataType); 16] = [
     ("backup_id", DataType::Text),
     ("status", DataType::Text),
     ("created_at", DataType::DateTime),
@@ -39,7 +39,12 @@ pub(super) const SHOW_COLUMNS: [(&str, DataType); 13] = [
     ("server_version", DataType::Text),
     ("destination", DataType::Text),
     ("restorable_until", DataType::DateTime),
+    ("history_id", DataType::Text),
+    ("parent_history_id", DataType::Text),
+    ("forked_at", DataType::DateTime),
 ];
+
+const DESTINATION_COLUMN: usize = 11;
 
 pub(crate) async fn run(
     env: &StatementEnv<'_>,
@@ -97,8 +102,9 @@ async fn await_job(
     columns: usize,
 ) -> Result<StatementResult, Error> {
     let job = env.wait_for_job(&started.job).await?;
-    let backup = started.backup.get();
-    let backup = backup.ok_or_else(|| Error::internal("a completed job has no backup"))?;
+    let outcome = started.outcome.get();
+    let BackupOutcome { backup, warning } =
+        outcome.ok_or_else(|| Error::internal("a completed job has no backup"))?;
     let mut row = vec![
         Value::Text(job.id.clone()),
         Value::Text(backup.id.clone()),
@@ -113,8 +119,9 @@ async fn await_job(
         let end = iso_8601(end);
         format!(". Later commits were not applied: to include them, repeat the statement with AT '{end}'")
     });
+    let warning = (warning.as_ref()).map_or_else(String::new, |text| format!(". Warning: {text}"));
     Ok(StatementResult {
-        message: Some(format!("{action}{omitted}. Job ID: {}", job.id)),
+        message: Some(format!("{action}{omitted}{warning}. Job ID: {}", job.id)),
         ..result::rows(&env.caller.user, fields, &[row])
     })
 }
@@ -140,21 +147,33 @@ async fn show(
 }
 
 fn row(backup: &ListedBackup, location: &BackupLocation) -> Vec<Value> {
-    let (status, details, until) = match backup {
-        ListedBackup::Complete(info) => ("complete", details(info), info.restorable_until),
-        ListedBackup::Incomplete { .. } => ("incomplete", Vec::new(), None),
-        ListedBackup::Damaged { .. } => ("damaged", Vec::new(), None),
+    let (status, info) = match backup {
+        ListedBackup::Complete(info) => ("complete", Some(&**info)),
+        ListedBackup::Incomplete { .. } => ("incomplete", None),
+        ListedBackup::Damaged { .. } => ("damaged", None),
     };
     let mut row = vec![
         Value::Text(backup.id().to_owned()),
         Value::Text(status.to_owned()),
         Value::DateTime(backup.created_at().0),
     ];
-    row.extend(details);
-    row.resize(SHOW_COLUMNS.len() - 2, Value::Null);
+    row.extend(info.into_iter().flat_map(details));
+    row.resize(DESTINATION_COLUMN, Value::Null);
     row.push(Value::Text(location.to_string()));
-    row.push(until.map_or(Value::Null, |until| Value::DateTime(until.0)));
+    row.extend(info.into_iter().flat_map(history));
+    row.resize(SHOW_COLUMNS.len(), Value::Null);
     row
+}
+
+/// Returns the values that place a complete backup in its history.
+fn history(info: &BackupInfo) -> [Value; 4] {
+    let fork = info.fork();
+    [
+        (info.restorable_until).map_or(Value::Null, |until| Value::DateTime(until.0)),
+        Value::Text(info.history_id().to_owned()),
+        fork.map_or(Value::Null, |(parent, _)| Value::Text(parent.to_owned())),
+        fork.map_or(Value::Null, |(_, at)| Value::DateTime(at.0)),
+    ]
 }
 
 /// Returns the values that only a complete backup has.

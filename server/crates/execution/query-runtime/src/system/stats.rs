@@ -46,6 +46,7 @@ fn rows(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
         ("mails_retrying", mail.retrying.to_string()),
         ("mail_last_error", mail.last_error),
         ("backup_lag_seconds", shipping.lag_seconds().to_string()),
+        ("backup_gaps", shipping.describe_gaps()),
         ("backup_last_error", shipping.error().unwrap_or_default()),
         ("memtable_bytes", store.memtable_bytes.to_string()),
         ("block_cache_bytes", store.block_cache_bytes.to_string()),

@@ -19,6 +19,7 @@ use kalam_store::{Layouts, Slice, SliceReader, Snapshot, cold_tier, widen, widen
 
 use super::restored_files::RestoredFiles;
 use super::select_tables::SkippedTable;
+use super::table_lineage::{Forks, TableLineage};
 use crate::user_data_error::UserDataError;
 
 /// A table, and the user's rows of the corresponding table in the backup.
@@ -60,7 +61,7 @@ pub(super) fn match_tables(
         |def: &TableDef| def.kind == TableKind::User && def.options.replaces.is_none();
     let is_user_table = |table: &&Arc<Table>| is_restorable(&table.def);
     let (mut pairs, mut skipped) = (Vec::new(), Vec::new());
-    let mut saved = TABLES.all(backup)?;
+    let (mut saved, forks) = (TABLES.all(backup)?, Forks::between(&snapshot, backup)?);
     saved.retain(is_restorable);
     for def in &saved {
         let Some(layouts) = cold_tier::layouts(backup, def.number)? else {
@@ -73,12 +74,14 @@ pub(super) fn match_tables(
             }
             continue;
         };
-        let is_converted = is_converted_since(&table.def, def);
+        let lineage = forks.lineage(&table.def, layouts.current(), &table.history);
+        let is_converted = lineage.is_converted();
         let has_current_rows = has_rows(&reader(&snapshot, &table.layouts, user))?;
         let sources = if is_converted {
             Err("converted after the backup")
         } else {
-            column_sources(table, layouts.current())?.ok_or("different key or column types")
+            column_sources(table, layouts.current(), &lineage)?
+                .ok_or("different key or column types")
         };
         match sources {
             // The current rows may be converted copies, which the old values must not overwrite.
@@ -131,19 +134,6 @@ fn successor<'a>(
         let namesake = catalog.table(&def.id);
         namesake.filter(|table| !saved.iter().any(|other| table.def.is_same_table(other)))
     })
-}
-
-/// Returns whether the values of a column may mean something else than in the backup.
-fn is_converted_since(current: &TableDef, saved: &TableDef) -> bool {
-    if !current.is_same_table(saved) {
-        // A rewrite in storage format 21 kept the time of creation, but no history.
-        return current.created_at == saved.created_at;
-    }
-    let mut kept = saved
-        .columns
-        .iter()
-        .filter_map(|column| current.column(column.id));
-    kept.any(|column| current.conversions_of(column.id) != saved.conversions_of(column.id))
 }
 
 /// Returns whether the table was dropped, and created again with other column names or types.
@@ -395,34 +385,12 @@ fn has_rows(reader: &SliceReader) -> Result<bool, UserDataError> {
 
 /// Finds each current column in the backup's definition. Returns `None` if the keys differ, or a column cannot hold
 /// every value of its source.
-///
-/// If that definition is in the table's history, columns are matched by id, which follows renames. Otherwise the table
-/// was created again, and they are matched by name.
 fn column_sources(
     table: &Table,
     saved: &TableDef,
+    lineage: &TableLineage<'_>,
 ) -> Result<Option<Vec<ColumnSource>>, UserDataError> {
-    let version = |def: &TableDef| {
-        (
-            def.number,
-            def.created_at,
-            def.schema_version,
-            def.updated_at,
-        )
-    };
-    let is_rewritten = table.def.is_same_table(saved) && table.def.number > saved.number;
-    let is_ancestor = is_rewritten
-        || table
-            .history
-            .iter()
-            .any(|def| version(def) == version(saved));
-    let source_of = |column: &ColumnDef| {
-        if is_ancestor {
-            saved.position_of(column.id)
-        } else {
-            saved.column_index(&column.name)
-        }
-    };
+    let source_of = |column: &ColumnDef| lineage.source_of(column);
     let columns = &table.def.columns;
     let key_sources = table
         .def

@@ -5,6 +5,7 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use kalam_link_core::codec::Frame;
 use kalam_link_core::message::{Authenticate, Feature, Protocol, ServerMessage};
 use kalam_model::{Caller, Timestamp, UserId};
+use kalam_store::history::History;
 
 use super::{Conn, Output, close};
 
@@ -28,6 +29,9 @@ struct AuthSuccess {
     message: ServerMessage,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     sync: bool,
+    /// The id of the database's history, if that is a fork. Resume points of another history are invalid.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history: Option<String>,
 }
 
 /// The authentication state of a connection.
@@ -155,6 +159,13 @@ impl Conn {
     }
 
     fn grant(&mut self, identity: Identity) {
+        let history = match History::read(&self.live.store.latest_snapshot()) {
+            Ok(history) => history.filter(|_| self.protocol.has(Feature::Seq)),
+            Err(error) => {
+                tracing::error!(%error, "cannot read the database's history");
+                return self.close(close::TRY_AGAIN_LATER, "internal error");
+            }
+        };
         let user = identity.caller.user.clone();
         let success = ServerMessage::AuthSuccess {
             user_id: user.clone(),
@@ -168,6 +179,9 @@ impl Conn {
         let success = AuthSuccess {
             message: success,
             sync: self.has_sync,
+            history: history
+                .filter(|own| own.parent().is_some())
+                .map(|own| own.id),
         };
         self.output
             .push_back(Output::SendPlain(Frame::json(&success)));

@@ -4,15 +4,16 @@
 //! fill the disk.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use kalam_model::{Segment, Timestamp, Upload, UploadState};
+use kalam_model::{Segment, Timestamp, Upload, UploadState, UserId, UserRecord, clock};
 use kalam_segment::uploaded_file::UploadedFile;
 use rocksdb::{WriteBatch, WriteOptions};
 
 use super::{Entry, Family, Reader as _, Store, StoreState};
 use crate::error::Error;
 use crate::snapshot::Snapshot;
-use crate::system_records::{self, SEGMENTS};
+use crate::system_records::{self, SEGMENTS, USERS};
 use crate::uploads::{self, UPLOADS};
 use crate::worker::Signal;
 
@@ -21,6 +22,9 @@ const WAKE_BYTES: usize = 4 << 20;
 
 /// The size at which the capture is interrupted, so that a slow reader never delays writes.
 const BYTES_MAX: usize = 64 << 20;
+
+/// The largest step of the clock that counts as drift.
+const STEP_MS_MAX: i64 = 1_000;
 
 /// The commits that the reader has not taken yet. It is empty unless a [`CommitCapture`] is running.
 #[derive(Default)]
@@ -38,9 +42,14 @@ pub struct CapturedCommits {
     pub until: Timestamp,
     /// For each commit, its sequence number, its time, its length and RocksDB's write batch. Numbers have 8 bytes, big-endian.
     pub bytes: Vec<u8>,
-    /// The state before the first commit. It keeps the files of `file_records` from being deleted.
+    /// If the server's clock has stepped during the period, the start of the period by the new clock. The commits and `until` keep
+    /// the old clock's times, so no further commits can follow them.
+    pub clock_step: Option<Timestamp>,
+    /// The server's clock and the monotonic clock at the start of the period.
+    began: (Timestamp, Duration),
+    /// The state before the first commit. It keeps the files of `noted_records` from being deleted.
     before: Option<Snapshot>,
-    file_records: Vec<Entry>,
+    noted_records: Vec<Entry>,
 }
 
 impl Store {
@@ -77,7 +86,7 @@ impl CommitCapture {
     pub fn take(&self) -> Option<CapturedCommits> {
         let mut buffer = self.0.inner.capture.lock();
         let (commits, _) = buffer.as_mut()?;
-        commits.until = commits.until.max(Timestamp::now());
+        commits.until = commits.now().max(commits.until);
         let next = CapturedCommits::starting_after(commits.last, commits.until);
         Some(std::mem::replace(commits, next))
     }
@@ -90,15 +99,42 @@ impl Drop for CommitCapture {
 }
 
 impl CapturedCommits {
-    const fn starting_after(sequence: u64, time: Timestamp) -> Self {
+    fn starting_after(sequence: u64, time: Timestamp) -> Self {
         Self {
             after: sequence,
             last: sequence,
             until: time,
             bytes: Vec::new(),
+            clock_step: None,
+            began: (Timestamp::now(), clock::monotonic()),
             before: None,
-            file_records: Vec::new(),
+            noted_records: Vec::new(),
         }
+    }
+
+    /// Returns the time by the clock with which the period began, and notes a step of the clock.
+    fn now(&mut self) -> Timestamp {
+        let (now, elapsed) = (
+            Timestamp::now(),
+            clock::monotonic().saturating_sub(self.began.1),
+        );
+        let elapsed = i64::try_from(elapsed.as_micros()).unwrap_or(i64::MAX);
+        let steady = Timestamp(self.began.0.0.saturating_add(elapsed));
+        if self.clock_step.is_none() && now.ms_since(steady).abs() <= STEP_MS_MAX {
+            return now;
+        }
+        self.clock_step = Some(Timestamp(now.0.saturating_sub(elapsed)));
+        steady
+    }
+
+    /// Returns the users that the commits have purged.
+    pub fn purged_users(&self) -> Result<Vec<UserId>, Error> {
+        let mut purged = Vec::new();
+        for (_, record) in (self.noted_records.iter()).filter(|(key, _)| key[0] == USERS.tag()) {
+            let user: UserRecord = system_records::decode("user", record)?;
+            purged.extend(user.purged_at.map(|_| user.id));
+        }
+        Ok(purged)
     }
 
     /// Returns the segments that the commits have added, and the uploads that they have attached to rows.
@@ -109,9 +145,11 @@ impl CapturedCommits {
         let Some(before) = &self.before else {
             return Ok((segments, files));
         };
-        for (key, record) in &self.file_records {
+        for (key, record) in &self.noted_records {
             if key[0] == SEGMENTS.tag() {
                 segments.push(system_records::decode("segment", record)?);
+            }
+            if key[0] != UPLOADS.tag() {
                 continue;
             }
             let (upload, earlier) = (decode(record)?, before.read(Family::Meta, key, decode)?);
@@ -134,17 +172,17 @@ impl CaptureBuffer {
     }
 }
 
-/// Returns whether a key is that of a segment's or an upload's record.
-pub(crate) fn names_file(family: Family, key: &[u8]) -> bool {
-    let is_file_space = |tag: &u8| [SEGMENTS.tag(), UPLOADS.tag()].contains(tag);
-    family == Family::Meta && key.first().is_some_and(is_file_space)
+/// Returns whether a key is that of a segment, an upload or a user. A capture also keeps these records separately.
+pub(crate) fn is_noted_record(family: Family, key: &[u8]) -> bool {
+    let is_noted = |tag: &u8| [SEGMENTS.tag(), UPLOADS.tag(), USERS.tag()].contains(tag);
+    family == Family::Meta && key.first().is_some_and(is_noted)
 }
 
 /// Runs `commit`, and captures its writes if a capture is running. Captured commits run one at a time, which keeps their order.
 pub(crate) fn commit_and_capture(
     store: &Arc<StoreState>,
     writes: WriteBatch,
-    file_records: Vec<Entry>,
+    noted_records: Vec<Entry>,
     commit: impl FnOnce(WriteBatch) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let mut buffer = store.capture.lock();
@@ -155,7 +193,7 @@ pub(crate) fn commit_and_capture(
     };
     (commits.before).get_or_insert_with(|| Snapshot::new(Arc::clone(store)));
     let sequence = store.database.latest_sequence_number() + writes.len() as u64;
-    let time = Timestamp::now().max(Timestamp(commits.until.0 + 1));
+    let time = commits.now().max(Timestamp(commits.until.0 + 1));
     let (start, data) = (commits.bytes.len(), writes.data());
     for number in [sequence, time.0.cast_unsigned(), data.len() as u64] {
         commits.bytes.extend_from_slice(&number.to_be_bytes());
@@ -163,7 +201,7 @@ pub(crate) fn commit_and_capture(
     commits.bytes.extend_from_slice(data);
     commit(writes).inspect_err(|_| commits.bytes.truncate(start))?;
     (commits.last, commits.until) = (sequence, time);
-    commits.file_records.extend(file_records);
+    commits.noted_records.extend(noted_records);
     if commits.bytes.len() > WAKE_BYTES {
         signal.wake();
     }
