@@ -137,6 +137,13 @@ impl Checker {
                     .map(|from| BackupGap { from, until }),
             );
         }
+        gaps.dedup_by(|later: &mut BackupGap, earlier| {
+            let is_adjacent = later.from == earlier.until;
+            if is_adjacent {
+                earlier.until = later.until;
+            }
+            is_adjacent
+        });
         Ok(gaps)
     }
 }
