@@ -25,6 +25,17 @@ fn insert(request_id: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_is_retried_after_a_rewrite_of_its_table_runs_once() {
+    let node = prepared().await;
+    let first = node.sql_response("root", &insert("one")).await;
+    let rewrite = "ALTER TABLE app.t ALTER COLUMN body TYPE TEXT USING upper(body)";
+    node.sql_ok("root", rewrite).await;
+    let again = node.sql_response("root", &insert("one")).await;
+    assert_eq!(again.text_without_took(), first.text_without_took());
+    assert_eq!(count(&node).await, "1");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retried_write_returns_the_first_response_byte_for_byte() {
     let node = prepared().await;
     let first = node.sql_response("root", &insert("one")).await;

@@ -94,7 +94,7 @@ async fn run_attempts(
     let socket_key = request_keys::key_for_socket(unit.steps(), key);
     let key = socket_key.as_ref().or(key);
     let request = match key {
-        Some(key) => Some((key, request_keys::request_slots(env, unit)?)),
+        Some(key) => Some((key, request_keys::request_slots(unit)?)),
         None => None,
     };
     let stored = || request.map_or(Ok(None), |(key, slots)| key.stored(engine, slots));
@@ -167,7 +167,7 @@ async fn run_attempts(
             reads: attempt.reads.clone(),
             job_step: unit.job_step(&results),
             source_step: unit.source_step(),
-            writer_step: request.and_then(|(key, slots)| key.writer_step(slots.writer, &results)),
+            writer_step: request.and_then(|(key, slots)| key.writer_step(slots.current, &results)),
             ..WriteCommand::default()
         };
         retries.group = single_group::restrict(&mut command, engine.layout(), &attempt.as_of);

@@ -170,32 +170,22 @@ impl RequestKey {
 /// The slots in which the record of a request can be.
 #[derive(Clone, Copy)]
 pub struct RequestSlots {
-    /// The slot for a new record.
+    /// The slot for a new record, and for the writer record if the request has one.
     pub current: Slot,
-    /// The slot of a record from before a single node became a cluster, or the reverse.
+    /// The slot of a record that a single node of an older release has written.
     former: Option<Slot>,
-    /// The slot of the writer record, if the request has one.
-    pub writer: Slot,
 }
 
 impl RequestSlots {
     /// Returns the slots of a request from the first slice that it writes, if it writes any.
-    pub fn new(engine: &Engine, first: Option<(TableNumber, &Scope)>) -> Self {
+    pub fn new(first: Option<(TableNumber, &Scope)>) -> Self {
         let slot = first.map_or(Slot(0), |(table, scope)| slot_of(table, scope));
         let (current, former) = match first {
             Some((_, Scope::User(_))) => (slot, None),
-            _ if engine.cluster().is_some() => (Slot::SHARED_REQUESTS, Some(slot)),
-            _ => (slot, Some(Slot::SHARED_REQUESTS)),
+            // A shared slice's own slot depends on the table's number, which a rewrite changes.
+            _ => (Slot::SHARED_REQUESTS, Some(slot)),
         };
-        let writer = match first {
-            Some((_, Scope::User(_))) => slot,
-            _ => Slot::SHARED_REQUESTS,
-        };
-        Self {
-            current,
-            former,
-            writer,
-        }
+        Self { current, former }
     }
 }
 

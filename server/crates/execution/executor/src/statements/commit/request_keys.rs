@@ -2,7 +2,6 @@
 
 use kalam_model::Scope;
 use kalam_query::request::idempotency::{RequestKey, RequestSlots};
-use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_sql::statement::Statement;
 
@@ -11,24 +10,20 @@ use crate::statements::dml::{Step, target};
 use crate::statements::routines::Reach;
 
 /// Returns the slots for the response to an idempotent request, which depend on the first write.
-pub(super) fn request_slots(
-    env: &StatementEnv<'_>,
-    unit: CommitUnit<'_>,
-) -> Result<RequestSlots, Error> {
-    let engine = &env.state.engine;
+pub(super) fn request_slots(unit: CommitUnit<'_>) -> Result<RequestSlots, Error> {
     for (index, step) in unit.steps().iter().enumerate() {
         if let Some(reference) = step.statement.written_table() {
             let (table, scope) =
                 target(step, reference).map_err(|error| unit.with_step_number(error, index))?;
-            return Ok(RequestSlots::new(engine, Some((table.def.number, &scope))));
+            return Ok(RequestSlots::new(Some((table.def.number, &scope))));
         }
         // The slot of a call depends only on the scope, so that it outlasts most changes of the routine.
         let slices = Reach::of(&step.env, step.prepared).written_slices(&step.env);
         if let Some((table, scope)) = slices.iter().find(|(_, scope)| *scope != Scope::Shared) {
-            return Ok(RequestSlots::new(engine, Some((*table, scope))));
+            return Ok(RequestSlots::new(Some((*table, scope))));
         }
     }
-    Ok(RequestSlots::new(engine, None))
+    Ok(RequestSlots::new(None))
 }
 
 /// Returns an idempotency key that is valid only on the request's socket, if the steps insert presence rows and write
