@@ -14,8 +14,8 @@ use axum::response::Response;
 use bytes::Bytes;
 use kalam_engine::Engine;
 use kalam_executor::{
-    Freshness, RequestMeta, RequestReservation, ResponseReservation, RoundedParams, WsOrigin,
-    rounded_params,
+    Freshness, RequestMeta, RequestReservation, RequestSettings, ResponseReservation,
+    RoundedParams, WsOrigin, rounded_params,
 };
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{BytesEncoding, ErrorCode};
@@ -132,26 +132,13 @@ pub(super) async fn handle(
         }
     };
     let meta = RequestMeta {
-        writing_calls: kalam_executor::WritingCalls::Idempotent,
-        allows_missing_tables: false,
-        is_postgres_listener: false,
-        is_untimed: false,
-        is_committing: None,
-        memory: None,
-        is_long_poll: None,
-        lock_wait: kalam_executor::LockWait::Never,
         x_request_id: Some(id.as_str()),
         client_ip: Some(peer.ip()),
         ws_origin: ws_origin(parts, state.scheme),
         rounded: admitted.rounded.as_deref(),
-        input_rows: None,
-        writer: None,
-        presence: None,
-        bytes: admitted.bytes,
-        array_bytes: Default::default(),
-        data_rows: None,
-        script: None,
+        settings: RequestSettings::with_bytes(admitted.bytes),
         freshness: admitted.freshness,
+        ..RequestMeta::default()
     };
     let (caller, sql) = (&admitted.caller, &admitted.sql);
     if let Some(format) = format {
@@ -238,7 +225,7 @@ async fn run_streaming(
 ) -> Response {
     let metrics = &statements.metrics;
     let started = match statements.executor.stream(caller, sql, meta).await {
-        Ok(rows) => stream_result::begin(rows, format, meta.bytes).await,
+        Ok(rows) => stream_result::begin(rows, format, meta.settings.bytes).await,
         Err(error) => Err(error),
     };
     match started {

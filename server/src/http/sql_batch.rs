@@ -6,7 +6,7 @@ use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use kalam_executor::{ParameterBatch, RoundedParams, RowOutcomes};
+use kalam_executor::{ParameterBatch, RequestSettings, RoundedParams, RowOutcomes};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::http::SqlRequest;
 use kalam_serving::metrics::RunningSql;
@@ -130,6 +130,7 @@ async fn execute(
         rows,
         x_request_id: id.as_str().to_owned(),
         client_ip: from,
+        settings: RequestSettings::default(),
     };
     Ok(state.statements.executor.execute_batch(&batch).await?)
 }

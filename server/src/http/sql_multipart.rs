@@ -15,8 +15,8 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use kalam_engine::UploadGuard;
 use kalam_executor::{
-    MultipartStatement, RequestMemory, RequestMeta, RequestReservation, RoundedParams,
-    rounded_params,
+    MultipartStatement, RequestMemory, RequestMeta, RequestReservation, RequestSettings,
+    RoundedParams, rounded_params,
 };
 use kalam_link_core::ErrorCode;
 use kalam_link_core::http::SqlRequest;
@@ -94,7 +94,7 @@ async fn run(
         x_request_id: Some(id.as_str()),
         client_ip: Some(peer.ip()),
         rounded: rounded.as_deref(),
-        bytes: bytes_encoding(headers)?,
+        settings: RequestSettings::with_bytes(bytes_encoding(headers)?),
         ..RequestMeta::default()
     };
     let mut statement = statements

@@ -9,8 +9,8 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use bytes::Bytes;
 use kalam_executor::{
-    BatchOutcome, NumberedWrite, RequestMeta, RequestReservation, StatementResult, WriteBatch,
-    WriteStatus, Writer, rounded_params,
+    BatchOutcome, NumberedWrite, RequestMeta, RequestReservation, RequestSettings, StatementResult,
+    WriteBatch, WriteStatus, Writer, rounded_params,
 };
 use kalam_link_core::ErrorCode;
 use kalam_link_core::http::SqlRequest;
@@ -170,7 +170,7 @@ async fn execute(
     let meta = RequestMeta {
         x_request_id: Some(id.as_str()),
         client_ip: Some(from),
-        bytes: bytes_encoding(&parts.headers)?,
+        settings: RequestSettings::with_bytes(bytes_encoding(&parts.headers)?),
         ..RequestMeta::default()
     };
     let mut outcome = executor.execute_writes(&caller, &batch, meta).await?;

@@ -8,8 +8,8 @@ use futures::FutureExt as _;
 use kalam_engine::Presence;
 use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
 use kalam_executor::{
-    EncodedColumns, EncodedRows, Freshness, RequestMeta, RequestReservation, ResponseReservation,
-    RoundedParams, Session, StatementResult, TransactionStatus,
+    EncodedColumns, EncodedRows, Freshness, RequestMeta, RequestReservation, RequestSettings,
+    ResponseReservation, RoundedParams, Session, StatementResult, TransactionStatus,
 };
 use kalam_link_core::codec::Frame;
 use kalam_link_core::http::{SqlRequest, Status};
@@ -84,26 +84,13 @@ impl QueryJob {
             }
         };
         let meta = RequestMeta {
-            writing_calls: kalam_executor::WritingCalls::Idempotent,
-            allows_missing_tables: false,
-            is_postgres_listener: false,
-            is_untimed: false,
             x_request_id: self.loggable_id(),
             client_ip: Some(self.client_ip),
-            ws_origin: None,
             rounded: self.rounded.as_deref(),
-            input_rows: None,
-            writer: None,
             presence: Some(&self.presence),
-            bytes: self.bytes,
-            array_bytes: Default::default(),
-            data_rows: None,
-            script: None,
+            settings: RequestSettings::with_bytes(self.bytes),
             freshness,
-            is_committing: None,
-            memory: None,
-            is_long_poll: None,
-            lock_wait: kalam_executor::LockWait::Never,
+            ..RequestMeta::default()
         };
         let (caller, request) = (&self.caller, &self.request);
         let run = statements.run_in(session.as_deref_mut(), caller, request, meta, running);

@@ -104,6 +104,17 @@ async fn a_job_continues_after_a_crash_and_stops_at_kill_job() {
 
 #[tokio::test]
 #[ignore = "slow"]
+async fn a_job_continues_after_a_rewrite_of_its_table() {
+    let server = ServerProcess::start(&SETTINGS).await;
+    let session = server.session();
+    prepare(&session).await;
+    let id = start_incrementing(|| server.session()).await;
+    rows(&session, "ALTER TABLE t ALTER n TYPE INT USING n + 0").await;
+    assert_completes(&session, &id).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
 async fn a_job_continues_on_the_next_leader() {
     let cluster = TestCluster::start(3, &SETTINGS).await;
     prepare(&cluster[cluster.leader().await].session()).await;

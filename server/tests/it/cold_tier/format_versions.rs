@@ -3,6 +3,7 @@
 
 mod char_and_auto_policies;
 mod corrections;
+mod editions;
 mod extended_routines;
 mod failed_messages;
 mod imported_schemas;
@@ -168,7 +169,7 @@ async fn i11_the_first_index_upgrades_to_format_3_whose_entries_stay_readable() 
 #[ignore = "slow"]
 async fn i11_the_first_policy_topic_key_or_provider_upgrades_to_format_4() {
     let first_uses = [
-        (1, "CREATE POLICY all_rows ON rooms USING (true)"),
+        (1, "CREATE POLICY all_rows ON rooms USING (true) EDITION 2"),
         (2, "CREATE TOPIC default.news"),
         (3, "CREATE API KEY 'first' FOR 'ann'"),
         (
@@ -341,7 +342,10 @@ async fn i11_the_first_truncate_or_quota_upgrades_to_format_7() {
 async fn i11_the_first_constraint_serial_column_or_rename_upgrades_to_format_8() {
     for (sql, version) in [
         ("CREATE TABLE x (id INT PRIMARY KEY, n INT NOT NULL)", 7),
-        ("CREATE TABLE x (id INT PRIMARY KEY CHECK (id > 0))", 8),
+        (
+            "CREATE TABLE x (id INT PRIMARY KEY CHECK (id > 0) EDITION 3)",
+            8,
+        ),
         ("CREATE TABLE x (id INT PRIMARY KEY, n INT UNIQUE)", 8),
         ("CREATE TABLE x (id INT PRIMARY KEY REFERENCES drafts)", 8),
         ("CREATE TABLE x (id SERIAL PRIMARY KEY)", 8),
@@ -360,7 +364,7 @@ async fn i11_the_first_constraint_serial_column_or_rename_upgrades_to_format_8()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i11_a_recovered_default_with_an_extended_function_needs_format_8() {
     let node = TestNode::start().await;
-    let set_up = "CREATE TABLE x (id INT PRIMARY KEY, hash TEXT DEFAULT md5('a'));
+    let set_up = "CREATE TABLE x (id INT PRIMARY KEY, hash TEXT DEFAULT md5('a') EDITION 3);
         INSERT INTO x (id) VALUES (1); STORAGE FLUSH TABLE x";
     node.sql_ok("root", set_up).await;
     let check = |data: &Path| {
@@ -414,9 +418,15 @@ async fn i11_constraints_serial_columns_and_renames_of_format_8_are_readable() {
 #[ignore = "slow"]
 async fn i11_the_first_policy_on_any_column_privilege_or_job_upgrades_to_format_9() {
     for (sql, version) in [
-        ("CREATE POLICY p ON teams USING (id > 0)", 8),
-        ("CREATE POLICY p ON teams USING (name = CURRENT_USER())", 9),
-        ("CREATE POLICY p ON teams AS RESTRICTIVE USING (id > 0)", 9),
+        ("CREATE POLICY p ON teams USING (id > 0) EDITION 2", 8),
+        (
+            "CREATE POLICY p ON teams USING (name = CURRENT_USER()) EDITION 2",
+            9,
+        ),
+        (
+            "CREATE POLICY p ON teams AS RESTRICTIVE USING (id > 0) EDITION 2",
+            9,
+        ),
         ("REVOKE UPDATE (name) ON teams FROM user", 9),
         ("EXECUTE FOR ALL USERS (DELETE FROM diary)", 9),
     ] {
@@ -643,9 +653,9 @@ async fn i11_packs_and_covering_indexes_of_format_15_are_readable() {
 #[ignore = "slow"]
 async fn i11_each_feature_of_format_16_upgrades_the_database() {
     for (sql, version) in [
-        ("CREATE POLICY p ON s USING (true)", 15),
+        ("CREATE POLICY p ON s USING (true) EDITION 2", 15),
         (
-            "CREATE POLICY p ON s USING (true) WITH (security_invoker = true)",
+            "CREATE POLICY p ON s USING (true) EDITION 2 WITH (security_invoker = true)",
             16,
         ),
         ("CREATE FUNCTION one() RETURNS INT RETURN 1", 16),

@@ -25,6 +25,9 @@ async fn every_node_serves_current_rows_schemas_snapshots_and_credentials() {
             )
             .await;
         assert_eq!(response["status"], "success", "{response}");
+        // One node has no replica of the user's group, and sends this query to another node.
+        let schema = "SELECT DISTINCT current_schema() FROM t";
+        assert_eq!(client.ok(schema).await, json!([["public"]]));
         assert_eq!(
             client
                 .ok("SELECT tablename FROM pg_tables WHERE schemaname = 'public'")

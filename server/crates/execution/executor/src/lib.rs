@@ -25,6 +25,7 @@ pub use executor::{Executor, Outcome, RowStream};
 pub use kalam_backup::{Download, ExportOptions, Exports};
 pub use kalam_engine::TableRewrite;
 pub use kalam_query::request::input_rows::{InputRows, InputSize};
+pub use kalam_query::request::request_settings::RequestSettings;
 pub use kalam_query::request::rounded_parameters::{rounded_params, write_out_rounded};
 pub use kalam_query::request::routine_context::{CatalogQueries, WritingCalls};
 pub use kalam_query::request::row_locks::LockWait;

@@ -188,8 +188,8 @@ pub async fn collect(
         env.result_budget.check(row_count, encoded.len())?;
         json_encoding::json_rows(
             &batch,
-            env.meta.bytes,
-            env.meta.array_bytes,
+            env.meta.settings.bytes,
+            env.meta.settings.array_bytes,
             &env.result_budget,
             &mut encoded,
         )?;

@@ -7,6 +7,7 @@ pub mod impersonation_audit;
 pub mod input_rows;
 pub mod journal;
 pub mod long_polls;
+pub mod request_settings;
 pub mod rounded_parameters;
 pub mod routine_context;
 pub mod row_locks;

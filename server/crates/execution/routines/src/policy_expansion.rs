@@ -13,9 +13,11 @@ use std::ops::ControlFlow;
 
 use kalam_engine::Catalog;
 use kalam_model::policy::Condition;
-use kalam_model::{AccessLevel, PolicyExpansion, PolicyPurpose, RoutineDef, TableDef, TableId};
+use kalam_model::{
+    AccessLevel, Edition, PolicyExpansion, PolicyPurpose, RoutineDef, TableDef, TableId,
+};
 use kalam_model::{Caller, Namespace};
-use kalam_policy::{ConditionUse, not_allowed};
+use kalam_policy::{ConditionUse, in_edition, not_allowed};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::names::table_lookup;
 use kalam_sql::ast::{
@@ -47,6 +49,8 @@ pub struct Expander<'a> {
     aliases: BTreeMap<String, &'a TableDef>,
     /// The tables whose SELECT policies are being expanded, outermost first.
     open_tables: Vec<&'a TableId>,
+    /// The edition of the condition that is being expanded.
+    edition: Edition,
     depth: usize,
     added_bytes: usize,
     trial: Option<Trial<'a>>,
@@ -107,6 +111,7 @@ impl<'a> Expander<'a> {
             },
             aliases: BTreeMap::new(),
             open_tables: Vec::new(),
+            edition: Edition::NEWEST,
             depth: 0,
             added_bytes: 0,
             trial: None,
@@ -123,7 +128,9 @@ impl<'a> Expander<'a> {
         table: &'a TableDef,
         condition: Expr,
         usage: ConditionUse,
+        edition: Edition,
     ) -> Result<Expr, Error> {
+        self.edition = edition;
         self.aliases = BTreeMap::from([(table.id.name.to_string(), table)]);
         self.open_tables = Vec::from_iter((usage == ConditionUse::Reads).then_some(&table.id));
         self.policy_condition(table, &table.id.name, condition, Mode::of(&self.used))
@@ -245,12 +252,14 @@ impl<'a> Expander<'a> {
             };
             if let Some(using) = &policy.using {
                 let written = kalam_sql::parse_expr(&with_qualified_tables(using)?)?;
-                list.push(nested(self.policy_condition(
-                    def,
-                    &table.alias,
-                    written,
-                    Mode::of(&policy.expansion),
-                )?));
+                let outer = std::mem::replace(&mut self.edition, using.edition);
+                let condition =
+                    self.policy_condition(def, &table.alias, written, Mode::of(&policy.expansion));
+                self.edition = outer;
+                list.push(match using.edition == outer {
+                    true => nested(condition?),
+                    false => in_edition(condition?, using.edition),
+                });
             }
         }
         self.used.functions = own_functions;

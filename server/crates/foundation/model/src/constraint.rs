@@ -5,6 +5,7 @@ use std::fmt;
 use kalam_link_core::DataType;
 use serde::{Deserialize, Serialize};
 
+use crate::edition::{Edition, as_flag};
 use crate::index::{IndexDef, IndexState};
 use crate::object_name::IDENTIFIER_BYTES_MAX;
 use crate::table::ColumnDef;
@@ -33,9 +34,13 @@ pub enum ConstraintRule {
         sql: String,
         /// The columns that the condition reads, ordered by id.
         columns: Vec<ColumnId>,
-        /// Whether the condition has the results of cluster level 20, which differ from those of older servers.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        is_corrected: bool,
+        #[serde(
+            rename = "is_corrected",
+            with = "as_flag",
+            default = "as_flag::unset",
+            skip_serializing_if = "as_flag::is_unset"
+        )]
+        edition: Edition,
     },
     ForeignKey(ForeignKey),
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use kalam_link_core::Value;
 use serde::{Deserialize, Serialize};
 
+use crate::edition::Edition;
 use crate::index::{IndexColumn, IndexDef, IndexMethod};
 use crate::table::ColumnId;
 use crate::table::{ColumnDef, TableDef};
@@ -25,6 +26,9 @@ pub struct DeclaredIndex {
     pub lowered: Vec<ColumnId>,
     /// The predicate of a unique index, as conditions that must all be true.
     pub conditions: Vec<IndexCondition>,
+    /// The edition that has computed the values of `conditions`.
+    #[serde(default, skip_serializing_if = "Edition::is_default")]
+    pub edition: Edition,
 }
 
 /// A column or an expression of an index.

@@ -228,7 +228,7 @@ impl ColumnType {
             default: None,
             max_chars: self.max_chars,
             declared: self.declared.clone(),
-            is_corrected: false,
+            edition: crate::Edition::V3,
             initial: Value::Null,
             comment: None,
         }

@@ -88,6 +88,7 @@ features! {
         PgcryptoFunctions 20 22 "`digest` and `gen_random_bytes` in stored expressions"
         CorrectedExpressions 20 22 "corrected results in new defaults, CHECK constraints, generated columns and `to_tsvector` indexes"
         SettingsInViews 20 22 "`current_setting` in views"
+        CorrectedConditions 21 23 "edition 5 in policies, topic sources and the predicates of unique indexes"
     }
     Internal {
         ColdTier 1 2 "segments and storages"

@@ -31,7 +31,7 @@ impl TableDef {
             default: Some("SNOWFLAKE_ID()".to_owned()),
             max_chars: None,
             declared: None,
-            is_corrected: false,
+            edition: crate::Edition::V3,
             initial: Value::Null,
             comment: None,
         });

@@ -14,6 +14,7 @@ pub mod constraint;
 pub mod declared_index;
 mod declared_type;
 mod definition_change;
+mod edition;
 mod enum_type;
 mod feature;
 mod generated_column;
@@ -72,6 +73,7 @@ pub use constraint::{
 pub use declared_index::{DeclaredIndex, DeclaredKey, IndexCondition};
 pub use declared_type::{ColumnType, DeclaredType, Field, HiddenType, TypeSynonym};
 pub use definition_change::{DefinitionChange, EnumChange};
+pub use edition::{DefinitionKind, Edition};
 pub use enum_type::EnumType;
 pub use feature::Feature;
 pub use index::{

@@ -12,7 +12,7 @@ use crate::replication_group::RaftGroup;
 
 /// The highest cluster level that this release supports. A release that adds a command, a record field or a limit of
 /// `apply` raises it, and uses the addition only once the cluster has reached that level.
-pub const CLUSTER_LEVEL: u32 = 20;
+pub const CLUSTER_LEVEL: u32 = 21;
 
 /// The maximum number of voters. Further members are learners, which serve reads but do not slow down commits.
 const VOTERS_MAX: usize = 5;

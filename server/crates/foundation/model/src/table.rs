@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::column_privileges::UpdatableColumns;
 use crate::constraint::Constraint;
 use crate::declared_type::DeclaredType;
+use crate::edition::{Edition, as_flag};
 use crate::enum_type::EnumType;
 use crate::object_name::{Namespace, TableId};
 use crate::policy::{Policy, PolicyCommand};
@@ -294,6 +295,7 @@ impl Default for TableOptions {
 
 /// The definition of a column.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct ColumnDef {
     pub id: ColumnId,
     pub name: String,
@@ -301,9 +303,14 @@ pub struct ColumnDef {
     pub nullable: bool,
     /// The SQL text of the default, evaluated for each inserted row that omits the column.
     pub default: Option<String>,
-    /// Whether the default or the generation has the results of cluster level 20, which differ from those of older servers.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_corrected: bool,
+    /// The edition of the default or the generation. Its value is ignored if the column has no row expression.
+    #[serde(
+        rename = "is_corrected",
+        with = "as_flag",
+        default = "as_flag::unset",
+        skip_serializing_if = "as_flag::is_unset"
+    )]
+    pub edition: Edition,
     /// The maximum length in characters, for VARCHAR(n) and CHAR(n).
     pub max_chars: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -311,6 +318,23 @@ pub struct ColumnDef {
     /// The value for rows written before the column existed: the default of ADD COLUMN, evaluated once.
     pub initial: Value,
     pub comment: Option<String>,
+}
+
+impl Serialize for ColumnDef {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(self, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for ColumnDef {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut column = Self::deserialize(deserializer)?;
+        // The record does not distinguish the oldest edition of a generated column from that of a default.
+        if column.generation().is_some() {
+            column.edition = column.edition.max(Edition::V4);
+        }
+        Ok(column)
+    }
 }
 
 /// The definition of a table at one schema version.

@@ -34,15 +34,14 @@ impl TableDef {
     /// staging table is not yet that table.
     #[must_use]
     pub fn is_same_table(&self, other: &Self) -> bool {
-        let identity = |def: &Self| {
-            let origin = def
-                .options
-                .rewrites
-                .as_ref()
-                .map_or(def.number, |own| own.origin);
-            (origin, def.created_at, def.options.replaces)
-        };
+        let identity = |def: &Self| (def.origin(), def.created_at, def.options.replaces);
         identity(self) == identity(other)
+    }
+
+    /// Returns the number that the table had before its first rewrite.
+    #[must_use]
+    pub fn origin(&self) -> TableNumber {
+        (self.options.rewrites.as_ref()).map_or(self.number, |own| own.origin)
     }
 
     /// Returns the history of rewrites, and starts it if there is none.

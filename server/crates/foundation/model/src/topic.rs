@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use twox_hash::XxHash64;
 
 use crate::connector::ConnectorNumber;
+use crate::edition::Edition;
 use crate::object_name::TableId;
 use crate::table::{ColumnId, TableNumber};
 use crate::timestamp::Timestamp;
@@ -106,8 +107,13 @@ pub struct TopicSource {
     /// The SQL text of the WHERE clause.
     pub condition: Option<String>,
     pub payload: Payload,
-    #[serde(default, skip_serializing_if = "ExpressionRules::is_original")]
-    pub rules: ExpressionRules,
+    /// The edition of the condition. Its value is ignored if there is no condition.
+    #[serde(
+        rename = "rules",
+        default = "Edition::first",
+        skip_serializing_if = "Edition::is_first"
+    )]
+    pub edition: Edition,
     /// The column whose value is the ordering key of the messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordering_column: Option<ColumnId>,
@@ -115,24 +121,6 @@ pub struct TopicSource {
     /// because messages with a new key would overtake the pending ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub normalizes_key: bool,
-}
-
-/// The version of the rules by which an expression is parsed and evaluated. A source keeps the version that it was created
-/// with, because every release must publish the same messages for the same log (I2).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ExpressionRules {
-    /// The rules of cluster levels 1 to 8.
-    #[default]
-    Original,
-    /// The rules from cluster level 9 and storage format 14, which are closer to PostgreSQL's.
-    Revised,
-}
-
-impl ExpressionRules {
-    #[must_use]
-    pub const fn is_original(&self) -> bool {
-        matches!(self, Self::Original)
-    }
 }
 
 /// The type of change that a source captures.

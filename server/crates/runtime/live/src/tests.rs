@@ -45,7 +45,7 @@ fn column(id: u16, name: &str) -> ColumnDef {
         default: None,
         max_chars: None,
         declared: None,
-        is_corrected: false,
+        edition: kalam_model::Edition::V3,
         initial: Value::Null,
         comment: None,
     }

@@ -78,10 +78,8 @@ impl Table {
     /// Returns the name and the condition of each CHECK constraint.
     pub fn checks(&self) -> Result<&[CompiledCheck], kalam_sql::Error> {
         let compile = |one: &Constraint| match &one.rule {
-            ConstraintRule::Check {
-                sql, is_corrected, ..
-            } => {
-                let condition = CheckCondition::compile(sql, &self.def, *is_corrected);
+            ConstraintRule::Check { sql, edition, .. } => {
+                let condition = CheckCondition::compile(sql, &self.def, *edition);
                 Some(condition.map(|condition| (one.name.clone(), condition)))
             }
             _ => None,

@@ -140,9 +140,9 @@ impl ArrayOperation {
         }
     }
 
-    /// Returns whether the row expressions of a server below cluster level 17 lack the operation.
+    /// Returns whether the editions before 3 lack the operation.
     #[must_use]
-    pub const fn needs_level_17(self) -> bool {
+    pub const fn needs_edition_3(self) -> bool {
         matches!(
             self,
             Self::Replace

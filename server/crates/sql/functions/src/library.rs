@@ -35,7 +35,7 @@ use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 use std::sync::LazyLock;
 
-pub use call::{Compatibility, PatternCache, Resources};
+pub use call::{PatternCache, Resources};
 pub use datum::Datum;
 pub use encoding::INT_TO_HEX;
 pub use interval::{INTERVAL_CHOICES, Interval, iso_interval};
@@ -50,6 +50,7 @@ pub use strings::STRING_TO_ARRAY;
 use crate::error::Error;
 use call::Call;
 use kalam_link_core::DataType;
+use kalam_model::Edition;
 use signature::Returns;
 
 /// The computation of a function for one row.
@@ -70,8 +71,7 @@ pub struct Function {
     is_strict: bool,
     is_portable: bool,
     has_kernel: bool,
-    is_revised: bool,
-    needs_level_17: bool,
+    oldest_edition: Edition,
     body: Body,
 }
 
@@ -151,8 +151,7 @@ impl Function {
             is_strict: true,
             is_portable: true,
             has_kernel: false,
-            is_revised: false,
-            needs_level_17: false,
+            oldest_edition: Edition::V1,
             body,
         }
     }
@@ -176,13 +175,8 @@ impl Function {
         self
     }
 
-    const fn revised(mut self) -> Self {
-        self.is_revised = true;
-        self
-    }
-
-    const fn since_level_17(mut self) -> Self {
-        self.needs_level_17 = true;
+    const fn since(mut self, edition: Edition) -> Self {
+        self.oldest_edition = edition;
         self
     }
 
@@ -212,14 +206,9 @@ impl Function {
         self.is_portable
     }
 
-    /// Returns whether only the [revised rules](kalam_model::topic::ExpressionRules::Revised) have the function.
-    pub const fn is_revised(&self) -> bool {
-        self.is_revised
-    }
-
-    /// Returns whether the row expressions of a server below cluster level 17 lack the function.
-    pub const fn needs_level_17(&self) -> bool {
-        self.needs_level_17
+    /// Returns the oldest edition that has the function.
+    pub const fn oldest_edition(&self) -> Edition {
+        self.oldest_edition
     }
 
     /// Returns whether the planner runs a kernel over whole columns instead of this function's body. It does so where
@@ -275,7 +264,7 @@ impl Function {
         }
     }
 
-    /// Works like [`result_type`](Self::result_type), for a call that [keeps its results](Compatibility::keeps_results).
+    /// Works like [`result_type`](Self::result_type), for a call in an edition before 4.
     #[must_use]
     pub fn stored_result_type(&self, arguments: &[Argument<'_>]) -> Option<Type> {
         let current = self.result_type(arguments)?;

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::cell::Cell;
 
 use kalam_link_core::Value;
-use kalam_model::topic::ExpressionRules;
+use kalam_model::Edition;
 
 use crate::error::Error;
 use crate::json_operators::replace_unpaired_surrogates;
@@ -16,9 +16,8 @@ use crate::json_operators::replace_unpaired_surrogates;
 #[derive(Debug)]
 pub struct ScanBudget {
     bytes: Cell<usize>,
-    /// Under the original rules, deep nesting and unpaired surrogates in JSON are errors. A topic source must fail on the
-    /// same rows on every member of a cluster (I2).
-    rules: ExpressionRules,
+    /// In edition 1, deep nesting and unpaired surrogates in JSON are errors.
+    edition: Edition,
 }
 
 impl ScanBudget {
@@ -35,24 +34,24 @@ impl ScanBudget {
     #[must_use]
     #[inline]
     pub const fn new(bytes: usize) -> Self {
-        Self::with_rules(bytes, ExpressionRules::Revised)
+        Self::with_edition(bytes, Edition::NEWEST)
     }
 
-    pub const fn with_rules(bytes: usize, rules: ExpressionRules) -> Self {
+    pub const fn with_edition(bytes: usize, edition: Edition) -> Self {
         Self {
             bytes: Cell::new(bytes),
-            rules,
+            edition,
         }
     }
 
-    pub(crate) const fn has_original_rules(&self) -> bool {
-        self.rules.is_original()
+    pub(crate) const fn edition(&self) -> Edition {
+        self.edition
     }
 
     /// Returns JSON in the form in which this evaluation reads it.
     #[inline]
     pub fn readable_json<'j>(&self, json: &'j str) -> Cow<'j, str> {
-        if self.has_original_rules() {
+        if self.edition == Edition::V1 {
             Cow::Borrowed(json)
         } else {
             replace_unpaired_surrogates(json)

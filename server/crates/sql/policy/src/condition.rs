@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use kalam_link_core::UserId;
 use kalam_model::{
-    ColumnId, Condition, Conjunction, MemberOperator, RowFilter, TableDef, Timestamp,
+    ColumnId, Condition, Conjunction, Edition, MemberOperator, RowFilter, TableDef, Timestamp,
 };
 use sqlparser::ast::{Expr, Ident};
 
@@ -36,6 +36,7 @@ pub enum Scans {
 /// The context for compiling the conditions of a table's policies. `E` is the error type of `find_table`.
 pub struct ConditionContext<'a, E> {
     pub table: &'a TableDef,
+    pub edition: Edition,
     /// Stand-ins for CURRENT_USER() and NOW() during type checking.
     pub user: &'a UserId,
     pub now: Timestamp,
@@ -88,6 +89,7 @@ pub fn compile_condition<E: From<Error>>(
         sql: canonical(&expr),
         root,
         needs_format_9,
+        edition: context.edition,
     };
     Ok(check_time(condition, usage)?)
 }
@@ -118,6 +120,7 @@ pub fn compile_expanded<E: From<Error>>(
         sql,
         root: compiler.root(&expanded, ors)?,
         needs_format_9: true,
+        edition: context.edition,
     };
     Ok(check_time(condition, usage)?)
 }
@@ -183,6 +186,7 @@ impl<'a, E: From<Error>> Compiler<'a, E> {
             own: AliasedTable {
                 table: self.context.table,
                 alias: None,
+                edition: self.context.edition,
             },
             outer: None,
             is_negated: false,
@@ -193,10 +197,12 @@ impl<'a, E: From<Error>> Compiler<'a, E> {
 
     /// Compiles terms that must all be true.
     pub fn conjunction(&mut self, terms: &[Term<'_>], scope: Scope<'_>) -> Result<Conjunction, E> {
-        let (mut compiled, mut plain) = (Conjunction::default(), Vec::new());
+        let (mut compiled, mut plain) = (Conjunction::default(), BTreeMap::<_, Vec<_>>::new());
         for &term in terms {
             let (operands, has_subquery) = (term.disjuncts(), term.has_subquery());
-            if operands.len() > 1 && (has_subquery || scope.ors == Ors::AsAlternatives) {
+            let is_split =
+                has_subquery || scope.ors == Ors::AsAlternatives || term.has_other_edition();
+            if operands.len() > 1 && is_split {
                 let mut either = Vec::with_capacity(operands.len());
                 for operand in operands {
                     either.push(self.conjunction(&operand.conjuncts(), scope)?);
@@ -215,10 +221,26 @@ impl<'a, E: From<Error>> Compiler<'a, E> {
                     compiled.memberships.extend(checks);
                 }
             } else {
-                plain.push(term);
+                let edition = term.edition.unwrap_or(self.context.edition);
+                plain.entry(edition).or_default().push(term);
             }
         }
-        compiled.filter = self.filter(&plain, scope)?;
+        for (edition, terms) in plain {
+            let own = AliasedTable {
+                edition,
+                ..scope.own
+            };
+            let filter = self.filter(&terms, Scope { own, ..scope })?;
+            if compiled.filter.is_none() {
+                compiled.filter = filter;
+            } else if filter.is_some() {
+                // A filter has one edition, so the terms of another edition become an OR with a single operand.
+                compiled.alternatives.push(vec![Conjunction {
+                    filter,
+                    ..Conjunction::default()
+                }]);
+            }
+        }
         Ok(compiled)
     }
 

@@ -3,9 +3,8 @@
 use std::ops::ControlFlow;
 
 use kalam_link_core::UserId;
-use kalam_model::topic::ExpressionRules;
 use kalam_model::user_column::can_name_user;
-use kalam_model::{ColumnDef, RowFilter, TableDef, Timestamp};
+use kalam_model::{ColumnDef, Edition, RowFilter, TableDef, Timestamp};
 use kalam_sql::parse::policy::{is_email, with_email};
 use sqlparser::ast::{self, BinaryOperator, Expr};
 
@@ -25,21 +24,22 @@ const FORM: &str = "use AND, OR and NOT to combine filters on the row's columns 
     column IN (SELECT column FROM table WHERE user_column = CURRENT_USER()) and \
     EXISTS (SELECT 1 FROM table m WHERE m.column = t.column AND m.user_column = CURRENT_USER())";
 
-/// A table and the alias by which expressions refer to it.
+/// A table, the alias by which expressions refer to it, and the edition of those expressions.
 #[derive(Clone, Copy)]
 pub(crate) struct AliasedTable<'a> {
     pub table: &'a TableDef,
     pub alias: Option<&'a str>,
+    pub edition: Edition,
 }
 
 impl<'a> AliasedTable<'a> {
     pub fn node(self, expr: &Expr) -> Result<Node, Error> {
-        let Self { table, alias } = self;
-        let compiled = compile_stored(
-            expr,
-            &ColumnScope::Table { table, alias },
-            ExpressionRules::Revised,
-        );
+        let Self {
+            table,
+            alias,
+            edition,
+        } = self;
+        let compiled = compile_stored(expr, &ColumnScope::Table { table, alias }, edition);
         Ok(compiled.map_err(in_policy)?.root.node)
     }
 
@@ -95,6 +95,7 @@ impl<'a> AliasedTable<'a> {
             self.alias,
             user,
             Some(now),
+            self.edition,
         )
         .map_err(in_policy)?;
         let mut columns = Vec::new();
@@ -121,13 +122,15 @@ impl<'a> AliasedTable<'a> {
         columns.dedup();
         let sql = canonical(&filter);
         let stored = with_email(parse_expr(&sql)?, None);
-        Predicate::bind_policy(&stored, self.table, None, user, Some(now))?;
-        let uses_time = Predicate::bind_policy(&stored, self.table, None, user, None).is_err();
+        Predicate::bind_policy(&stored, self.table, None, user, Some(now), self.edition)?;
+        let uses_time =
+            Predicate::bind_policy(&stored, self.table, None, user, None, self.edition).is_err();
         Ok(Some(RowFilter {
             sql,
             columns,
             uses_time,
             uses_email,
+            edition: self.edition,
         }))
     }
 }

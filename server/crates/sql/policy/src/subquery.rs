@@ -66,6 +66,7 @@ impl<E: From<Error>> Compiler<'_, E> {
             AliasedTable {
                 table: &table,
                 alias: parts.alias.as_deref(),
+                edition: term.edition.unwrap_or(self.context.edition),
             },
         );
         let comparison = parts.comparison(outer, own);
@@ -73,7 +74,13 @@ impl<E: From<Error>> Compiler<'_, E> {
         let mut rest = Vec::new();
         for term in parts
             .filter
-            .map(|filter| Term::of(filter).conjuncts())
+            .map(|filter| {
+                Term {
+                    edition: term.edition,
+                    ..Term::of(filter)
+                }
+                .conjuncts()
+            })
             .unwrap_or_default()
         {
             match self.correlation(term, outer, own)? {

@@ -5,13 +5,11 @@ use std::convert::Infallible;
 use std::ops::ControlFlow;
 
 use kalam_link_core::{SeqId, Value};
-use kalam_model::topic::ExpressionRules;
-use kalam_model::{ConstraintRule, TableDef};
+use kalam_model::{ConstraintRule, Edition, TableDef};
 use sqlparser::ast::{self, Ident};
 
 use crate::error::Error;
-use crate::expr::{ColumnScope, Expr, Node, compile_definition};
-use crate::functions::Compatibility;
+use crate::expr::{ColumnScope, Node, compile_stored};
 use crate::parse::{canonical, parse_expr};
 use crate::predicate::Predicate;
 use crate::token_reader::{fold, quoted};
@@ -23,10 +21,15 @@ pub struct CheckCondition(Predicate);
 
 impl CheckCondition {
     /// Validates a condition for `table`, and returns its stored form.
-    pub fn define(condition: &ast::Expr, table: &TableDef) -> Result<ConstraintRule, Error> {
+    pub fn define(
+        condition: &ast::Expr,
+        table: &TableDef,
+        edition: Edition,
+    ) -> Result<ConstraintRule, Error> {
         // Older nodes cannot evaluate a row comparison, so the stored text compares its values.
         let condition = &row_comparison::expanded(condition).map_err(explain)?;
-        let compiled = compile_check(condition, table, false).map_err(explain)?;
+        let scope = ColumnScope::Table { table, alias: None };
+        let compiled = compile_stored(condition, &scope, edition).map_err(explain)?;
         let (mut columns, mut reads_seq) = (BTreeSet::new(), false);
         compiled.root.visit(&mut |node| match node {
             Node::Column(position) => columns.extend([table.columns[*position].id]),
@@ -38,20 +41,16 @@ impl CheckCondition {
         }
         // Without qualifiers, the text stays valid when the table is renamed.
         let sql = rewrite_columns(condition.clone(), |_| None);
-        Self::compile(&sql, table, false)?;
+        Self::compile(&sql, table, edition)?;
         Ok(ConstraintRule::Check {
             sql,
             columns: Vec::from_iter(columns),
-            is_corrected: false,
+            edition,
         })
     }
 
-    pub fn compile(sql: &str, table: &TableDef, is_corrected: bool) -> Result<Self, Error> {
-        let ast = parse_expr(sql)?;
-        let compiled = compile_check(&ast, table, is_corrected);
-        let predicate = compiled.and_then(|compiled| {
-            Predicate::bind_for_all_users(compiled, &ast, ExpressionRules::Revised)
-        });
+    pub fn compile(sql: &str, table: &TableDef, edition: Edition) -> Result<Self, Error> {
+        let predicate = Predicate::bind_stored(&parse_expr(sql)?, table, edition);
         predicate.map(Self).map_err(explain)
     }
 
@@ -68,15 +67,6 @@ impl CheckCondition {
     pub fn allows(&self, row: &[Value]) -> Result<bool, Error> {
         Ok(self.0.truth(row, SeqId::ZERO)? != Some(false))
     }
-}
-
-pub(crate) fn compile_check(
-    condition: &ast::Expr,
-    table: &TableDef,
-    is_corrected: bool,
-) -> Result<Expr, Error> {
-    let scope = ColumnScope::Table { table, alias: None };
-    compile_definition(condition, &scope, Compatibility::Results, is_corrected)
 }
 
 /// Replaces the error about the planner, which a CHECK constraint cannot fall back to.

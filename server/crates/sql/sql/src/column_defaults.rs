@@ -1,14 +1,13 @@
 //! Compiles column defaults and the expressions of generated columns, which the catalog stores as SQL text.
 
-use kalam_model::{ColumnDef, DataType, TableDef};
+use kalam_model::{ColumnDef, DataType, Edition, TableDef};
 use sqlparser::ast;
 use std::ops::ControlFlow;
 
 use crate::check_constraint::rewrite_columns;
 use crate::error::Error;
 use crate::expr::Node;
-use crate::expr::{ColumnScope, Expr, compile_definition};
-use crate::functions::Compatibility;
+use crate::expr::{ColumnScope, Expr, compile_stored};
 use crate::parse::call::{is_plain, stored_routine_name};
 use crate::scalar_functions::{Function, simple_call};
 use crate::statement::TableRef;
@@ -18,13 +17,6 @@ use crate::walk;
 ///
 /// Returns `None` for a serial or a generated column, and for a default that [calls routines](default_calls).
 pub fn compile_default(column: &ColumnDef) -> Result<Option<Expr>, Error> {
-    compile_default_as(column, column.is_corrected)
-}
-
-pub(crate) fn compile_default_as(
-    column: &ColumnDef,
-    is_corrected: bool,
-) -> Result<Option<Expr>, Error> {
     let Some(text) = column
         .default
         .as_ref()
@@ -36,12 +28,25 @@ pub(crate) fn compile_default_as(
     if !calls_in(&default).is_empty() {
         return Ok(None);
     }
-    if is_corrected && matches!(column.data_type, DataType::Text | DataType::Json) {
+    if column.edition >= Edition::V5 && matches!(column.data_type, DataType::Text | DataType::Json)
+    {
         add_time_zones(&mut default);
     }
     let scope = ColumnScope::TypesOf(std::slice::from_ref(column));
-    let compiled = compile_definition(&default, &scope, Compatibility::Results, is_corrected)?;
-    assigned(compiled, column, is_corrected).map(Some)
+    compile_for(column, &default, &scope).map(Some)
+}
+
+/// Returns whether the default may have other values in the newest edition. A constant or `UUID_V7()` cannot.
+#[must_use]
+pub fn default_depends_on_edition(column: &ColumnDef) -> bool {
+    let root = |edition| {
+        let column = ColumnDef {
+            edition,
+            ..column.clone()
+        };
+        compile_default(&column).map(|default| default.map(|own| own.root))
+    };
+    root(column.edition) != root(Edition::NEWEST)
 }
 
 /// Casts the current time to TIMESTAMPTZ, so that its text has a time zone.
@@ -64,25 +69,16 @@ fn add_time_zones(default: &mut ast::Expr) {
     });
 }
 
-fn assigned(compiled: Expr, column: &ColumnDef, is_corrected: bool) -> Result<Expr, Error> {
-    match is_corrected {
+fn compile_for(
+    column: &ColumnDef,
+    ast: &ast::Expr,
+    scope: &ColumnScope<'_>,
+) -> Result<Expr, Error> {
+    let compiled = compile_stored(ast, scope, column.edition)?;
+    match column.edition >= Edition::V5 {
         true => compiled.assigned_to(column),
         false => Ok(compiled),
     }
-}
-
-pub(crate) fn compile_generation(
-    sql: &str,
-    column: &ColumnDef,
-    table: &TableDef,
-    is_corrected: bool,
-) -> Result<Expr, Error> {
-    let (ast, scope) = (
-        crate::parse_expr(sql)?,
-        ColumnScope::Table { table, alias: None },
-    );
-    let compiled = compile_definition(&ast, &scope, Compatibility::Generated, is_corrected)?;
-    assigned(compiled, column, is_corrected)
 }
 
 /// Returns the names in a column's default that are not built-in functions. Such a default is evaluated as a routine's body is.
@@ -131,12 +127,13 @@ pub fn compile_generated(table: &TableDef) -> Result<Vec<(usize, Expr)>, Error> 
             Node::Seq | Node::Parameter { .. } | Node::NumberParameter(_)
         ),
     };
+    let scope = ColumnScope::Table { table, alias: None };
     let mut generated = Vec::new();
     for (position, column) in table.columns.iter().enumerate() {
         let Some(sql) = column.generation() else {
             continue;
         };
-        match compile_generation(sql, column, table, column.is_corrected) {
+        match crate::parse_expr(sql).and_then(|ast| compile_for(column, &ast, &scope)) {
             Ok(expr) if !expr.root.contains(&is_variable) => generated.push((position, expr)),
             Ok(_) | Err(Error::NeedsPlanner(_)) => {
                 return Err(Error::unsupported_with_hint(

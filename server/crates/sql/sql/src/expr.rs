@@ -11,13 +11,11 @@ use kalam_functions::routine_results::RoutineResults;
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_functions::{array, decimal_arithmetic};
 use kalam_link_core::{DataType, Decimal, SeqId, UserId, Value};
-use kalam_model::topic::ExpressionRules;
-use kalam_model::{ColumnDef, TableDef, Timestamp};
+use kalam_model::{ColumnDef, Edition, TableDef, Timestamp};
 use sqlparser::ast;
 
 use crate::error::Error;
 use crate::eval::Context;
-use crate::functions::Compatibility;
 use crate::params::bind_indexed;
 use crate::rounded_params::RoundedParams;
 
@@ -164,10 +162,8 @@ pub(crate) struct Usage {
     pub whole_row: bool,
     /// Whether an [extended function](crate::extended_functions) is used.
     pub extended: bool,
-    /// Whether the meaning depends on the [`ExpressionRules`].
-    pub revised: bool,
-    /// Whether a server below cluster level 17 would reject the expression.
-    pub level_17: bool,
+    /// Whether the editions before 3 lack a form.
+    pub needs_edition_3: bool,
     /// Whether an array gets its element type from its elements, as `ARRAY[…]` without a cast does.
     pub inferred_array: bool,
     /// Whether the planner may infer another type for such an array, or for a value that is computed from it.
@@ -186,8 +182,7 @@ pub fn compile(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> 
 
 /// Works like [`compile`] for a value that other expressions read, so an interval stays one.
 pub fn compile_operand(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
-    let rules = ExpressionRules::Revised;
-    let mut expr = compile::compile_root(ast, scope, rules, Compatibility::None, &[])?;
+    let mut expr = compile::compile_root(ast, scope, Edition::NEWEST, &[])?;
     if let (Ty::Unknown, ColumnScope::Resolved(operands)) = (expr.root.ty, scope)
         && let Some(expected) = choices::expected_type(ast, operands)
     {
@@ -196,32 +191,13 @@ pub fn compile_operand(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr,
     Ok(expr)
 }
 
-/// Compiles an expression that the catalog stores. It keeps the meaning that it has on older nodes, and cannot use a form
-/// that they lack.
+/// Compiles an expression that the catalog stores, with the meaning that it has in its edition.
 pub fn compile_stored(
     ast: &ast::Expr,
     scope: &ColumnScope<'_>,
-    rules: ExpressionRules,
+    edition: Edition,
 ) -> Result<Expr, Error> {
-    compile::compile_root(ast, scope, rules, Compatibility::ResultsAndErrors, &[])?
-        .with_interval_as_text(ast)
-}
-
-/// Compiles a default, a CHECK constraint or a generated column, which only the node that runs the statement evaluates. It
-/// keeps the results of `original`, unless its definition is corrected.
-pub(crate) fn compile_definition(
-    ast: &ast::Expr,
-    scope: &ColumnScope<'_>,
-    original: Compatibility,
-    is_corrected: bool,
-) -> Result<Expr, Error> {
-    let compatibility = if is_corrected {
-        Compatibility::None
-    } else {
-        original
-    };
-    compile::compile_root(ast, scope, ExpressionRules::Revised, compatibility, &[])?
-        .with_interval_as_text(ast)
+    compile::compile_root(ast, scope, edition, &[])?.with_interval_as_text(ast)
 }
 
 impl Expr {
@@ -369,13 +345,8 @@ impl Expr {
         self.uses.extended
     }
 
-    /// Returns whether the original rules reject the expression, or may compute another result.
-    pub(crate) const fn is_revised(&self) -> bool {
-        self.uses.revised
-    }
-
-    pub(crate) const fn needs_level_17(&self) -> bool {
-        self.uses.level_17
+    pub(crate) const fn needs_edition_3(&self) -> bool {
+        self.uses.needs_edition_3
     }
 
     /// Returns whether the expression has an array without a declared type.
@@ -524,7 +495,7 @@ pub enum Node {
         input: Box<TypedNode>,
         target: DataType,
         on_failure: OnFailure,
-        /// Whether a fraction of a microsecond in a string is rounded. A stored expression truncates it.
+        /// Whether a fraction of a microsecond in a string is rounded. The editions before 4 truncate it.
         rounds_time: bool,
     },
     /// A date or timestamp plus an interval.

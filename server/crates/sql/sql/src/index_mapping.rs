@@ -8,11 +8,9 @@ use std::ops::ControlFlow;
 
 use kalam_functions::compare::compare;
 use kalam_functions::scan_budget::ScanBudget;
-use kalam_model::DeclaredKey;
-use kalam_model::topic::ExpressionRules;
 use kalam_model::{
-    ColumnDef, ColumnId, DataType, DeclaredIndex, IndexCondition, IndexDef, IndexMethod, TableDef,
-    Value,
+    ColumnDef, ColumnId, DataType, DeclaredIndex, DeclaredKey, DefinitionKind, Edition,
+    IndexCondition, IndexDef, IndexMethod, TableDef, Value,
 };
 use kalam_search::Analyzer;
 use sqlparser::ast;
@@ -35,12 +33,18 @@ const EXACT_CLASSES: &str = "bool bytea date enum float4 float8 int2 int4 int8 n
                              timestamptz uuid varchar varchar_pattern";
 
 /// Returns the statement with the method and the columns to store. It keeps `declared` only if those do not express it.
-pub fn map_index(statement: &CreateIndex, table: &TableDef) -> Result<CreateIndex, Error> {
+/// `edition` applies to the predicate of a unique index.
+pub fn map_index(
+    statement: &CreateIndex,
+    table: &TableDef,
+    edition: Edition,
+) -> Result<CreateIndex, Error> {
     let mut index = statement.clone();
     let Some(mut declared) = index.declared.take() else {
         return Ok(index);
     };
     resolve_columns(&mut declared, table)?;
+    declared.edition = edition;
     (index.method, index.columns) = if index.is_unique {
         unique(&mut declared, table)?
     } else {
@@ -85,8 +89,8 @@ pub fn declared_index(index: &IndexDef, table: &TableDef) -> Option<DeclaredInde
 pub struct ConflictTarget {
     /// The columns, each with whether it is compared in lower case.
     keys: BTreeSet<(ColumnId, bool)>,
-    /// The parts of the predicate that an index can have.
-    conditions: Vec<IndexCondition>,
+    /// The parts of the predicate that an index can have, in each edition that an index can have.
+    conditions: Vec<(Edition, IndexCondition)>,
 }
 
 impl ConflictTarget {
@@ -96,10 +100,10 @@ impl ConflictTarget {
         table: &TableDef,
         alias: Option<&str>,
     ) -> Result<Option<Self>, Error> {
-        let compiled = |ast: &ast::Expr| match compile_stored(
+        let compiled = |ast: &ast::Expr, edition| match compile_stored(
             ast,
             &ColumnScope::Table { table, alias },
-            ExpressionRules::Revised,
+            edition,
         ) {
             Err(Error::NeedsPlanner(_)) => Ok(None),
             other => other.map(|expr| Some(expr.root)),
@@ -111,13 +115,16 @@ impl ConflictTarget {
         };
         let mut keys = Vec::from_iter(conflict.target.iter().map(column));
         for key in &conflict.expressions {
-            let column = compiled(key)?.and_then(|call| lowered_column(&call, table));
+            let column =
+                compiled(key, Edition::NEWEST)?.and_then(|call| lowered_column(&call, table));
             keys.push(column.map(|column| (column.id, true)));
         }
         let mut found = Vec::new();
         for part in conflict.predicate.iter().flat_map(conjuncts) {
-            let own = compiled(part)?.and_then(|part| conditions(&part, false, table));
-            found.extend(own.unwrap_or_default());
+            for &edition in DefinitionKind::IndexPredicate.editions() {
+                let own = compiled(part, edition)?.and_then(|part| conditions(&part, false, table));
+                found.extend(own.into_iter().flatten().map(|own| (edition, own)));
+            }
         }
         let keys: Option<BTreeSet<_>> = keys.into_iter().collect();
         Ok(keys.map(|keys| Self {
@@ -135,20 +142,26 @@ impl ConflictTarget {
     /// Returns whether a unique index has the keys, and a predicate that the target's predicate implies.
     #[must_use]
     pub fn matches(&self, index: &IndexDef, table: &TableDef) -> bool {
-        let (lowered, required) = match &index.declared {
-            Some(declared) => (&declared.lowered[..], &declared.conditions[..]),
-            None => (&[][..], &[][..]),
+        let (lowered, required, edition) = match &index.declared {
+            Some(declared) => (
+                &declared.lowered[..],
+                &declared.conditions[..],
+                declared.edition,
+            ),
+            None => (&[][..], &[][..], Edition::NEWEST),
         };
         let keys = index
             .columns
             .iter()
             .map(|own| (own.id, lowered.contains(&own.id)));
         self.keys == keys.collect::<BTreeSet<_>>()
-            && required.iter().all(|wanted| self.implies(wanted, table))
+            && required
+                .iter()
+                .all(|wanted| self.implies(wanted, edition, table))
     }
 
     /// Returns whether every value that the predicate allows satisfies `wanted`.
-    fn implies(&self, wanted: &IndexCondition, table: &TableDef) -> bool {
+    fn implies(&self, wanted: &IndexCondition, edition: Edition, table: &TableDef) -> bool {
         let holds = |condition: &IndexCondition, value: &Value| {
             // An index keeps its constants when a column is widened, so their types can differ.
             let is_same =
@@ -158,7 +171,8 @@ impl ConflictTarget {
         let given = || {
             self.conditions
                 .iter()
-                .filter(|own| own.column == wanted.column)
+                .filter(|(of, own)| *of == edition && own.column == wanted.column)
+                .map(|(_, own)| own)
         };
         let is_covered =
             |value: &Value| holds(wanted, value) || given().any(|own| !holds(own, value));
@@ -299,10 +313,11 @@ fn unique(
     if declared.method != "btree" {
         return Err(unsupported(&declared.method, "use USING btree"));
     }
+    let edition = declared.edition;
     let compiled = |sql: &str| {
         let scope = ColumnScope::Table { table, alias: None };
         Some(
-            compile_stored(&parse_expr(sql).ok()?, &scope, ExpressionRules::Revised)
+            compile_stored(&parse_expr(sql).ok()?, &scope, edition)
                 .ok()?
                 .root,
         )
@@ -331,8 +346,8 @@ fn unique(
     }
     if let Some(sql) = &declared.predicate {
         let hint = "test columns with IS [NOT] NULL, or against constants with =, <> and [NOT] IN, and combine the tests with AND";
-        let predicate =
-            compiled(sql).filter(|_| CheckCondition::compile(sql, table, false).is_ok());
+        let predicate = compiled(sql)
+            .filter(|_| CheckCondition::compile(sql, table, edition.max(Edition::V3)).is_ok());
         let found = predicate.and_then(|predicate| conditions(&predicate, false, table));
         declared.conditions = found.ok_or_else(|| unsupported(sql, hint))?;
     }

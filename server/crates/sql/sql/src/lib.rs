@@ -8,13 +8,11 @@ mod check_constraint;
 mod column_defaults;
 pub mod column_names;
 mod column_restrictions;
-mod corrections;
 pub mod cte_scopes;
 pub mod enum_names;
 mod eval;
 mod expr;
 pub mod expr_tree;
-mod expression_rules;
 pub mod from_items;
 pub mod functions;
 pub mod generated_query;
@@ -48,15 +46,15 @@ pub mod walk;
 
 pub use array_params::{ExpandedSql, code_pieces, expand_array_params};
 pub use check_constraint::CheckCondition;
-pub use column_defaults::{compile_default, compile_generated, default_calls, generation_text};
-pub use corrections::{check_is_corrected, default_is_corrected, generation_is_corrected};
+pub use column_defaults::{
+    compile_default, compile_generated, default_calls, default_depends_on_edition, generation_text,
+};
 pub use decimal_arithmetic::unconstrained_decimal;
 pub use error::{Error, local_time_hint};
 pub use expr::conversion::compile_conversion;
 pub use expr::inputs::{InputType, compile_with_inputs, row_to_json};
 pub use expr::literal::{DecimalRecovery, recover_decimal};
 pub use expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
-pub use expression_rules::rules_of_condition;
 pub use stored_features::{
     condition_is_extended, policy_features, source_features, table_features,
 };

@@ -35,8 +35,7 @@ use std::sync::Arc;
 use kalam_link_core::statements::{line_and_column, split};
 use kalam_model::connector::Direction;
 use kalam_model::routine::RoutineKind;
-use kalam_model::topic::ExpressionRules;
-use kalam_model::{TableId, TableKind};
+use kalam_model::{Edition, TableId, TableKind};
 use serde_json::Value as Json;
 use sqlparser::ast::{self, Expr, Query, UnaryOperator, Value, VisitorMut};
 use sqlparser::keywords::Keyword;
@@ -214,12 +213,12 @@ pub(crate) fn reject_inline_user(tokens: &[TokenWithSpan]) -> Result<(), Error> 
 
 /// Parses an expression, such as a stored default.
 pub fn parse_expr(text: &str) -> Result<Expr, Error> {
-    parse_expr_with(text, ExpressionRules::Revised)
+    parse_expr_with(text, Edition::NEWEST)
 }
 
-/// Like [`parse_expr`], with the operator precedence of `rules`.
-pub(crate) fn parse_expr_with(text: &str, rules: ExpressionRules) -> Result<Expr, Error> {
-    let dialect = KalamDialect::new(rules);
+/// Like [`parse_expr`], with the operator precedence of an edition.
+pub(crate) fn parse_expr_with(text: &str, edition: Edition) -> Result<Expr, Error> {
+    let dialect = KalamDialect::new(edition);
     let mut input = TokenReader::new(&dialect, Tokens::read(&dialect, text)?.list);
     let mut expr = input.expr()?;
     input.expect_end()?;

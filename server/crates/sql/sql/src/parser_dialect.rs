@@ -3,9 +3,9 @@
 mod between_symmetric;
 mod precedence;
 
+use kalam_model::Edition;
 use std::cell::Cell;
 
-use kalam_model::topic::ExpressionRules;
 use sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
     FunctionArguments, Ident, ObjectName, UnaryOperator,
@@ -28,7 +28,7 @@ pub(crate) const LEFT_DEEP_MAX: usize = 8;
 /// that time.
 #[derive(Debug)]
 pub(crate) struct KalamDialect {
-    rules: ExpressionRules,
+    edition: Edition,
     steps_left: Cell<usize>,
     /// Whether `OPTIONS (` after a table name starts a clause instead of being a table alias.
     options_follow: Cell<bool>,
@@ -38,14 +38,14 @@ pub(crate) struct KalamDialect {
 
 impl Default for KalamDialect {
     fn default() -> Self {
-        Self::new(ExpressionRules::Revised)
+        Self::new(Edition::NEWEST)
     }
 }
 
 impl KalamDialect {
-    pub fn new(rules: ExpressionRules) -> Self {
+    pub fn new(edition: Edition) -> Self {
         Self {
-            rules,
+            edition,
             steps_left: Cell::default(),
             options_follow: Cell::default(),
             has_insert_alias: Cell::default(),
@@ -199,7 +199,7 @@ impl Dialect for KalamDialect {
 
     fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
         let next = &parser.peek_nth_token_ref(0).token;
-        if let Some(own) = precedence::of_operator(next, self.rules) {
+        if let Some(own) = precedence::of_operator(next, self.edition) {
             return Some(Ok(own));
         }
         // `x NOT NULL` is not an operator: after a DEFAULT expression, it starts the next column clause.
@@ -212,7 +212,7 @@ impl Dialect for KalamDialect {
         if let Err(error) = self.step() {
             return Some(Err(error));
         }
-        if let Some(own) = precedence::of_prefix(&parser.peek_token_ref().token, self.rules) {
+        if let Some(own) = precedence::of_prefix(&parser.peek_token_ref().token, self.edition) {
             let op = match parser.next_token().token {
                 Token::Minus => UnaryOperator::Minus,
                 _ => UnaryOperator::BitwiseNot,
@@ -223,7 +223,7 @@ impl Dialect for KalamDialect {
                 expr: Box::new(operand),
             }));
         }
-        if let Some(root) = parse_root(parser, precedence::of_root(self.rules)) {
+        if let Some(root) = parse_root(parser, precedence::of_root(self.edition)) {
             return Some(root);
         }
         // sqlparser first tries to read each operand as a type, and formats an error when that fails.
@@ -409,7 +409,7 @@ pub(crate) fn null_test(token: &Token) -> Option<fn(Box<Expr>) -> Expr> {
 }
 
 /// Parses a JSON operator whose key is a single token, whatever the precedence of the next operator. `json -> 'a' - 'b'`
-/// would otherwise subtract strings, and the original rules would concatenate the key in `json - 'a' || more`.
+/// would otherwise subtract strings, and edition 1 would concatenate the key in `json - 'a' || more`.
 fn parse_json_key(parser: &mut Parser<'_>, left: &Expr) -> Option<Result<Expr, ParserError>> {
     use Token::{Number, Placeholder, SingleQuotedString as Text};
     let op = match [0, 1, 2, 3].map(|position| &parser.peek_nth_token_ref(position).token) {

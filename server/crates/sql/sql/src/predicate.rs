@@ -9,8 +9,7 @@ use std::cmp::Ordering;
 use kalam_functions::compare::compare;
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{SeqId, UserId, Value};
-use kalam_model::topic::ExpressionRules;
-use kalam_model::{AllowedValues, Restriction, TableDef, Timestamp};
+use kalam_model::{AllowedValues, Edition, Restriction, TableDef, Timestamp};
 use serde_json::Value as Json;
 use sqlparser::ast;
 
@@ -24,7 +23,7 @@ use crate::expr::{
 };
 use crate::primary_key_filter::{KeyPart, equal_key};
 use crate::scalar_functions::Function;
-use crate::stored_features::check_frozen_condition;
+use crate::stored_features::check_forms;
 
 /// A row filter whose parameters and CURRENT_USER() are bound.
 #[derive(Clone, Debug)]
@@ -38,7 +37,7 @@ enum Filter {
         column: usize,
         constant: Value,
     },
-    Any(Box<TypedNode>, ExpressionRules),
+    Any(Box<TypedNode>, Edition),
 }
 
 impl Predicate {
@@ -57,7 +56,7 @@ impl Predicate {
             now: None,
             ast: filter,
         };
-        Self::bind_compiled(compiled, binder, ExpressionRules::Revised)
+        Self::bind_compiled(compiled, binder, Edition::NEWEST)
     }
 
     /// Like [`bind`](Self::bind), for the filter of a policy. It may also use the time if `now` is given.
@@ -67,10 +66,10 @@ impl Predicate {
         alias: Option<&str>,
         user: &UserId,
         now: Option<Timestamp>,
+        edition: Edition,
     ) -> Result<Self, Error> {
-        let rules = ExpressionRules::Revised;
-        let compiled = compile_stored(filter, &ColumnScope::Table { table, alias }, rules)?;
-        check_frozen_condition(&compiled, filter)?;
+        let compiled = compile_stored(filter, &ColumnScope::Table { table, alias }, edition)?;
+        check_forms(&compiled, filter, edition)?;
         Self::bind_compiled(
             compiled,
             Binder {
@@ -79,15 +78,11 @@ impl Predicate {
                 now,
                 ast: filter,
             },
-            rules,
+            edition,
         )
     }
 
-    fn bind_compiled(
-        compiled: Expr,
-        binder: Binder<'_>,
-        rules: ExpressionRules,
-    ) -> Result<Self, Error> {
+    fn bind_compiled(compiled: Expr, binder: Binder<'_>, edition: Edition) -> Result<Self, Error> {
         // Policies and constraints find the columns that they depend on by name.
         if compiled.reads_whole_row() {
             return Err(Error::NeedsPlanner("a whole row".to_owned()));
@@ -99,7 +94,7 @@ impl Predicate {
                 column,
                 constant: constant.clone(),
             },
-            None => Filter::Any(Box::new(root), rules),
+            None => Filter::Any(Box::new(root), edition),
         }))
     }
 
@@ -108,17 +103,10 @@ impl Predicate {
     pub(crate) fn bind_stored(
         filter: &ast::Expr,
         table: &TableDef,
-        rules: ExpressionRules,
+        edition: Edition,
     ) -> Result<Self, Error> {
         let scope = ColumnScope::Table { table, alias: None };
-        Self::bind_for_all_users(compile_stored(filter, &scope, rules)?, filter, rules)
-    }
-
-    pub(crate) fn bind_for_all_users(
-        compiled: Expr,
-        filter: &ast::Expr,
-        rules: ExpressionRules,
-    ) -> Result<Self, Error> {
+        let compiled = compile_stored(filter, &scope, edition)?;
         let mut depends_on_statement = false;
         compiled.root.visit(&mut |node| {
             depends_on_statement |= matches!(
@@ -145,7 +133,7 @@ impl Predicate {
                 now: None,
                 ast: filter,
             },
-            rules,
+            edition,
         )
     }
 
@@ -170,8 +158,8 @@ impl Predicate {
                 let value = row.get(*column).unwrap_or(&Value::Null);
                 Ok(compare(value, constant)?.map(Ordering::is_eq))
             }
-            Filter::Any(root, rules) => {
-                let budget = ScanBudget::with_rules(ScanBudget::SMALL, *rules);
+            Filter::Any(root, edition) => {
+                let budget = ScanBudget::with_edition(ScanBudget::SMALL, *edition);
                 let context = Context::without_statement(&budget);
                 root.truth(&RowValues::new(row, seq), context)
             }

@@ -1,17 +1,16 @@
 //! Finds the [features](Feature) that stored expressions use. An older server cannot evaluate such an expression.
 
 use kalam_functions::library::tsearch;
-use kalam_model::topic::{ExpressionRules, TopicSource};
-use kalam_model::{ColumnDef, ConstraintRule, Feature, Policy, TableDef};
+use kalam_model::topic::TopicSource;
+use kalam_model::{ColumnDef, ConstraintRule, DefinitionKind, Edition, Feature, Policy, TableDef};
 use sqlparser::ast;
 
 use crate::column_defaults::{compile_default, default_calls};
 use crate::error::Error;
-use crate::expr::Expr;
 use crate::expr::compile::shorten;
-use crate::expression_rules::{self, table_needs_revised_rules};
+use crate::expr::{ColumnScope, Expr, compile_stored};
 use crate::functions::text_search;
-use crate::parse::parse_expr;
+use crate::parse::{parse_expr, parse_expr_with};
 use crate::scalar_functions::simple_call;
 use crate::walk;
 
@@ -19,8 +18,8 @@ use crate::walk;
 #[must_use]
 pub fn table_features(table: &TableDef) -> Vec<Feature> {
     let defaults = Vec::from_iter(table.columns.iter().flat_map(compile_default).flatten());
-    let has_query_expression = defaults.iter().any(Expr::needs_level_17)
-        || checks(table).any(|sql| compile(sql, table).is_ok_and(|own| own.needs_level_17()));
+    let has_query_expression = defaults.iter().any(Expr::needs_edition_3)
+        || checks(table).any(|sql| compile(sql, table).is_ok_and(|own| own.needs_edition_3()));
     let has_routine_default = (table.columns.iter()).any(|own| !default_calls(own).is_empty());
     let is_postgres_function =
         |name: &str| tsearch::is_function(name) || ["clock_timestamp", "unaccent"].contains(&name);
@@ -36,10 +35,7 @@ pub fn table_features(table: &TableDef) -> Vec<Feature> {
             defaults.iter().any(Expr::is_extended),
             Feature::ExtendedFunctions,
         ),
-        (
-            table_needs_revised_rules(table),
-            Feature::RevisedExpressions,
-        ),
+        (edition_1_rejects(table), Feature::RevisedExpressions),
         (has_query_expression, Feature::QueryExpressions),
         (has_routine_default, Feature::GeneratedColumns),
         (has_postgres_function, Feature::PostgresFunctions),
@@ -85,14 +81,14 @@ pub fn source_features(source: &TopicSource, table: &TableDef) -> impl Iterator<
             condition.is_some_and(|sql| condition_is_extended(sql, table)),
             Feature::ExtendedFunctions,
         ),
-        (!source.rules.is_original(), Feature::RevisedExpressions),
         (source.ordering_column.is_some(), Feature::TopicWorkers),
         (
             source.normalizes_key && has_other_keys,
             Feature::NormalizedOrderingKeys,
         ),
     ]);
-    own.chain(condition.into_iter().flat_map(syntax_features))
+    own.chain(DefinitionKind::TopicSource.feature(source.edition))
+        .chain(condition.into_iter().flat_map(syntax_features))
 }
 
 fn syntax_features(sql: &str) -> impl Iterator<Item = Feature> + use<> {
@@ -105,8 +101,22 @@ fn syntax_features(sql: &str) -> impl Iterator<Item = Feature> + use<> {
     ])
 }
 
+/// Compiles an expression to find its features, which do not depend on its own edition.
 fn compile(sql: &str, table: &TableDef) -> Result<Expr, Error> {
-    expression_rules::compile(sql, table, ExpressionRules::Revised)
+    compile_as(sql, table, Edition::V2)
+}
+
+fn compile_as(sql: &str, table: &TableDef, edition: Edition) -> Result<Expr, Error> {
+    let scope = ColumnScope::Table { table, alias: None };
+    compile_stored(&parse_expr_with(sql, edition)?, &scope, edition)
+}
+
+/// Returns whether edition 1 rejects a default, a CHECK constraint or a top-level policy filter of the table.
+fn edition_1_rejects(table: &TableDef) -> bool {
+    let conditions = table.each_policy().flat_map(Policy::conditions);
+    let filters = conditions.filter_map(|condition| Some(&condition.root.filter.as_ref()?.sql));
+    (defaults_and_checks(table).chain(filters))
+        .any(|sql| compile_as(sql, table, Edition::V1).is_err() && compile(sql, table).is_ok())
 }
 
 /// Returns whether a condition on the rows of `table` uses [`Feature::ExtendedFunctions`].
@@ -171,19 +181,23 @@ fn has_array_value(mut expr: ast::Expr) -> bool {
     matches!(expr, ast::Expr::Array(_)) || walk::any_expression(&expr, is_cast)
 }
 
-/// Rejects a form of level 17 or 18 in the condition of a policy or of a topic's source, which every release must evaluate alike.
-pub(crate) fn check_frozen_condition(compiled: &Expr, written: &ast::Expr) -> Result<(), Error> {
-    match compiled.needs_level_17() {
+/// Rejects the forms that the edition of a policy or of a topic's source lacks.
+pub(crate) fn check_forms(
+    compiled: &Expr,
+    written: &ast::Expr,
+    edition: Edition,
+) -> Result<(), Error> {
+    match compiled.needs_edition_3() && edition < Edition::V3 {
         true => Err(Error::unsupported_with_hint(
-            format!("`{}` in a policy or a topic's source", shorten(written)),
-            "cast each array to its type, or store the value in a column",
+            format!("`{}` in edition {edition}", shorten(written)),
+            "upgrade all nodes and omit EDITION, or store the value in a column",
         )),
         false => Ok(()),
     }
 }
 
 /// Returns the SQL of the column defaults and CHECK constraints.
-pub(crate) fn defaults_and_checks(table: &TableDef) -> impl Iterator<Item = &String> {
+fn defaults_and_checks(table: &TableDef) -> impl Iterator<Item = &String> {
     let defaults = table
         .columns
         .iter()
@@ -199,4 +213,18 @@ fn checks(table: &TableDef) -> impl Iterator<Item = &String> {
             ConstraintRule::Check { sql, .. } => Some(sql),
             _ => None,
         })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_needs_edition_2_only_for_new_syntax() {
+        for (default, expected) in [("1 | 2 & 4", false), ("NOW() + '1 day'", true)] {
+            let mut table = crate::testing::table();
+            table.columns[0].default = Some(default.to_owned());
+            assert_eq!(edition_1_rejects(&table), expected, "{default}");
+        }
+    }
 }

@@ -110,7 +110,7 @@ pub fn with_score_column(table: &TableDef) -> TableDef {
         default: None,
         max_chars: None,
         declared: None,
-        is_corrected: false,
+        edition: kalam_model::Edition::V3,
         initial: Value::Null,
         comment: None,
     });

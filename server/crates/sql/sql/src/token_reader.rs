@@ -4,7 +4,7 @@
 use kalam_link_core::UserId;
 use kalam_link_core::quote;
 use kalam_model::object_name::{IDENTIFIER_BYTES_MAX, check_name, check_new_identifier};
-use kalam_model::{NameError, Namespace, check_identifier};
+use kalam_model::{Edition, NameError, Namespace, check_identifier};
 use sqlparser::ast::{DataType, Expr, Ident, Query};
 use sqlparser::keywords::{ALL_KEYWORDS, Keyword};
 use sqlparser::parser::{Parser, ParserError};
@@ -447,6 +447,18 @@ impl<'a> TokenReader<'a> {
             Namespace::new_for_user(namespace)?;
         }
         Ok(table)
+    }
+
+    /// Parses `EDITION n`, if it comes next.
+    pub fn edition(&mut self) -> Result<Option<Edition>, Error> {
+        self.after("EDITION", |input| {
+            let is_next = |own: &Edition| *input.token() == Token::Number(own.to_string(), false);
+            let Some(edition) = Edition::ALL.into_iter().find(is_next) else {
+                return Err(input.expected(&format!("an edition from 1 to {}", Edition::NEWEST)));
+            };
+            input.parser.advance_token();
+            Ok(edition)
+        })
     }
 
     pub fn if_exists(&mut self) -> IfExists {

@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i11_each_feature_of_format_18_upgrades_the_database() {
-    let policy = "CREATE POLICY p ON enum_tickets USING (id IN (SELECT n FROM m WHERE name = CURRENT_USER()))";
+    let policy = "CREATE POLICY p ON enum_tickets USING (id IN (SELECT n FROM m WHERE name = CURRENT_USER())) EDITION 2";
     for (sql, version) in [
         (policy.to_owned(), 17),
         (format!("{policy} WITH (security_invoker = auto)"), 18),

@@ -17,10 +17,13 @@ async fn i11_each_feature_of_format_21_upgrades_the_database() {
             "ALTER TABLE t SET TBLPROPERTIES (OWNER_COLUMN = 'id', ON_PURGE = 'DELETE')",
             21,
         ),
-        ("CREATE POLICY p ON t USING (name = auth.email())", 21),
+        (
+            "CREATE POLICY p ON t USING (name = auth.email()) EDITION 2",
+            21,
+        ),
         ("ALTER TABLE t ADD COLUMN tag CITEXT", 21),
         (
-            "CREATE TABLE u (n INT, m INT GENERATED ALWAYS AS (n + 1) STORED)",
+            "CREATE TABLE u (n INT, m INT GENERATED ALWAYS AS (n + 1) STORED EDITION 4)",
             21,
         ),
         ("CREATE TABLE u (n INT UNIQUE, m INT REFERENCES u (n))", 21),
@@ -33,7 +36,7 @@ async fn i11_each_feature_of_format_21_upgrades_the_database() {
             21,
         ),
         (
-            "CREATE POLICY p ON t USING (name IN (SELECT name FROM t WHERE id = auth.uid()))",
+            "CREATE POLICY p ON t USING (name IN (SELECT name FROM t WHERE id = auth.uid())) EDITION 2",
             21,
         ),
         (

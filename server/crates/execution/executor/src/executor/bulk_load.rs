@@ -4,6 +4,7 @@ use kalam_engine::TableRewrite;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::quote;
 use kalam_model::Caller;
+use kalam_query::request::request_settings::RequestSettings;
 use kalam_query::request::statement_env::RequestMeta;
 use kalam_query_runtime::Error;
 use kalam_sql::statement::Statement;
@@ -66,7 +67,10 @@ impl Executor {
             caller,
             insert,
             RequestMeta {
-                is_untimed: true,
+                settings: RequestSettings {
+                    is_untimed: true,
+                    ..RequestSettings::default()
+                },
                 ..RequestMeta::default()
             },
         )?;

@@ -1,5 +1,8 @@
 //! Passes an autocommit statement to the module that executes it.
 
+use std::future::ready;
+
+use futures::FutureExt as _;
 use kalam_engine::cluster::BoxFuture;
 use kalam_link_core::diagnostics::Severity;
 use kalam_query::prepared::statement_cache::Prepared;
@@ -115,104 +118,118 @@ async fn run_plain(
     }
 }
 
-/// Erases the type of the deepest future of this crate, so that other crates need no higher recursion limit.
+/// Runs a utility statement, and adds the notices of its parts to its result.
 pub(super) fn run_utility_boxed<'s>(
     env: &'s StatementEnv<'_>,
     statement: &'s Statement,
 ) -> BoxFuture<'s, Result<StatementResult, Error>> {
-    Box::pin(run_utility(env, statement))
+    Box::pin(async move {
+        let notices = parking_lot::Mutex::default();
+        let env = StatementEnv {
+            notices: Some(&notices),
+            ..env.clone()
+        };
+        let mut result = start_utility(&env, statement).await?;
+        for notice in notices.lock().drain(..) {
+            result.notify(Severity::Notice, notice);
+        }
+        Ok(result)
+    })
 }
 
-/// Runs DDL and administrative statements.
+/// Returns the future of a DDL or administrative statement.
+///
+/// It is not an `async fn`, whose stack frame would hold every one of these futures while a statement recurses. The erased
+/// type also spares other crates a higher recursion limit.
 #[deny(clippy::wildcard_enum_match_arm)]
-async fn run_utility(
-    env: &StatementEnv<'_>,
-    statement: &Statement,
-) -> Result<StatementResult, Error> {
+fn start_utility<'s>(
+    env: &'s StatementEnv<'_>,
+    statement: &'s Statement,
+) -> BoxFuture<'s, Result<StatementResult, Error>> {
     match statement {
         Statement::CreateNamespace { name, if_exists } => {
-            ddl::namespaces::create(env, name, *if_exists).await
+            ddl::namespaces::create(env, name, *if_exists).boxed()
         }
         Statement::AlterNamespace { name, description } => {
-            ddl::namespaces::alter(env, name, description.as_deref()).await
+            ddl::namespaces::alter(env, name, description.as_deref()).boxed()
         }
         Statement::DropNamespace {
             name,
             if_exists,
             cascade,
-        } => ddl::namespaces::remove(env, name, *if_exists, *cascade).await,
-        Statement::NoEffect(tables) => ddl::no_effect(env, tables),
-        Statement::ShowNamespaces => Ok(ddl::namespaces::show(env)),
-        Statement::CreateTable(create) => ddl::tables::create(env, create).await,
+        } => ddl::namespaces::remove(env, name, *if_exists, *cascade).boxed(),
+        Statement::NoEffect(tables) => ready(ddl::no_effect(env, tables)).boxed(),
+        Statement::ShowNamespaces => ready(Ok(ddl::namespaces::show(env))).boxed(),
+        Statement::CreateTable(create) => ddl::tables::create(env, create).boxed(),
         Statement::AlterTable {
             table,
             if_exists,
             change,
-        } => {
-            ddl::policies::with_warnings(
-                env,
-                Box::pin(ddl::alter_table::run(env, table, *if_exists, change)),
-            )
-            .await
-        }
-        Statement::CreateTableFrom(create) => {
-            Box::pin(ddl::create_table_from::run(env, create)).await
-        }
+        } => ddl::policies::with_warnings(
+            env,
+            Box::pin(ddl::alter_table::run(env, table, *if_exists, change)),
+        )
+        .boxed(),
+        Statement::CreateTableFrom(create) => ddl::create_table_from::run(env, create).boxed(),
         Statement::DropTable { tables, kind } => {
-            ddl::drop_relations::tables(env, tables, *kind).await
+            ddl::drop_relations::tables(env, tables, *kind).boxed()
         }
-        Statement::CreateView(create) => ddl::views::create(env, create).await,
-        Statement::DropView(views) => ddl::drop_relations::views(env, views).await,
-        Statement::ShowTables { namespace } => ddl::show_tables::tables(env, namespace.as_deref()),
+        Statement::CreateView(create) => ddl::views::create(env, create).boxed(),
+        Statement::DropView(views) => ddl::drop_relations::views(env, views).boxed(),
+        Statement::ShowTables { namespace } => {
+            ready(ddl::show_tables::tables(env, namespace.as_deref())).boxed()
+        }
         Statement::Describe { table, history } => {
-            ddl::show_tables::describe(env, table, *history).await
+            ddl::show_tables::describe(env, table, *history).boxed()
         }
-        Statement::ShowCreate(statement) => ddl::show_create::run(env, statement).await,
-        Statement::ShowStats { table } => ddl::show_tables::stats(env, table).await,
-        Statement::Extension(statement) => Box::pin(ddl::extensions::run(env, statement)).await,
-        Statement::Index(statement) => ddl::indexes::run(env, statement).await,
+        Statement::ShowCreate(statement) => ddl::show_create::run(env, statement).boxed(),
+        Statement::ShowStats { table } => ddl::show_tables::stats(env, table).boxed(),
+        Statement::Extension(statement) => ddl::extensions::run(env, statement).boxed(),
+        Statement::Index(statement) => ddl::indexes::run(env, statement).boxed(),
         Statement::Policy(statement) => {
-            ddl::policies::with_warnings(env, Box::pin(ddl::policies::run(env, statement))).await
+            ddl::policies::with_warnings(env, Box::pin(ddl::policies::run(env, statement))).boxed()
         }
         Statement::Routine(statement) => {
-            ddl::policies::with_warnings(env, Box::pin(ddl::routines::run(env, statement))).await
+            ddl::policies::with_warnings(env, Box::pin(ddl::routines::run(env, statement))).boxed()
         }
-        Statement::Type(statement) => Box::pin(ddl::enum_types::run(env, statement)).await,
-        Statement::DoWithDdl { body } => {
-            Box::pin(routines::run_with_ddl(env, body, run_boxed)).await
-        }
-        Statement::Storage(statement) => cold_tier::run(env, statement).await,
-        Statement::Cluster(statement) => Box::pin(cluster::run(env, statement)).await,
-        Statement::Backup(statement) => Box::pin(backups::run(env, statement)).await,
-        Statement::CheckDatabase { table } => {
-            Box::pin(check_database::run(env, table.as_ref())).await
-        }
-        Statement::CreateUser(create) => users::create(env, create).await,
-        Statement::AlterUser { user, change } => users::alter(env, user, change).await,
+        Statement::Type(statement) => ddl::enum_types::run(env, statement).boxed(),
+        Statement::DoWithDdl { body } => routines::run_with_ddl(env, body, run_boxed).boxed(),
+        Statement::Storage(statement) => cold_tier::run(env, statement).boxed(),
+        Statement::Cluster(statement) => cluster::run(env, statement).boxed(),
+        Statement::Backup(statement) => backups::run(env, statement).boxed(),
+        Statement::CheckDatabase { table } => check_database::run(env, table.as_ref()).boxed(),
+        Statement::CreateUser(create) => users::create(env, create).boxed(),
+        Statement::AlterUser { user, change } => users::alter(env, user, change).boxed(),
         Statement::DropUser {
             user,
             if_exists,
             purges,
-        } => users::remove(env, user, *if_exists, *purges).await,
-        Statement::RestoreUser { user } => users::restore(env, user).await,
-        Statement::ApiKey(statement) => api_keys::run(env, statement).await,
-        Statement::UserData(statement) => Box::pin(user_data::run(env, statement)).await,
-        Statement::KillLiveQuery { id } => live_queries::kill(env, id).await,
-        Statement::KillQuery { id } => kill_query::kill(env, id).await,
-        Statement::KillSession { id } => live_queries::kill_session(env, id).await,
-        Statement::SavedQuery(statement) => saved_queries::run(env, statement).await,
-        Statement::Topic(statement) => topics::run(env, statement).await,
-        Statement::Connector(statement) => Box::pin(connectors::run(env, statement)).await,
-        Statement::Commit => Err(Error::NoTransaction { word: "COMMIT" }),
-        Statement::Rollback => Err(Error::NoTransaction { word: "ROLLBACK" }),
-        Statement::UseNamespace { .. } => Err(Error::unsupported("USE inside EXECUTE AS USER")),
-        Statement::TransactionControl(control) => Err(Error::NoTransaction {
-            word: control.keywords(),
-        }),
-        Statement::Begin(_) => Err(Error::unsupported("BEGIN inside EXECUTE AS USER")),
-        Statement::ExecuteAs { .. } => {
-            Err(Error::unsupported("EXECUTE AS USER inside EXECUTE AS USER"))
+        } => users::remove(env, user, *if_exists, *purges).boxed(),
+        Statement::RestoreUser { user } => users::restore(env, user).boxed(),
+        Statement::ApiKey(statement) => api_keys::run(env, statement).boxed(),
+        Statement::UserData(statement) => user_data::run(env, statement).boxed(),
+        Statement::KillLiveQuery { id } => live_queries::kill(env, id).boxed(),
+        Statement::KillQuery { id } => kill_query::kill(env, id).boxed(),
+        Statement::KillSession { id } => live_queries::kill_session(env, id).boxed(),
+        Statement::SavedQuery(statement) => saved_queries::run(env, statement).boxed(),
+        Statement::Topic(statement) => topics::run(env, statement).boxed(),
+        Statement::Connector(statement) => connectors::run(env, statement).boxed(),
+        Statement::Commit => ready(Err(Error::NoTransaction { word: "COMMIT" })).boxed(),
+        Statement::Rollback => ready(Err(Error::NoTransaction { word: "ROLLBACK" })).boxed(),
+        Statement::UseNamespace { .. } => {
+            ready(Err(Error::unsupported("USE inside EXECUTE AS USER"))).boxed()
         }
+        Statement::TransactionControl(control) => ready(Err(Error::NoTransaction {
+            word: control.keywords(),
+        }))
+        .boxed(),
+        Statement::Begin(_) => {
+            ready(Err(Error::unsupported("BEGIN inside EXECUTE AS USER"))).boxed()
+        }
+        Statement::ExecuteAs { .. } => ready(Err(Error::unsupported(
+            "EXECUTE AS USER inside EXECUTE AS USER",
+        )))
+        .boxed(),
         Statement::Select(_)
         | Statement::Explain { .. }
         | Statement::Insert(_)
@@ -222,8 +239,9 @@ async fn run_utility(
         | Statement::Call(_)
         | Statement::Truncate { .. }
         | Statement::ExecuteForAllUsers(_)
-        | Statement::Subscribe(_) => Err(Error::internal(
+        | Statement::Subscribe(_) => ready(Err(Error::internal(
             "a query or write was dispatched as a utility statement",
-        )),
+        )))
+        .boxed(),
     }
 }

@@ -12,6 +12,7 @@ use kalam_model::{Caller, Feature, RaftGroup, Role, ServerError, UserId};
 use kalam_query::prepared::dml_plan::{PlanKind, ValueSource};
 use kalam_query::prepared::statement_cache::{Prepared, Script};
 use kalam_query::request::long_polls;
+use kalam_query::request::request_settings::RequestSettings;
 use kalam_query::request::statement_env::{FallbackNote, RequestMeta, StatementEnv};
 use kalam_query_runtime::Error;
 use kalam_sql::RoundedParams;
@@ -39,6 +40,8 @@ pub struct ParameterBatch {
     pub rounded: Vec<Option<RoundedParams>>,
     pub x_request_id: String,
     pub client_ip: IpAddr,
+    #[serde(default)]
+    pub settings: RequestSettings,
 }
 
 /// The outcome of a [`ParameterBatch`], with one element per row.
@@ -108,6 +111,7 @@ impl Executor {
         let meta = RequestMeta {
             x_request_id: Some(batch.x_request_id.as_str()),
             client_ip: Some(batch.client_ip),
+            settings: batch.settings,
             ..RequestMeta::default()
         };
         let (script, env) = self.open(caller, request, meta)?;

@@ -6,6 +6,7 @@ use kalam_engine::cluster::UserRows;
 use kalam_query::request::forwarded_call::{
     ForwardedAction, ForwardedCall, ForwardedResponse, ForwardedStatement,
 };
+use kalam_query::request::request_settings::RequestSettings;
 use kalam_query::request::routine_context::RoutineContext;
 use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use kalam_query_runtime::Error;
@@ -114,12 +115,15 @@ impl Executor {
                 x_request_id: call.x_request_id.as_deref(),
                 client_ip: call.client_ip,
                 rounded: call.rounded.as_ref(),
-                bytes: call.bytes,
+                settings: call
+                    .settings
+                    .unwrap_or(RequestSettings::with_bytes(call.bytes)),
                 ..RequestMeta::default()
             },
             pending_audit: None,
             is_forwarded: true,
             fallback_note: None,
+            notices: None,
             routines: RoutineContext::default(),
         }
     }

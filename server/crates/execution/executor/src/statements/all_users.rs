@@ -87,7 +87,7 @@ async fn start(
         .ok_or(Error::internal("expected a write statement"))?;
     let table =
         table_lookup::per_user_table(&env.catalog(), env.caller, &env.namespace, reference)?;
-    let statement = StoredStatement::of(env, table.def.number).encode()?;
+    let statement = StoredStatement::of(env, &table.def).encode()?;
     Box::pin(dry_run(env, prepared, write, id)).await?;
     let job = AllUsersJob {
         id: id.to_owned(),

@@ -57,7 +57,7 @@ pub(crate) async fn run_alone(
     if writes
         && call.form == CallForm::Select
         && key.is_none()
-        && env.meta.writing_calls == WritingCalls::Idempotent
+        && env.meta.settings.writing_calls == WritingCalls::Idempotent
     {
         return Err(Error::Unsupported {
             what: "a SELECT of a function that writes, without a `request_id`,".to_owned(),
@@ -101,7 +101,7 @@ pub(crate) async fn evaluate(
         && env.caller.actor.is_none()
         && (compiled.access.per_user_tables(&env.catalog()).next()).is_some();
     host.client_write = (call.form == CallForm::Write).then_some(ClientWrite {
-        bytes: env.meta.bytes,
+        bytes: env.meta.settings.bytes,
         result: None,
     });
     let rows = run_program(env, &compiled.program, &mut host).await?;
@@ -196,7 +196,7 @@ async fn compile(
     match env.meta {
         _ if compiled.access.writes.is_empty() => Ok(compiled),
         meta if meta.freshness == Freshness::Stale => Err(Error::StaleWrite),
-        meta if meta.writing_calls == WritingCalls::Forbidden => {
+        meta if meta.settings.writing_calls == WritingCalls::Forbidden => {
             Err(TransactionError::ReadOnly.into())
         }
         _ => Ok(compiled),
@@ -283,7 +283,7 @@ fn encode(env: &StatementEnv<'_>, rows: &Rows) -> Result<StatementResult, Error>
     for (row, count) in rows.rows.iter().zip(1..) {
         encoded.extend_from_slice(if count == 1 { b"[" } else { b",[" });
         for (field, value) in fields.iter().zip(row) {
-            append_value(field, value, env.meta.bytes, &mut encoded);
+            append_value(field, value, env.meta.settings.bytes, &mut encoded);
             encoded.push(b',');
         }
         encoded.pop();

@@ -8,7 +8,9 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::topic::{
     Incarnation, Operation, Resolution, TopicDef, TopicNumber, TopicRejection, TopicSource,
 };
-use kalam_model::{Action, ColumnId, Feature, TableDef, TableKind, Timestamp};
+use kalam_model::{
+    Action, ColumnId, DefinitionKind, Edition, Feature, TableDef, TableKind, Timestamp,
+};
 use kalam_query::request::impersonation_audit::PendingAudit;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -155,9 +157,24 @@ async fn try_to_alter(
             table,
             operation,
             condition,
+            edition,
             options,
         } => {
             let table = &tables::target_table(env, table)?.def;
+            let edition = match condition {
+                Some(sql) => {
+                    let name = format!("source {}", source_name(table, *operation));
+                    let bind = |edition| Ok(bind_condition(sql, table, edition).map(drop)?);
+                    super::ddl::editions::choose(
+                        env,
+                        DefinitionKind::TopicSource,
+                        *edition,
+                        &name,
+                        bind,
+                    )?
+                }
+                None => Edition::V1,
+            };
             let source = TopicSource {
                 table: table.number,
                 operation: *operation,
@@ -170,10 +187,7 @@ async fn try_to_alter(
                 normalizes_key: options.ordering_key.is_some()
                     && def.normalizes_keys()
                     && engine.supports(Feature::NormalizedOrderingKeys),
-                rules: condition
-                    .as_ref()
-                    .map(|sql| kalam_sql::rules_of_condition(sql, table))
-                    .unwrap_or_default(),
+                edition,
             };
             check_new_source(def, table, &source)?;
             engine.require_all(kalam_sql::source_features(&source, table))?;
@@ -247,7 +261,7 @@ fn check_new_source(def: &TopicDef, table: &TableDef, source: &TopicSource) -> R
         return Err(Error::definition(&def.id, reason));
     }
     if let Some(condition) = &source.condition {
-        bind_condition(condition, table, source.rules)?;
+        bind_condition(condition, table, source.edition)?;
     }
     Ok(())
 }

@@ -1,11 +1,12 @@
 //! Tests of statement execution: DDL, writes, transactions, permissions and limits.
 
+mod all_users_jobs;
 mod check_database;
 mod cold_lookups;
 mod concurrent_writes;
-mod corrected_expressions;
 mod covering_indexes;
 mod ddl;
+mod editions;
 mod extended_functions;
 mod idempotency;
 mod indexes;

@@ -57,7 +57,7 @@ fn keyed(data_type: DataType) -> TableDef {
         default: None,
         max_chars: None,
         declared: None,
-        is_corrected: false,
+        edition: kalam_model::Edition::V3,
         initial: Value::Null,
         comment: None,
     });

@@ -192,7 +192,7 @@ impl RowProjection {
                 out.push(b',');
             }
             let append = |value: &Value, out: &mut Vec<u8>| {
-                append_value(&self.fields[index], value, env.meta.bytes, out)
+                append_value(&self.fields[index], value, env.meta.settings.bytes, out)
             };
             match (item, seq) {
                 (Item::Column(column), _) => {

@@ -44,9 +44,9 @@ impl CacheableQuery {
             env.namespace.as_str(),
             env.sql,
             env.params,
-            env.meta.bytes,
-            env.meta.array_bytes,
-            env.meta.is_postgres_listener,
+            env.meta.settings.bytes,
+            env.meta.settings.array_bytes,
+            env.meta.settings.is_postgres_listener,
             env.meta.data_rows.map(|encoder| encoder.cache_key()),
         );
         let key = serde_json::to_vec(&inputs).expect("the inputs are plain data");

@@ -78,7 +78,8 @@ impl DirectPlan {
     ) -> Result<Attempt<(StatementResult, usize)>, Error> {
         let read = async {
             let mut read = self.bind(env, read_view).await?;
-            read.query.encode_array_bytes_as(env.meta.array_bytes);
+            read.query
+                .encode_array_bytes_as(env.meta.settings.array_bytes);
             if let Some(result) = column_scan::try_encode(&read, env)? {
                 let rows_read = result.row_count as usize;
                 return Ok((result, rows_read));

@@ -17,6 +17,7 @@ use serde_json::value::RawValue;
 
 use super::idempotency::RequestKey;
 use super::journal::Journal;
+use super::request_settings::RequestSettings;
 use super::statement_env::StatementEnv;
 
 /// A statement or transaction for another node, with the environment that it has on the sender.
@@ -32,7 +33,10 @@ pub struct ForwardedCall {
     pub result_budget: ResultBudget,
     pub x_request_id: Option<String>,
     pub client_ip: Option<IpAddr>,
+    /// A copy of the setting, for the nodes that do not know `settings`.
     pub bytes: BytesEncoding,
+    /// `None` from an older node.
+    pub settings: Option<RequestSettings>,
     /// The modes of a forwarded BEGIN … COMMIT.
     #[serde(default)]
     pub modes: TransactionModes,
@@ -79,7 +83,8 @@ impl ForwardedCall {
             result_budget: env.result_budget,
             x_request_id: env.meta.x_request_id.map(str::to_owned),
             client_ip: env.meta.client_ip,
-            bytes: env.meta.bytes,
+            bytes: env.meta.settings.bytes,
+            settings: Some(env.meta.settings),
             modes: TransactionModes::default(),
         }
     }

@@ -15,6 +15,7 @@ use serde_json::Value as Json;
 use twox_hash::XxHash64;
 
 use super::input_rows::InputRows;
+use super::request_settings::RequestSettings;
 use super::statement_env::StatementEnv;
 
 /// The size above which a journal is discarded. The first conflict is then final.
@@ -41,7 +42,10 @@ pub struct JournalEntry {
     pub rounded: Option<RoundedParams>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub input_rows: Option<Arc<InputRows>>,
+    /// A copy of the setting, for the nodes that do not know `settings`.
     pub bytes: BytesEncoding,
+    /// `None` from an older node.
+    pub settings: Option<RequestSettings>,
     pub result_budget: ResultBudget,
     pub now: Timestamp,
     pub ids: DrawnIds,
@@ -112,7 +116,8 @@ impl Journal {
             params: params.to_vec(),
             rounded: env.meta.rounded.cloned(),
             input_rows: env.meta.input_rows.cloned(),
-            bytes: env.meta.bytes,
+            bytes: env.meta.settings.bytes,
+            settings: Some(env.meta.settings),
             result_budget: env.result_budget,
             now: env.now,
             ids,

@@ -14,7 +14,7 @@ use kalam_engine::{
     Catalog, Engine, IdGenerator, Job, JobInfo, JobStatus, Permissions, Presence, ReadView,
 };
 use kalam_link_core::http::SqlRequest;
-use kalam_link_core::{BytesEncoding, DataType, Value};
+use kalam_link_core::{DataType, Value};
 use kalam_model::writer_record::WriterKey;
 use kalam_model::{AuditRecord, Caller, ErrorCode, Namespace, Timestamp};
 use kalam_query_runtime::context::running_queries::SQL_CHARS_MAX;
@@ -34,13 +34,15 @@ use tokio_util::task::TaskTracker;
 use super::idempotency::RequestKey;
 use super::impersonation_audit::{PendingAudit, RecentImpersonations};
 use super::input_rows::InputRows;
-use super::routine_context::{CatalogQueries, RoutineContext, WritingCalls};
+use super::request_settings::RequestSettings;
+use super::routine_context::{CatalogQueries, RoutineContext};
 use super::row_locks::{LockTable, LockWait};
 use super::script_handle::ScriptHandle;
 use super::write_batch::NewWriters;
 use crate::request::transaction_counters::TransactionCounters;
 
-/// The context of a request that is not part of its body.
+/// The context of a request that is not part of its body. A value on which results depend belongs in its
+/// [`RequestSettings`], which other nodes receive too.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RequestMeta<'a> {
     /// The `X-Request-ID` header, for the server log and the audit log.
@@ -56,22 +58,12 @@ pub struct RequestMeta<'a> {
     pub writer: Option<&'a WriterKey>,
     /// The presence state of the WebSocket that carried the request, if any.
     pub presence: Option<&'a Arc<Presence>>,
-    /// The client's chosen encoding for BYTES values.
-    pub bytes: BytesEncoding,
-    /// The preferred encoding for BYTES elements of arrays. A result may still have arrays of numbers.
-    pub array_bytes: BytesEncoding,
+    pub settings: RequestSettings,
     /// The encoder with which a single SELECT outside a transaction may return DataRow messages instead of JSON.
     pub data_rows: Option<&'a dyn DataRowEncoder>,
     /// The place in which a prepared statement remembers its parsed form.
     pub script: Option<&'a ScriptHandle>,
     pub freshness: Freshness,
-    pub writing_calls: WritingCalls,
-    /// Whether the variables of a new routine may take their types from tables that do not exist yet.
-    pub allows_missing_tables: bool,
-    /// Whether the request came through the PostgreSQL listener, where a new policy has PostgreSQL's meaning.
-    pub is_postgres_listener: bool,
-    /// Whether the statement timeout is lifted, as it is for the DDL of a large dump.
-    pub is_untimed: bool,
     pub lock_wait: LockWait,
     /// A flag that is set before a write leaves the request's task. Until then, dropping the request writes no rows.
     pub is_committing: Option<&'a AtomicBool>,
@@ -85,7 +77,7 @@ pub struct RequestMeta<'a> {
 impl RequestMeta<'_> {
     fn deadline(&self, limits: &Limits) -> Instant {
         const WEEK: Duration = Duration::from_hours(7 * 24);
-        if self.is_untimed {
+        if self.settings.is_untimed {
             Instant::now() + WEEK
         } else {
             limits.deadline()
@@ -194,6 +186,8 @@ pub struct StatementEnv<'a> {
     /// Whether another node of the cluster sent the statement, which is then not forwarded again.
     pub is_forwarded: bool,
     pub fallback_note: Option<&'a FallbackNote>,
+    /// The notices of a utility statement that its parts have added with [`Self::notify`].
+    pub notices: Option<&'a parking_lot::Mutex<Vec<String>>>,
     pub routines: RoutineContext,
     /// The results of the stored functions that the query calls for each row.
     pub routine_results: Option<&'a Arc<RoutineResults>>,
@@ -229,8 +223,18 @@ impl<'a> StatementEnv<'a> {
             pending_audit: None,
             is_forwarded: false,
             fallback_note: None,
+            notices: None,
             routines: RoutineContext::default(),
             routine_results: None,
+        }
+    }
+
+    /// Adds a notice to the result of a utility statement, unless an earlier attempt of the statement has added it.
+    pub fn notify(&self, notice: String) {
+        if let Some(mut notices) = self.notices.map(parking_lot::Mutex::lock)
+            && !notices.contains(&notice)
+        {
+            notices.push(notice);
         }
     }
 
@@ -254,7 +258,7 @@ impl<'a> StatementEnv<'a> {
     pub fn context_at(&self, read_view: ReadView) -> StatementContext {
         StatementContext {
             namespace: self.namespace.clone(),
-            is_postgres_listener: self.meta.is_postgres_listener,
+            is_postgres_listener: self.meta.settings.is_postgres_listener,
             sql: self.sql.chars().take(SQL_CHARS_MAX).collect(),
             x_request_id: self.meta.x_request_id.map(str::to_owned),
             client_ip: self.meta.client_ip,
@@ -323,7 +327,7 @@ impl<'a> StatementEnv<'a> {
     ) -> RowWriter<'w> {
         let format = match self.meta.data_rows {
             Some(encoder) if encoder.accepts(columns) => RowFormat::DataRows(encoder),
-            _ => RowFormat::Json(self.meta.bytes),
+            _ => RowFormat::Json(self.meta.settings.bytes),
         };
         let user = &self.caller.user;
         RowWriter::new(user, columns, format, self.result_budget, expected_rows)

@@ -12,6 +12,14 @@ use crate::compile::InlineBody;
 impl<'a> Rewriter<'a, '_> {
     /// Returns the expanded body for a call, or `None` for a built-in function.
     pub(super) fn inline(&mut self, call: &mut ast::Function) -> Result<Option<Expr>, Error> {
+        // A stored condition qualifies its routines, so a later routine cannot replace a built-in function such as `digest`.
+        let is_stored = self.mode != Mode::Qualify && self.call.is_none();
+        if is_stored
+            && call.name.0.len() == 1
+            && kalam_sql::parse::call::routine_name(&call.name).is_none()
+        {
+            return Ok(None);
+        }
         let catalog = self.expander.catalog;
         let Some(def) = self
             .routine_id(&call.name)

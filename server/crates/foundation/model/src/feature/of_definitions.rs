@@ -2,8 +2,8 @@
 
 use super::Feature;
 use crate::{
-    Analyzer, AnalyzerVersion, ColumnDef, ConstraintRule, DataType, IndexDef, IndexOrigin, Policy,
-    TableDef, check_identifier,
+    Analyzer, AnalyzerVersion, ColumnDef, ConstraintRule, DataType, DefinitionKind, IndexDef,
+    IndexOrigin, Policy, TableDef, check_identifier,
 };
 
 impl TableDef {
@@ -18,20 +18,13 @@ impl TableDef {
         let has_general_key =
             keys().any(|key| key.deferral.is_some() || !key.unique_columns.is_empty());
         let has_uuid_owner = owner.is_some_and(|own| own.data_type == DataType::Uuid);
-        let has_corrected_check = (self.constraints.iter()).any(|own| {
-            matches!(
-                own.rule,
-                ConstraintRule::Check {
-                    is_corrected: true,
-                    ..
-                }
-            )
+        let checks = self.constraints.iter().filter_map(|own| match own.rule {
+            ConstraintRule::Check { edition, .. } => DefinitionKind::Check.feature(edition),
+            _ => None,
         });
+        let columns = (self.columns.iter())
+            .filter_map(|own| DefinitionKind::ColumnDefault.feature(own.edition));
         Feature::used([
-            (
-                has_corrected_check || has_column(|own| own.is_corrected),
-                F::CorrectedExpressions,
-            ),
             (self.has_serial_column(), F::SerialColumns),
             (!self.constraints.is_empty(), F::Constraints),
             (
@@ -64,6 +57,8 @@ impl TableDef {
             ),
             (self.has_email_policy(), F::EmailPolicies),
         ])
+        .chain(checks)
+        .chain(columns)
         .chain(self.each_policy().flat_map(Policy::features))
     }
 }
@@ -71,11 +66,13 @@ impl TableDef {
 impl Policy {
     pub fn features(&self) -> impl Iterator<Item = Feature> + use<> {
         let is_general = self.is_restrictive || self.conditions().any(|own| own.needs_format_9);
+        let newest = self.conditions().map(|own| own.edition).max();
         Feature::used([
             (self.expansion.is_auto, Feature::AutoPolicies),
             (!self.expansion.is_empty(), Feature::NestedPolicies),
             (is_general, Feature::GeneralPolicies),
         ])
+        .chain(newest.and_then(|edition| DefinitionKind::Policy.feature(edition)))
     }
 }
 
@@ -99,5 +96,9 @@ impl IndexDef {
             ),
             (!self.origin.is_statement(), Feature::Constraints),
         ])
+        .chain(
+            (self.declared.as_ref())
+                .and_then(|own| DefinitionKind::IndexPredicate.feature(own.edition)),
+        )
     }
 }

@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::stored_condition::StoredCondition;
+use crate::edition::Edition;
 use crate::object_name::TableId;
 use crate::table::{ColumnId, TableDef, TableNumber};
 
@@ -18,6 +19,7 @@ pub struct Condition {
     pub root: Conjunction,
     /// Whether a server without storage format 9 cannot enforce the condition.
     pub needs_format_9: bool,
+    pub edition: Edition,
 }
 
 /// A condition on the rows of one table. A row must satisfy all of its parts.
@@ -41,6 +43,9 @@ pub struct RowFilter {
     /// Whether the expression calls `auth.email()`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub uses_email: bool,
+    /// The edition of the condition that has the expression, which can be that of another table's policy.
+    #[serde(default, skip_serializing_if = "Edition::is_default")]
+    pub edition: Edition,
 }
 
 /// A membership check, which compares some columns of a row with the columns that a subquery selects. A correlated

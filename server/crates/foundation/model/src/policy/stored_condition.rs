@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::condition::{
     Condition, Conjunction, MemberLookup, MemberOperator, MemberQuery, Membership, RowFilter,
 };
+use crate::edition::Edition;
 use crate::object_name::TableId;
 use crate::table::{ColumnId, TableNumber};
 
@@ -18,6 +19,8 @@ pub(super) struct StoredCondition {
     memberships: Vec<BasicMembership>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tree: Option<Conjunction>,
+    #[serde(default, skip_serializing_if = "Edition::is_default")]
+    edition: Edition,
 }
 
 /// A check of the form `column IN (query)`.
@@ -51,6 +54,7 @@ impl From<Condition> for StoredCondition {
             sql,
             root,
             needs_format_9,
+            edition,
         } = condition;
         match basic_memberships(&root).filter(|_| !needs_format_9) {
             Some(memberships) => Self {
@@ -58,6 +62,7 @@ impl From<Condition> for StoredCondition {
                 filter: root.filter,
                 memberships,
                 tree: None,
+                edition,
             },
             None => Self {
                 sql,
@@ -66,9 +71,11 @@ impl From<Condition> for StoredCondition {
                     columns: Vec::new(),
                     uses_time: false,
                     uses_email: false,
+                    edition: Edition::default(),
                 }),
                 memberships: Vec::new(),
                 tree: Some(root),
+                edition,
             },
         }
     }
@@ -83,6 +90,7 @@ impl From<StoredCondition> for Condition {
         };
         Self {
             sql: stored.sql,
+            edition: stored.edition,
             needs_format_9: stored.tree.is_some(),
             root: stored.tree.unwrap_or(basic),
         }

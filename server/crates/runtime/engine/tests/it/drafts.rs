@@ -4,7 +4,7 @@ use std::sync::mpsc;
 
 use kalam_model::constraint::{Constraint, ConstraintRule, ConstraintState, ForeignKey, OnDelete};
 use kalam_model::topic::{
-    Author, ExpressionRules, Operation, Payload, TopicCommand, TopicDef, TopicNumber, TopicSource,
+    Author, Operation, Payload, TopicCommand, TopicDef, TopicNumber, TopicSource,
 };
 use kalam_model::{ColumnId, Command, Scope, SeqRange, TableKind, WriteCommand};
 use kalam_state::Drafter;
@@ -88,7 +88,7 @@ fn writes_to_a_topic() -> (Fixture, [WriteCommand; 2]) {
         operation: Operation::Insert,
         condition: None,
         payload: Payload::Full,
-        rules: ExpressionRules::Original,
+        edition: kalam_model::Edition::V1,
         ordering_column: Some(table.def.columns[1].id),
         normalizes_key: false,
     };

@@ -47,7 +47,7 @@ pub fn table_def(name: &str, kind: TableKind) -> TableDef {
         default: None,
         max_chars: None,
         declared: None,
-        is_corrected: false,
+        edition: kalam_model::Edition::V3,
         initial: Value::Null,
         comment: None,
     };
@@ -89,7 +89,7 @@ pub fn altered(def: &TableDef, column: &str) -> TableDef {
         default: None,
         max_chars: None,
         declared: None,
-        is_corrected: false,
+        edition: kalam_model::Edition::V3,
         initial: Value::Int(5),
         comment: None,
     });

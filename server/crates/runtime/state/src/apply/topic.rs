@@ -138,7 +138,7 @@ pub(super) fn check_sources_fit(def: &TopicDef, table: &TableDef) -> Result<(), 
         let Some(condition) = &source.condition else {
             continue;
         };
-        bind_condition(condition, table, source.rules).map_err(|error| {
+        bind_condition(condition, table, source.edition).map_err(|error| {
             TopicRejection::UnfitCondition {
                 topic: def.id.to_string(),
                 reason: error.to_string(),

@@ -103,7 +103,7 @@ impl BoundTopicSource {
         // The meta group rejects a condition that is invalid for its table, but the server version that accepted this
         // one may have had different rules.
         let bind = |condition: &str| {
-            bind_condition(condition, table, source.rules)
+            bind_condition(condition, table, source.edition)
                 .inspect_err(|error| {
                     tracing::error!(%error, topic = %topic.id, "the WHERE clause of a topic source is invalid for its table, so every change is published");
                 })

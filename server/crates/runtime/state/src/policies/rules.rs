@@ -194,7 +194,9 @@ impl RuleBuilder<'_> {
                     expr
                 }
             })
-            .and_then(|expr| Predicate::bind_policy(&expr, table, None, self.user, self.now));
+            .and_then(|expr| {
+                Predicate::bind_policy(&expr, table, None, self.user, self.now, filter.edition)
+            });
         let Ok(predicate) = bound else {
             return on_error.then_some(rule);
         };

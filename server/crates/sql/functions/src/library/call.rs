@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use kalam_link_core::{DataType, Decimal};
-use kalam_model::topic::ExpressionRules;
+use kalam_model::Edition;
 
 use super::regexp::search::{RegexCache, SearchTimer};
 use super::text_search::QueryCache;
@@ -21,9 +21,8 @@ use crate::scan_budget::ScanBudget;
 pub struct Resources<'a> {
     pub budget: &'a ScanBudget,
     pub patterns: &'a PatternCache,
-    /// A body may depend on the rules only for the calls that the expression compiler knows to do so.
-    pub rules: ExpressionRules,
-    pub compatibility: Compatibility,
+    /// A body may distinguish edition 1 only in the calls for which the expression compiler passes it on.
+    pub edition: Edition,
 }
 
 impl<'a> Resources<'a> {
@@ -33,40 +32,8 @@ impl<'a> Resources<'a> {
         Self {
             budget,
             patterns,
-            rules: ExpressionRules::Revised,
-            compatibility: Compatibility::None,
+            edition: Edition::NEWEST,
         }
-    }
-}
-
-/// The behaviour of older releases that an expression must keep.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Compatibility {
-    /// A statement, or a definition with the flag `is_corrected`, which has every correction.
-    None,
-    /// Any other generated column, which has the corrections up to cluster level 18.
-    Generated,
-    /// Any other default or CHECK constraint, which may accept more values.
-    Results,
-    /// A policy or a topic source, which must fail for the same rows on every node (I2).
-    ResultsAndErrors,
-}
-
-impl Compatibility {
-    #[must_use]
-    pub const fn keeps_results(self) -> bool {
-        matches!(self, Self::Results | Self::ResultsAndErrors)
-    }
-
-    /// Returns whether the corrections of cluster level 20 apply.
-    #[must_use]
-    pub const fn is_corrected(self) -> bool {
-        matches!(self, Self::None)
-    }
-
-    #[must_use]
-    pub const fn keeps_errors(self) -> bool {
-        matches!(self, Self::ResultsAndErrors)
     }
 }
 
@@ -101,16 +68,8 @@ pub(super) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    pub const fn keeps_results(&self) -> bool {
-        self.resources.compatibility.keeps_results()
-    }
-
-    pub const fn is_corrected(&self) -> bool {
-        self.resources.compatibility.is_corrected()
-    }
-
-    pub const fn keeps_errors(&self) -> bool {
-        self.resources.compatibility.keeps_errors()
+    pub const fn edition(&self) -> Edition {
+        self.resources.edition
     }
 
     /// Reads an optional argument with one of the other accessors.

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use kalam_link_core::{DataType, Decimal, Value};
+use kalam_model::Edition;
 
 use super::Kind::{Any, Bytes, Integer, Text, Timestamp};
 use super::signature::{BYTES, DATE, INTERVAL, LIKE_FIRST, Returns, TEXT};
@@ -18,8 +19,8 @@ use crate::decimal_arithmetic::{
 use crate::error::Error;
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("bytea", &[Bytes], BYTES, to_bytea).revised(),
-    Function::new("date", &[Timestamp], DATE, to_date).revised(),
+    Function::new("bytea", &[Bytes], BYTES, to_bytea).since(Edition::V2),
+    Function::new("date", &[Timestamp], DATE, to_date).since(Edition::V2),
     Function::new(
         "round_timestamp",
         &[Timestamp, Integer],
@@ -54,7 +55,7 @@ pub static FLOAT_WITH_POINT: Function = Function::new("float_with_point", &[Any]
 pub static INTERVAL_TO_TEXT: Function = Function::new("interval_to_text", &[Any], TEXT, |call| {
     Ok(Datum::text(call.interval(0)?.postgres_text()))
 })
-.since_level_17();
+.since(Edition::V3);
 
 /// The conversion of a NUMERIC without a precision to a string. Its trailing zeros come from the scale in which it is stored.
 pub static NUMERIC_TO_TEXT: Function = Function::new("numeric_to_text", &[Any], TEXT, |call| {

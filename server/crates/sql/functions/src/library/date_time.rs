@@ -2,6 +2,7 @@
 
 use chrono::{Datelike as _, NaiveDate, NaiveTime};
 use kalam_link_core::DataType;
+use kalam_model::Edition;
 
 use super::Kind::{Any, Integer, Interval, Number, Text, Timestamp};
 use super::calendar::{Bins, out_of_range};
@@ -31,7 +32,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         date_trunc_in_zone,
     )
     .platform_dependent()
-    .revised(),
+    .since(Edition::V2),
     Function::new(
         "date_bin",
         &[Interval, Timestamp, Timestamp],

@@ -1,5 +1,6 @@
 //! Intervals, and the functions that return one.
 
+use kalam_model::Edition;
 use std::fmt;
 
 use chrono::{Datelike as _, NaiveDateTime};
@@ -52,19 +53,19 @@ pub static INTERVAL_CHOICES: [Function; 3] = [
         },
     )
     .accepting_nulls()
-    .since_level_17(),
+    .since(Edition::V3),
     Function::new("greatest", &[Kind::Interval], INTERVAL, |call| {
         Ok(first_by(call, |length| -length))
     })
     .variadic()
     .accepting_nulls()
-    .since_level_17(),
+    .since(Edition::V3),
     Function::new("least", &[Kind::Interval], INTERVAL, |call| {
         Ok(first_by(call, |length| length))
     })
     .variadic()
     .accepting_nulls()
-    .since_level_17(),
+    .since(Edition::V3),
 ];
 
 /// A calendar interval. Its components may be negative.

@@ -12,6 +12,7 @@ pub(crate) mod order;
 mod path_match;
 
 use kalam_link_core::DataType;
+use kalam_model::Edition;
 
 use super::Kind::{Any, Boolean, Json, Path, Text};
 use super::signature::{BOOLEAN, INT, JSON, Returns, TEXT};
@@ -98,7 +99,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     // The rows of `json_object_keys`.
     Function::new("json_keys_to_json", &[Json], JSON, access::keys),
     // The column `value` of `json_each`.
-    Function::new("json_values_to_json", &[Json], JSON, access::values).revised(),
+    Function::new("json_values_to_json", &[Json], JSON, access::values).since(Edition::V2),
     // Containment.
     Function::new("jsonb_contains", &[Json, Json], BOOLEAN, |call| {
         containment::contains(call, &call.json(0)?, &call.json(1)?)
@@ -127,7 +128,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         path_match::path_match,
     )
     .optional(1)
-    .revised(),
+    .since(Edition::V2),
     // Modification.
     Function::new("jsonb_set", &[Json, Path, Json, Boolean], JSON, modify::set).optional(1),
     Function::new(

@@ -4,6 +4,7 @@
 //! with 32 bits, and returns NaN or infinity.
 
 use kalam_link_core::{DataType, Decimal};
+use kalam_model::Edition;
 
 use super::Kind::{Integer, Number};
 use super::signature::{BIGINT, BOOLEAN, DOUBLE, INT, Returns};
@@ -130,7 +131,7 @@ fn floating_type(arguments: &[Argument<'_>]) -> Option<Type> {
 
 /// Returns whether the call reports errors, and all of its arguments satisfy `test`.
 fn is_checked(call: &Call<'_>, test: fn(f64) -> bool) -> bool {
-    !call.keeps_results()
+    call.edition() >= Edition::V4
         && (0..call.arguments.len()).all(|index| call.double(index).is_ok_and(test))
 }
 
@@ -155,7 +156,7 @@ fn finite(call: &Call<'_>, result: f64) -> Result<Datum<'static>, Error> {
 
 /// Rejects the result if the number or the base is not positive, or if the base is 1.
 fn logarithm(call: &Call<'_>, result: f64) -> Result<Datum<'static>, Error> {
-    if call.keeps_results() {
+    if call.edition() < Edition::V4 {
         return Ok(Datum::Double(result));
     }
     if !is_checked(call, |number| number > 0.0 || number.is_nan()) {
@@ -242,7 +243,7 @@ fn sign<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
         Datum::Integer(number) => Datum::Integer(number.signum()),
         Datum::Decimal(number) => Datum::Decimal(Decimal::from(number.unscaled().signum() as i64)),
         _ => match call.double(0)? {
-            number if number.is_nan() && !call.keeps_results() => Datum::Double(0.0),
+            number if number.is_nan() && call.edition() >= Edition::V4 => Datum::Double(0.0),
             number => signum(number),
         },
     })

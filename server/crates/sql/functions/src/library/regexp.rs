@@ -2,6 +2,7 @@
 
 pub(super) mod search;
 
+use kalam_model::Edition;
 use regex_automata::Span;
 
 use super::Kind::{Integer, MatchOption, Pattern, Text};
@@ -90,7 +91,7 @@ pub static REGEXP_MATCH: Function =
         json_strings(call, groups.map(|index| Some(&text[matches.group(index)?])))
     })
     .optional(1)
-    .since_level_17();
+    .since(Edition::V3);
 
 /// Returns whether the first argument contains a match of the second.
 pub(super) fn is_match(call: &Call<'_>, flags: &str) -> Result<bool, Error> {
@@ -212,7 +213,10 @@ fn template(call: &Call<'_>) -> Result<String, Error> {
         let (group, following) =
             digits.split_at(digits.bytes().take_while(u8::is_ascii_digit).count());
         let parts;
-        (parts, rest) = match after.split_at_checked(1).filter(|_| !call.keeps_results()) {
+        (parts, rest) = match after
+            .split_at_checked(1)
+            .filter(|_| call.edition() >= Edition::V4)
+        {
             _ if !group.is_empty() => (["${", group, "}"], following),
             Some(("&", following)) => (["${", "0", "}"], following),
             Some(("\\", following)) => (["\\", "", ""], following),

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use kalam_link_core::DataType;
+use kalam_model::Edition;
 
 use super::Kind::{Bytes, Integer, Text};
 use super::signature::{BOOLEAN, INT, JSON, Returns, TEXT, Type};
@@ -142,7 +143,7 @@ pub static STRING_TO_ARRAY: Function =
     })
     .optional(1)
     .accepting_nulls()
-    .since_level_17();
+    .since(Edition::V3);
 
 /// Returns the JSON array of strings and NULLs.
 pub(super) fn json_strings<'s>(
@@ -268,7 +269,7 @@ fn split_part<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     let part = match field {
         _ if delimiter.is_empty() => Some(text).filter(|_| skipped == 0),
         1.. => text.split(delimiter).nth(skipped),
-        _ if call.resources.rules.is_original() => text.rsplit(delimiter).nth(skipped),
+        _ if call.edition() == Edition::V1 => text.rsplit(delimiter).nth(skipped),
         // Delimiters can overlap, so they are searched from the left here too.
         _ => {
             let index = text.matches(delimiter).count().checked_sub(skipped);

@@ -1,5 +1,6 @@
 //! `unaccent()`, which removes accents and replaces ligatures and typographic punctuation.
 
+use kalam_model::Edition;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
@@ -39,4 +40,4 @@ pub(super) const FUNCTIONS: &[Function] =
         ))
     })
     .optional(1)
-    .since_level_17()];
+    .since(Edition::V3)];

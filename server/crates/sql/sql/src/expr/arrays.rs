@@ -5,7 +5,7 @@
 use kalam_functions::array;
 use kalam_functions::result_types::{fold_types, is_decimal, is_integer, is_numeric, union_type};
 use kalam_link_core::{DataType, Value};
-use kalam_model::ColumnType;
+use kalam_model::{ColumnType, Edition};
 use sqlparser::ast::{self, AccessExpr, BinaryOperator, Expr as E, Subscript};
 
 use super::compile::{Compiler, cast_to, constant, fold, needs_planner, require};
@@ -53,7 +53,7 @@ impl Compiler<'_> {
     pub(super) fn array_expr(&mut self, ast: &E) -> Option<Result<TypedNode, Error>> {
         Some(match ast {
             E::Array(list) => self
-                .use_level_17(ast)
+                .use_edition_3(ast)
                 .and_then(|()| self.list(&list.elem, ast)),
             E::IsNull(inner) | E::IsNotNull(inner) => {
                 self.elements_of(inner)?;
@@ -76,12 +76,14 @@ impl Compiler<'_> {
                 let elements = self.common_elements([&**left, &**right])?;
                 self.array_equality([left, right], elements, ast)
             }
-            _ if let Some(printed) = with_printed_numbers(ast).filter(|_| !self.is_stored()) => {
+            _ if let Some(printed) =
+                with_printed_numbers(ast).filter(|_| self.edition >= Edition::V4) =>
+            {
                 self.any_operand(&printed)
             }
             _ if let Some((function, arguments)) = text_splitter(ast) => {
                 self.uses.inferred_array = true;
-                let json = (self.use_level_17(ast))
+                let json = (self.use_edition_3(ast))
                     .and_then(|()| self.shared_call(function, &arguments, ast));
                 json.map(|json| call(Op::Cast, DataType::Text, vec![json]))
             }
@@ -252,7 +254,7 @@ impl Compiler<'_> {
             E::Function(function) => {
                 let (name, arguments) = simple_call(function)?;
                 match Op::of_function(&name, arguments.len())? {
-                    Op::Bounds if self.is_stored() => (Op::Lengths, arguments),
+                    Op::Bounds if self.edition < Edition::V4 => (Op::Lengths, arguments),
                     operation => (operation, arguments),
                 }
             }
@@ -270,8 +272,8 @@ impl Compiler<'_> {
         written: &[&E],
         ast: &E,
     ) -> Result<TypedNode, Error> {
-        if operation.needs_level_17() {
-            self.use_level_17(ast)?;
+        if operation.needs_edition_3() {
+            self.use_edition_3(ast)?;
         }
         if operation.orders_elements() {
             require(
@@ -313,7 +315,7 @@ impl Compiler<'_> {
         ast: &E,
     ) -> Result<(DataType, Vec<TypedNode>), Error> {
         self.uses.extended = true;
-        require(self.use_revised_rules(), ast)?;
+        require(self.edition >= Edition::V2, ast)?;
         let (mut operands, mut types) = (Vec::with_capacity(written.len()), Vec::new());
         for (position, operand) in written.iter().enumerate() {
             operands.push(match (role(position), without_parentheses(operand)) {
@@ -328,7 +330,7 @@ impl Compiler<'_> {
                     // An array of decimal literals has already become one of DOUBLEs.
                     self.uses.declared_decimals += usize::from(
                         elements == Elements::Inferred
-                            && !self.is_stored()
+                            && self.edition >= Edition::V4
                             && array.ty.element().is_some_and(is_decimal),
                     );
                     Unconverted::Value(array)
@@ -345,7 +347,7 @@ impl Compiler<'_> {
         let element = match elements {
             Elements::Declared(element) => element,
             Elements::Inferred => {
-                self.use_level_17(ast)?;
+                self.use_edition_3(ast)?;
                 let is_citext =
                     |operand: &&E| self.element_enum(operand).is_some_and(|of| of.is_citext());
                 let has_citext = written.iter().any(is_citext);
@@ -418,7 +420,7 @@ impl Compiler<'_> {
             elements == Elements::Inferred && choices.iter().copied().any(is_parameter);
         let node = if let E::Case { conditions, .. } = ast {
             if arguments.len() == conditions.len() {
-                self.use_level_17(ast)?;
+                self.use_edition_3(ast)?;
                 arguments.push(constant(Value::Null));
             }
             let otherwise = Box::new(arguments.remove(conditions.len()));

@@ -3,7 +3,7 @@
 use kalam_functions::result_types::is_integer;
 use kalam_functions::routine_results;
 use kalam_link_core::{DataType, Decimal, Value};
-use kalam_model::topic::ExpressionRules;
+use kalam_model::Edition;
 use sqlparser::ast::{self, BinaryOperator};
 
 use super::arrays::array_as_json;
@@ -15,7 +15,7 @@ use super::{Arithmetic, Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::functions::enums::{compares_citext, is_caseless};
 use crate::functions::syntax::{is_bytea_argument, plain_call, rewritten_call, string_literal};
-use crate::functions::{self, Compatibility, Kind, named, routine_arguments};
+use crate::functions::{self, Kind, named, routine_arguments};
 use crate::scalar_functions::{Function, simple_call};
 use crate::vector_distance::metric_of_function;
 
@@ -56,8 +56,8 @@ impl Compiler<'_> {
             let operator = (Arithmetic::Remainder, &BinaryOperator::Modulo);
             return self.arithmetic(operator, [left, right], ast);
         }
-        if let Some(compiled) = self.level_17_call(&name, &arguments, ast) {
-            return self.use_level_17(ast).and(compiled);
+        if let Some(compiled) = self.edition_3_call(&name, &arguments, ast) {
+            return self.use_edition_3(ast).and(compiled);
         }
         match built_in.or_else(|| Function::find_extended(&name, arguments.len())) {
             Some(function) if function.accepts_argument_count(arguments.len()) => {
@@ -69,7 +69,7 @@ impl Compiler<'_> {
             }),
             None => {
                 let function = functions::text_search::find_version_1(&name)
-                    .filter(|_| !self.use_revised_rules())
+                    .filter(|_| self.edition < Edition::V2)
                     .or_else(|| functions::find(&name))
                     .ok_or_else(|| needs_planner(ast))?;
                 self.shared_call(function, &arguments, ast)
@@ -77,8 +77,8 @@ impl Compiler<'_> {
         }
     }
 
-    /// Compiles the calls that stand for a cast or for a function of the row evaluator since cluster level 17.
-    fn level_17_call(
+    /// Compiles the calls that stand for a cast or for a function of the row evaluator since edition 3.
+    fn edition_3_call(
         &mut self,
         name: &str,
         arguments: &[&ast::Expr],
@@ -96,7 +96,7 @@ impl Compiler<'_> {
             ("clock_timestamp", []) => self.call(Function::Clock, &[], ast),
             ("gen_random_bytes", [_]) => self.call(Function::RandomBytes, arguments, ast),
             ("random", []) => self.call(Function::Random, &[], ast),
-            (routine_results::LOOKUP, [_, _]) if !self.is_stored() => {
+            (routine_results::LOOKUP, [_, _]) if self.edition >= Edition::V4 => {
                 self.call(Function::RoutineResult, arguments, ast)
             }
             _ => return None,
@@ -158,7 +158,7 @@ impl Compiler<'_> {
             && let Some(choice) =
                 simple_call(call).and_then(|(name, _)| functions::json_choice(&name))
             && types.iter().all(|ty| ty.may_be_text())
-            && self.use_revised_rules()
+            && self.edition >= Edition::V2
         {
             return SharedCall::new(choice).with_arguments(arguments, ast);
         }
@@ -184,14 +184,14 @@ impl Compiler<'_> {
                 self.with_origin(|this| this.argument(function, index, argument))?;
             if origin == Origin::Instant
                 && function.needs_time_zone()
-                && (!self.is_stored() || !function.is_portable())
+                && (self.edition >= Edition::V4 || !function.is_portable())
             {
                 value = cast_to(value, DataType::DateTime, OnFailure::Error, ast)?;
             }
             if origin == Origin::Unconstrained && function.name() == routine_arguments::NAME {
                 value = self.shared(&functions::casts::NUMERIC_TO_TEXT, vec![value], ast)?;
             }
-            if index == 0 && !self.is_stored() {
+            if index == 0 && self.edition >= Edition::V4 {
                 function = for_origin(function, (&value, argument), origin);
             }
             arguments.push(value);
@@ -209,13 +209,15 @@ impl Compiler<'_> {
         let call = self.shared(function, arguments, ast)?;
         if functions::is_fractional_in_postgres(function.name())
             && call.ty.known().is_some_and(is_integer)
-            && self.use_revised_rules()
+            && self.edition >= Edition::V2
         {
             self.origin = Origin::Extracted;
         }
         match function.name() {
             "to_timestamp" => self.origin = Origin::Instant,
-            "date_trunc" if has_date && !self.is_stored() => self.origin = Origin::Instant,
+            "date_trunc" if has_date && self.edition >= Edition::V4 => {
+                self.origin = Origin::Instant
+            }
             "timezone" => self.origin = Origin::Plain,
             _ => {}
         }
@@ -229,7 +231,7 @@ impl Compiler<'_> {
         ast: &ast::Expr,
     ) -> Result<(), Error> {
         let types = Vec::from_iter(arguments.iter().map(|argument| argument.ty.known()));
-        if !self.is_stored() && functions::widens_floats(name, &types) {
+        if self.edition >= Edition::V4 && functions::widens_floats(name, &types) {
             for argument in arguments {
                 *argument = cast_to(argument.clone(), DataType::Double, OnFailure::Error, ast)?;
             }
@@ -245,11 +247,11 @@ impl Compiler<'_> {
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
         self.uses.extended = true;
-        let has_new_arguments = has_level_17_arguments(function, &arguments);
-        if function.needs_level_17() || has_new_arguments {
-            self.use_level_17(ast)?;
+        let has_new_arguments = has_edition_3_arguments(function, &arguments);
+        if function.oldest_edition() >= Edition::V3 || has_new_arguments {
+            self.use_edition_3(ast)?;
         }
-        if function.is_revised() && !self.use_revised_rules() {
+        if function.oldest_edition() >= Edition::V2 && self.edition < Edition::V2 {
             return Err(needs_planner(ast));
         }
         for (index, argument) in arguments.iter_mut().enumerate() {
@@ -262,7 +264,7 @@ impl Compiler<'_> {
                 .iter_mut()
                 .filter(|own| own.ty == Ty::Known(DataType::Bytes))
             {
-                self.use_level_17(ast)?;
+                self.use_edition_3(ast)?;
                 *bytes = cast_to(bytes.clone(), DataType::Text, OnFailure::Error, ast)?;
             }
             self.keep_decimal_points(&mut arguments, ast)?;
@@ -271,7 +273,7 @@ impl Compiler<'_> {
         if !function.is_portable() {
             self.uses.unportable = Some(function.name());
         }
-        let depends_on_rules = match (function.name(), &arguments[..]) {
+        let differs_in_edition_1 = match (function.name(), &arguments[..]) {
             ("date_part", [_, value]) => value.is_interval(),
             ("split_part" | "regexp_count" | "regexp_instr" | "regexp_substr", [_, _, _, ..]) => {
                 true
@@ -279,13 +281,11 @@ impl Compiler<'_> {
             _ => false,
         };
         let mut call = SharedCall::new(function);
-        call.compatibility = match self.compatibility {
-            Compatibility::ResultsAndErrors if has_new_arguments => Compatibility::Results,
+        call.edition = match self.edition {
+            Edition::V1 if !differs_in_edition_1 => Edition::V2,
+            Edition::V2 if has_new_arguments => Edition::V3,
             other => other,
         };
-        if depends_on_rules && !self.use_revised_rules() {
-            call.rules = ExpressionRules::Original;
-        }
         call.with_arguments(arguments, ast)
     }
 
@@ -310,7 +310,7 @@ impl Compiler<'_> {
                 self.any_operand(ast).map(array_as_json)
             }
             (Some(Kind::Printable), _) => self.printed(ast),
-            (Some(Kind::Any), _) if function.name() == "format" && !self.is_stored() => {
+            (Some(Kind::Any), _) if function.name() == "format" && self.edition >= Edition::V4 => {
                 self.printed(ast)
             }
             (Some(Kind::Any), ast::Expr::Identifier(name)) if function.takes_rows() => {
@@ -323,7 +323,7 @@ impl Compiler<'_> {
                 }
             }
             (Some(Kind::Bytes), _)
-                if is_bytea_argument(function.name(), ast) && self.use_revised_rules() =>
+                if is_bytea_argument(function.name(), ast) && self.edition >= Edition::V2 =>
             {
                 self.shared_call(named("bytea"), &[ast], ast)
             }
@@ -331,7 +331,7 @@ impl Compiler<'_> {
                 self.operand_keeping_json(ast)
             }
             _ if function.name() == functions::tsearch::TO_VECTOR
-                && self.compatibility.is_corrected() =>
+                && self.edition >= Edition::V5 =>
             {
                 self.operand_keeping_json(ast)
             }
@@ -371,8 +371,8 @@ fn as_written_decimal(number: &mut TypedNode, ast: &ast::Expr) -> bool {
     true
 }
 
-/// Returns whether a server below cluster level 17 has the function, but not for these arguments.
-fn has_level_17_arguments(function: &functions::Function, arguments: &[TypedNode]) -> bool {
+/// Returns whether edition 2 has the function, but not for these arguments.
+fn has_edition_3_arguments(function: &functions::Function, arguments: &[TypedNode]) -> bool {
     fn text(argument: &TypedNode) -> Option<&str> {
         match &argument.node {
             Node::Constant(Value::Text(text)) => Some(text),

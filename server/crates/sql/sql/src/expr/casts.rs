@@ -5,6 +5,7 @@ use kalam_functions::cast::local_date;
 use kalam_functions::decimal_arithmetic::{unconstrained_decimal, with_exponent};
 use kalam_functions::result_types::{is_decimal, is_integer};
 use kalam_link_core::{DataType, Value};
+use kalam_model::Edition;
 use sqlparser::ast::{self, TimezoneInfo};
 
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
@@ -45,14 +46,14 @@ impl Compiler<'_> {
         if is_interval && is_strict {
             return self.shared_call(&TO_INTERVAL, &[inner], ast);
         }
-        if is_unsized_vector(data_type) && is_strict && self.use_revised_rules() {
+        if is_unsized_vector(data_type) && is_strict && self.edition >= Edition::V2 {
             return match string_literal(inner) {
                 Some(text) => Ok(constant(Value::Embedding(parse_vector(text)?))),
                 // The column or the other operand supplies the dimension.
                 None => self.expr(inner),
             };
         }
-        // An older node could not evaluate a stored cast to CHAR or TIMESTAMP(p).
+        // The older editions lack the casts to CHAR and TIMESTAMP(p).
         let is_char = matches!(
             data_type,
             ast::DataType::Char(_) | ast::DataType::Character(_)
@@ -62,9 +63,9 @@ impl Compiler<'_> {
             ast::DataType::Timestamp(..) | ast::DataType::Datetime(_)
         );
         let is_newer =
-            (is_char && self.is_stored()) || (is_rounded && !self.compatibility.is_corrected());
+            (is_char && self.edition < Edition::V4) || (is_rounded && self.edition < Edition::V5);
         if rewritten_call(ast).is_some() && !is_newer {
-            self.use_level_17(ast)?;
+            self.use_edition_3(ast)?;
             return self.special_call(ast);
         }
         let mut target = self.cast_target(data_type, ast)?;
@@ -75,11 +76,11 @@ impl Compiler<'_> {
         if *data_type == ast::DataType::Bytea
             && is_strict
             && may_have_escapes(&input)
-            && self.use_revised_rules()
+            && self.edition >= Edition::V2
         {
             return self.shared(named("bytea"), vec![input], ast);
         }
-        if is_unconstrained_decimal(data_type) && self.use_revised_rules() {
+        if is_unconstrained_decimal(data_type) && self.edition >= Edition::V2 {
             input = self.with_rounding_check(input, ast)?;
             let is_literal = string_literal(inner).is_some() || numeric_literal(inner).is_some();
             target = match &input.node {
@@ -102,13 +103,13 @@ impl Compiler<'_> {
         if is_integer(target)
             && input.ty == Ty::Known(DataType::Json)
             && is_strict
-            && !self.compatibility.keeps_errors()
+            && self.edition >= Edition::V3
         {
             input = SharedCall::new(&ROUND_JSON).with_arguments(vec![input], ast)?;
         }
         if let Some(number) = string_literal(inner).and_then(with_exponent)
             && is_decimal(target)
-            && self.use_revised_rules()
+            && self.edition >= Edition::V2
         {
             input = constant(Value::Decimal(number));
         }
@@ -117,10 +118,8 @@ impl Compiler<'_> {
         }
         self.drop_time(&mut input, target);
         let is_time = matches!(target, DataType::Timestamp | DataType::DateTime);
-        Ok(
-            cast_to(input, target, on_failure, ast)?
-                .with_rounded_time(is_time && !self.is_stored()),
-        )
+        Ok(cast_to(input, target, on_failure, ast)?
+            .with_rounded_time(is_time && self.edition >= Edition::V4))
     }
 
     /// Adds the check that the input of an exact cast needs. Decimals and literals keep their scale without it.
@@ -150,7 +149,7 @@ impl Compiler<'_> {
             if target == DataType::Bytes
                 && let Some(text) = string_literal(ast)
                 && may_have_escapes(operand)
-                && self.use_revised_rules()
+                && self.edition >= Edition::V2
             {
                 *operand = constant(Value::Bytes(bytea::decode(text)?));
             }
@@ -163,7 +162,7 @@ impl Compiler<'_> {
     fn drop_time(&mut self, input: &mut TypedNode, target: DataType) {
         if let Node::Constant(value) = &mut input.node
             && let Some(date) = local_date(value, target)
-            && self.use_revised_rules()
+            && self.edition >= Edition::V2
         {
             *value = date;
         }

@@ -4,6 +4,7 @@ use kalam_functions::result_types::{
     is_decimal, is_integer, is_text, rounds_decimals_to_float, union_type,
 };
 use kalam_link_core::{DataType, Value};
+use kalam_model::Edition;
 use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to, constant, needs_planner};
@@ -88,15 +89,15 @@ impl Compiler<'_> {
         common: fn(DataType, DataType) -> Option<DataType>,
         ast: &ast::Expr,
     ) -> Result<(Vec<TypedNode>, Ty), Error> {
-        if choices.iter().any(|choice| choice.ty == UUID) && !self.use_revised_rules() {
+        if choices.iter().any(|choice| choice.ty == UUID) && self.edition < Edition::V2 {
             return Err(needs_planner(ast));
         }
         self.last_choice = match origins.iter().flatten().copied().reduce(Origin::common) {
             _ if self.are_json(&choices, origins) => Origin::Json,
-            Some(origin @ (Origin::Uuid | Origin::Char)) if !self.is_stored() => origin,
+            Some(origin @ (Origin::Uuid | Origin::Char)) if self.edition >= Edition::V4 => origin,
             _ => Origin::Plain,
         };
-        if !self.is_stored() {
+        if self.edition >= Edition::V4 {
             let name = call_parts(ast).map(|(name, _)| name).unwrap_or_default();
             // DataFusion's `nvl` converts any value to a string if the other argument is one.
             if self.last_choice.is_string() || !matches!(&*name, "nvl" | "ifnull") {
@@ -112,7 +113,7 @@ impl Compiler<'_> {
     /// Returns whether the choices are JSON values, apart from constants and parameters.
     fn are_json(&mut self, choices: &[TypedNode], origins: &[Option<Origin>]) -> bool {
         let is_json = Vec::from_iter(choices.iter().zip(origins).map(|(choice, origin)| {
-            choice.ty == JSON || (*origin == Some(Origin::Json) && self.use_revised_rules())
+            choice.ty == JSON || (*origin == Some(Origin::Json) && self.edition >= Edition::V2)
         }));
         let is_literal = |choice: &TypedNode| {
             matches!(

@@ -6,7 +6,7 @@ use kalam_functions::coerce::time::with_seconds;
 use kalam_functions::decimal_arithmetic;
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{DataType, Value};
-use kalam_model::topic::ExpressionRules;
+use kalam_model::Edition;
 use sqlparser::ast::{self, UnaryOperator};
 
 use super::enums::with_text_operand;
@@ -17,7 +17,6 @@ use super::sql_type::SqlType;
 use super::{ColumnScope, Expr, Node, OnFailure, ResolvedOperand, Ty, TypedNode, Usage};
 use crate::error::Error;
 use crate::eval::Context;
-use crate::functions::Compatibility;
 use crate::row_comparison;
 use crate::scalar_functions::Function;
 
@@ -28,14 +27,12 @@ const DEPTH_MAX: usize = 96;
 pub(super) fn compile_root(
     ast: &ast::Expr,
     scope: &ColumnScope<'_>,
-    rules: ExpressionRules,
-    compatibility: Compatibility,
+    edition: Edition,
     exact_casts: &[ast::Expr],
 ) -> Result<Expr, Error> {
     let mut compiler = Compiler {
         scope,
-        rules,
-        compatibility,
+        edition,
         exact_casts,
         uses: Usage::default(),
         depth: 0,
@@ -110,8 +107,7 @@ pub fn constant(value: Value) -> TypedNode {
 /// The state of compiling one expression.
 pub(super) struct Compiler<'a> {
     pub(super) scope: &'a ColumnScope<'a>,
-    rules: ExpressionRules,
-    pub(super) compatibility: Compatibility,
+    pub(super) edition: Edition,
     /// The casts to NUMERIC that fail instead of rounding.
     pub(super) exact_casts: &'a [ast::Expr],
     pub(super) uses: Usage,
@@ -125,20 +121,11 @@ pub(super) struct Compiler<'a> {
 }
 
 impl<'a> Compiler<'a> {
-    /// Notes that the expression depends on the rules, and returns whether the revised ones apply.
-    pub(super) const fn use_revised_rules(&mut self) -> bool {
-        self.uses.revised = true;
-        !self.rules.is_original()
-    }
-
-    /// Notes a form that needs cluster level 17. The original rules reject it.
-    pub(super) fn use_level_17(&mut self, ast: &ast::Expr) -> Result<(), Error> {
-        self.uses.level_17 = true;
-        require(self.use_revised_rules(), ast)
-    }
-
-    pub(super) const fn is_stored(&self) -> bool {
-        self.compatibility.keeps_results()
+    /// Notes a form that edition 3 has added. Edition 1 rejects it. Edition 2 compiles it, so that a policy or a topic
+    /// source can report a more specific error.
+    pub(super) fn use_edition_3(&mut self, ast: &ast::Expr) -> Result<(), Error> {
+        self.uses.needs_edition_3 = true;
+        require(self.edition >= Edition::V2, ast)
     }
 
     /// Returns the operand that the surrounding query has resolved for `ast`.
@@ -173,7 +160,8 @@ impl<'a> Compiler<'a> {
     }
 
     fn root(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
-        let allows_array = !self.is_stored() || !matches!(self.scope, ColumnScope::Table { .. });
+        let allows_array =
+            self.edition >= Edition::V4 || !matches!(self.scope, ColumnScope::Table { .. });
         if let ast::Expr::Array(list) = ast
             && allows_array
         {
@@ -183,7 +171,7 @@ impl<'a> Compiler<'a> {
             // The planner returns a choice between UUIDs as TEXT.
             root if root.is_uuid_choice() => cast_to(root, DataType::Text, OnFailure::Error, ast)?,
             root if !root.is_interval() || matches!(ast, ast::Expr::Function(_)) => root,
-            root => self.use_level_17(ast).map(|()| root)?,
+            root => self.use_edition_3(ast).map(|()| root)?,
         };
         if self.times_without_seconds > 0 {
             // Casting such a literal to a timestamp is an extended function. Those that are still strings were not cast.
@@ -261,13 +249,13 @@ impl<'a> Compiler<'a> {
     fn expr_inside(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
         use ast::Expr as E;
         if row_comparison::is_comparison(ast) {
-            self.use_level_17(ast)?;
+            self.use_edition_3(ast)?;
             return self.expr(&row_comparison::expanded(ast)?);
         }
         if let E::AnyOp { left, .. } | E::AllOp { left, .. } = ast
             && self.is_citext(left)
         {
-            return match with_text_operand(ast).filter(|_| !self.is_stored()) {
+            return match with_text_operand(ast).filter(|_| self.edition >= Edition::V4) {
                 Some(comparison) => self.keyword_condition(&comparison),
                 None => self.keyword_condition(ast),
             };

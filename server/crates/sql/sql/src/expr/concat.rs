@@ -3,6 +3,7 @@
 use kalam_functions::coerce::check_json;
 use kalam_functions::json_operators::is_json_container;
 use kalam_link_core::{DataType, Value};
+use kalam_model::Edition;
 use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to, has_text_form, needs_planner};
@@ -37,7 +38,7 @@ impl Compiler<'_> {
         let extends_column = self.is_json_column_with_default(left);
         holds_json[0] |= extends_column;
         for (side, other) in [(0, 1), (1, 0)] {
-            if holds_json[other] && is_json_scalar(&operands[side]) && !self.is_stored() {
+            if holds_json[other] && is_json_scalar(&operands[side]) && self.edition >= Edition::V4 {
                 operands[side] = cast_to(
                     operands[side].clone(),
                     DataType::Json,
@@ -52,7 +53,9 @@ impl Compiler<'_> {
                 && operands[side].ty != JSON
                 && !matches!(operands[side].node, Node::Concat(_));
             if (side == 0 && extends_column && other_is_json)
-                || (is_choice && (other_is_json || holds_json[other]) && self.use_revised_rules())
+                || (is_choice
+                    && (other_is_json || holds_json[other])
+                    && self.edition >= Edition::V2)
             {
                 operands[side] = cast_to(
                     operands[side].clone(),

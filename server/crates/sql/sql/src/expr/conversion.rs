@@ -5,8 +5,7 @@ use std::ops::ControlFlow;
 
 use kalam_functions::library::casts::{EXACT_DIGITS, INTERVAL_TO_TEXT, NUMERIC_TO_TEXT};
 use kalam_link_core::DataType;
-use kalam_model::topic::ExpressionRules;
-use kalam_model::{ColumnType, DeclaredType, TypeSynonym};
+use kalam_model::{ColumnType, DeclaredType, Edition, TypeSynonym};
 use sqlparser::ast;
 
 use super::arrays::{array_as_json, array_as_text};
@@ -16,8 +15,8 @@ use super::shared_call::SharedCall;
 use super::sql_type::SqlType;
 use super::{ColumnScope, Expr, OnFailure, Ty};
 use crate::error::Error;
+use crate::functions::Function;
 use crate::functions::syntax::without_parentheses;
-use crate::functions::{Compatibility, Function};
 use crate::type_names::{defined_type, is_unconstrained_decimal};
 use crate::walk;
 
@@ -29,9 +28,9 @@ pub fn compile_conversion(
 ) -> Result<Expr, Error> {
     use DataType as D;
     let operand = operand_of_rounding_cast(ast, target);
-    let (source, rules) = (operand.unwrap_or(ast), ExpressionRules::Revised);
+    let source = operand.unwrap_or(ast);
     let exact_casts = unrounded_casts(source);
-    let mut expr = compile_root(source, scope, rules, Compatibility::None, &exact_casts)?;
+    let mut expr = compile_root(source, scope, Edition::NEWEST, &exact_casts)?;
     let value = expr.root.clone();
     let call = |function: &'static Function| {
         SharedCall::new(function).with_arguments(vec![expr.root.clone()], ast)

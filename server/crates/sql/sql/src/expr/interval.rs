@@ -1,6 +1,7 @@
 //! Compiles interval literals, and strings that stand for intervals.
 
 use kalam_link_core::{DataType, Value};
+use kalam_model::Edition;
 use sqlparser::ast::{self, BinaryOperator};
 
 use super::compile::{Compiler, cast_to, constant, needs_planner};
@@ -32,7 +33,7 @@ impl Compiler<'_> {
         for (own, other) in [(0, 1), (1, 0)] {
             if let Some(text) = string_literal(written[own])
                 && operators::is_interval_operand(op, text, operands[other].argument_type())
-                && self.use_revised_rules()
+                && self.edition >= Edition::V2
             {
                 operands[own] =
                     self.shared(&TO_INTERVAL, vec![operands[own].clone()], written[own])?;
@@ -49,7 +50,7 @@ impl Compiler<'_> {
     ) -> Result<(), Error> {
         match &argument.node {
             Node::Constant(Value::Text(text)) if Interval::parse_basic(text).is_some() => {}
-            _ if argument.ty != Ty::Known(DataType::Text) || self.use_revised_rules() => {}
+            _ if argument.ty != Ty::Known(DataType::Text) || self.edition >= Edition::V2 => {}
             Node::Constant(Value::Text(_)) => return Err(needs_planner(ast)),
             _ => {
                 *argument =
@@ -88,7 +89,7 @@ impl Compiler<'_> {
         }
         let by = interval_text(written).and_then(|text| {
             Interval::parse_basic(&text)
-                .or_else(|| Interval::parse(&text).filter(|_| self.use_revised_rules()))
+                .or_else(|| Interval::parse(&text).filter(|_| self.edition >= Edition::V2))
         });
         let by = match op {
             BinaryOperator::Minus => by.and_then(Interval::negated),

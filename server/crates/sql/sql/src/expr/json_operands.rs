@@ -3,6 +3,7 @@
 //! `coalesce(tags, '[]')` and similar expressions have the type TEXT, but count as JSON here.
 
 use kalam_link_core::DataType;
+use kalam_model::Edition;
 use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to};
@@ -38,7 +39,7 @@ impl Compiler<'_> {
         );
         if self.last_choice == Origin::Json
             && is_choice(ast)
-            && (is_original_choice || self.use_revised_rules())
+            && (is_original_choice || self.edition >= Edition::V2)
         {
             return cast_to(operand, DataType::Json, OnFailure::Error, ast);
         }
@@ -54,7 +55,7 @@ impl Compiler<'_> {
     ) -> Result<(), Error> {
         if let Some(first) = origins.iter().position(|own| *own == Some(Origin::Json))
             && operands.iter().all(|operand| operand.ty.may_be_text())
-            && self.use_revised_rules()
+            && self.edition >= Edition::V2
         {
             let parameter_type = operands[first].ty.known();
             for (operand, ast) in operands.iter_mut().zip(written) {

@@ -5,6 +5,7 @@ use kalam_functions::cast::invalid;
 use kalam_functions::result_types::{comparison_type, fold_types, is_decimal, is_numeric, is_text};
 use kalam_link_core::cell::{UuidText, parse_uuid};
 use kalam_link_core::{DataType, Value};
+use kalam_model::Edition;
 use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal, require};
@@ -12,7 +13,6 @@ use super::literal::{self, DecimalRecovery};
 use super::origin::Origin;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
-use crate::functions::Compatibility;
 use crate::functions::operators::{INTERVAL_LENGTH, TO_INTERVAL};
 
 pub(super) const UUID: Ty = Ty::Known(DataType::Uuid);
@@ -60,7 +60,7 @@ impl Compiler<'_> {
             operands.push(operand);
         }
         if operands.iter().any(TypedNode::is_interval) {
-            self.use_level_17(written[0])?;
+            self.use_edition_3(written[0])?;
             let convert = if purpose == Purpose::Comparison {
                 &INTERVAL_LENGTH
             } else {
@@ -82,8 +82,7 @@ impl Compiler<'_> {
         Ok((operands, origins))
     }
 
-    /// Gives a bare NULL the type that PostgreSQL assumes for it. A policy or a topic source cannot have such a NULL, because older
-    /// servers reject it.
+    /// Gives a bare NULL the type that PostgreSQL assumes for it. The editions before 3 reject such a NULL.
     pub(super) fn type_null(
         &mut self,
         operand: &mut TypedNode,
@@ -91,8 +90,8 @@ impl Compiler<'_> {
         ast: &ast::Expr,
     ) -> Result<(), Error> {
         if operand.ty == Ty::Null {
-            require(self.compatibility != Compatibility::ResultsAndErrors, ast)?;
-            self.use_level_17(ast)?;
+            require(self.edition >= Edition::V3, ast)?;
+            self.use_edition_3(ast)?;
             operand.ty = Ty::Known(assumed);
         }
         Ok(())
@@ -110,7 +109,7 @@ impl Compiler<'_> {
         {
             for (operand, ast) in operands.iter_mut().zip(written) {
                 if operand.ty == Ty::Known(DataType::Date) {
-                    self.use_level_17(ast)?;
+                    self.use_edition_3(ast)?;
                     *operand =
                         cast_to(operand.clone(), DataType::Timestamp, OnFailure::Error, ast)?;
                 }

@@ -3,6 +3,7 @@
 use kalam_functions::decimal_arithmetic::PrecisionScale;
 use kalam_functions::result_types::{arithmetic_type, is_integer, is_numeric};
 use kalam_link_core::DataType;
+use kalam_model::Edition;
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 
 use super::compile::{Compiler, cast_to, needs_planner, require, unsigned_number};
@@ -160,7 +161,7 @@ impl Compiler<'_> {
             node: Node::Arithmetic {
                 operator,
                 operands: Box::new(operands),
-                checks_floats: !self.is_stored(),
+                checks_floats: self.edition >= Edition::V4,
             },
             ty,
         })
@@ -175,7 +176,7 @@ impl Compiler<'_> {
         for (own, other) in [(0, 1), (1, 0)] {
             if operands[own].ty.known().is_some_and(is_integer)
                 && operands[other].ty == Ty::Known(DataType::Float)
-                && !self.use_revised_rules()
+                && self.edition < Edition::V2
             {
                 operands[own] = cast_to(
                     operands[own].clone(),
@@ -211,7 +212,7 @@ impl Compiler<'_> {
     ) -> Result<TypedNode, Error> {
         let function = functions::named("jsonb_delete");
         let keys = self.argument(function, 1, keys)?;
-        if matches!(keys.node, Node::Concat(_)) && !self.use_revised_rules() {
+        if matches!(keys.node, Node::Concat(_)) && self.edition < Edition::V2 {
             return Err(needs_planner(ast));
         }
         self.shared(function, vec![json, keys], ast)

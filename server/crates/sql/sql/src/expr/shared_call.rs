@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::Value;
-use kalam_model::topic::ExpressionRules;
+use kalam_model::Edition;
 use sqlparser::ast;
 
 use super::arrays::array_as_json;
@@ -17,8 +17,7 @@ use super::{Node, RowValues, Ty, TypedNode};
 use crate::error::Error;
 use crate::eval::Context;
 use crate::functions::{
-    Argument, Compatibility, Datum, Function, Interval, Kind, PatternCache, Resources, Type, named,
-    text_search,
+    Argument, Datum, Function, Interval, Kind, PatternCache, Resources, Type, named, text_search,
 };
 
 /// The budget for replacing a call by its result. It is small, because a statement may have thousands of calls.
@@ -29,8 +28,7 @@ const FOLDING_BUDGET: usize = 8 << 10;
 pub struct SharedCall {
     pub function: &'static Function,
     pub arguments: Vec<TypedNode>,
-    pub(super) rules: ExpressionRules,
-    pub(crate) compatibility: Compatibility,
+    pub(super) edition: Edition,
     result: Type,
     /// Shared by all copies of the call, so that binding parameters does not compile a pattern again.
     patterns: Arc<PatternCache>,
@@ -60,8 +58,7 @@ impl TypedNode {
 impl PartialEq for SharedCall {
     fn eq(&self, other: &Self) -> bool {
         self.function == other.function
-            && self.rules == other.rules
-            && self.compatibility == other.compatibility
+            && self.edition == other.edition
             && self.arguments == other.arguments
     }
 }
@@ -72,8 +69,7 @@ impl SharedCall {
         Self {
             function,
             arguments: Vec::new(),
-            rules: ExpressionRules::Revised,
-            compatibility: Compatibility::None,
+            edition: Edition::NEWEST,
             result: Type::Unknown,
             patterns: Arc::default(),
         }
@@ -136,7 +132,7 @@ impl SharedCall {
     }
 
     fn type_for(&self, arguments: &[Argument<'_>]) -> Option<Type> {
-        match self.compatibility.keeps_results() {
+        match self.edition < Edition::V4 {
             true => self.function.stored_result_type(arguments),
             false => self.function.result_type(arguments),
         }
@@ -197,8 +193,7 @@ impl SharedCall {
         let resources = Resources {
             budget,
             patterns: &self.patterns,
-            rules: self.rules,
-            compatibility: self.compatibility,
+            edition: self.edition,
         };
         let datum = self.function.evaluate(&datums, result, resources)?;
         let value = datum.into_value(result)?;

@@ -1,11 +1,10 @@
 //! Converts the operands whose text does not follow from their value alone, before they become strings.
 //!
-//! A stored expression keeps the text that older servers compute, such as `1.0` for the float 1, because a topic filter must
-//! have the same result on every node and in every replay of the log (I2).
+//! The editions before 4 have other strings, such as `1.0` for the float 1.
 
 use kalam_functions::library::casts::{FLOAT_WITH_POINT, INTERVAL_TO_TEXT, NUMERIC_TO_TEXT};
 use kalam_link_core::{DataType, Value};
-use kalam_model::ColumnDef;
+use kalam_model::{ColumnDef, Edition};
 use sqlparser::ast;
 
 use super::arrays::Elements;
@@ -39,38 +38,38 @@ impl Compiler<'_> {
                 // The planner prints its own lists in another notation.
                 self.uses.uncertain_array |= self.elements_of(ast) == Some(Elements::Inferred);
                 return self
-                    .use_level_17(ast)
+                    .use_edition_3(ast)
                     .map(|()| super::arrays::array_as_text(operand));
             }
             _ if operand.is_interval() => &INTERVAL_TO_TEXT,
-            Origin::Unconstrained if !self.is_stored() => &NUMERIC_TO_TEXT,
+            Origin::Unconstrained if self.edition >= Edition::V4 => &NUMERIC_TO_TEXT,
             _ => return Ok(operand),
         };
         self.shared(function, vec![operand], ast)
     }
 
-    /// In a stored expression, converts the booleans among the arguments of `concat`, which would otherwise write `t` and `f`.
+    /// Before edition 4, converts the booleans among the arguments of `concat`, which would otherwise write `t` and `f`.
     pub(super) fn keep_boolean_words(
         &self,
         operands: &mut [TypedNode],
         ast: &ast::Expr,
     ) -> Result<(), Error> {
         for operand in operands {
-            if self.is_stored() && operand.ty == Ty::Known(DataType::Boolean) {
+            if self.edition < Edition::V4 && operand.ty == Ty::Known(DataType::Boolean) {
                 *operand = cast_to(operand.clone(), DataType::Text, OnFailure::Error, ast)?;
             }
         }
         Ok(())
     }
 
-    /// In a stored expression, converts the floats among operands that are about to become strings.
+    /// Before edition 4, converts the floats among operands that are about to become strings.
     pub(super) fn keep_decimal_points(
         &self,
         operands: &mut [TypedNode],
         ast: &ast::Expr,
     ) -> Result<(), Error> {
         for operand in operands {
-            if self.is_stored()
+            if self.edition < Edition::V4
                 && matches!(operand.ty, Ty::Known(DataType::Float | DataType::Double))
             {
                 let number = std::mem::replace(operand, constant(Value::Null));

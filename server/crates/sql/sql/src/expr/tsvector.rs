@@ -1,5 +1,6 @@
 //! Recognises `tsvector` operands, which are TEXT values with their own `length` and `||`.
 
+use kalam_model::Edition;
 use sqlparser::ast;
 
 use super::compile::Compiler;
@@ -19,7 +20,7 @@ impl Compiler<'_> {
 
     pub(super) fn is_tsvector(&self, ast: &ast::Expr) -> bool {
         use ast::Expr as E;
-        if self.compatibility.keeps_errors() {
+        if self.edition < Edition::V3 {
             return false;
         }
         if let Some(operand) = self.resolved(ast) {

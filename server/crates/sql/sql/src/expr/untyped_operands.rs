@@ -6,7 +6,7 @@
 use kalam_functions::bytea;
 use kalam_functions::result_types::{comparison_type, fold_types, is_type_of_untyped};
 use kalam_link_core::{DataType, Value};
-use kalam_model::DeclaredType;
+use kalam_model::{DeclaredType, Edition};
 use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to, constant, require};
@@ -109,7 +109,8 @@ impl Compiler<'_> {
             for operand in untyped(operands, origins) {
                 *operand = as_uuid(operand.clone(), ast)?;
             }
-        } else if origins[0].is_none() && origins.iter().any(is_uuid) && !self.is_stored() {
+        } else if origins[0].is_none() && origins.iter().any(is_uuid) && self.edition >= Edition::V4
+        {
             // The comparison itself converts the other operands only if the first one is a UUID.
             let are_uuids = origins.iter().flatten().all(|own| *own == Origin::Uuid);
             for operand in untyped(operands, origins) {

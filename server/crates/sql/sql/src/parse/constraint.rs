@@ -1,7 +1,6 @@
 //! Parses constraints in CREATE TABLE and ALTER TABLE. The executor resolves their columns and tables.
 
-use kalam_model::Deferral;
-use kalam_model::OnDelete;
+use kalam_model::{Deferral, Edition, OnDelete};
 use sqlparser::ast::Expr;
 use sqlparser::tokenizer::Token;
 
@@ -29,7 +28,7 @@ pub struct NewConstraint {
 pub enum NewRule {
     PrimaryKey(Vec<String>),
     Unique(Vec<String>),
-    Check(Box<Expr>),
+    Check(Box<Expr>, Option<Edition>),
     ForeignKey(Box<NewForeignKey>),
 }
 
@@ -102,7 +101,7 @@ pub(crate) fn table_constraint(
         return Err(input.expected("PRIMARY KEY, UNIQUE, CHECK or FOREIGN KEY"));
     };
     timing(input, &mut rule)?;
-    let can_skip_rows = matches!(rule, NewRule::Check(_) | NewRule::ForeignKey(_));
+    let can_skip_rows = matches!(rule, NewRule::Check(..) | NewRule::ForeignKey(_));
     Ok(Some(NewConstraint {
         name,
         rule,
@@ -230,7 +229,7 @@ fn check(input: &mut TokenReader<'_>) -> Result<NewRule, Error> {
     input.expect_token(&Token::RParen)?;
     check_expr(&mut condition)?;
     check_round_trip(&condition)?;
-    Ok(NewRule::Check(Box::new(condition)))
+    Ok(NewRule::Check(Box::new(condition), input.edition()?))
 }
 
 /// Parses the rest of a REFERENCES clause.

@@ -1,6 +1,6 @@
 //! Parses the statements that manage policies, and GRANT and REVOKE for the UPDATE privilege.
 
-use kalam_model::{PolicyCommand, PrivilegeChange};
+use kalam_model::{Edition, PolicyCommand, PrivilegeChange};
 use sqlparser::ast;
 use sqlparser::ast::Expr;
 use sqlparser::tokenizer::{Span, Token};
@@ -52,8 +52,8 @@ pub struct CreatePolicy {
     pub command: PolicyCommand,
     /// False if TO names only roles to which no policy applies.
     pub applies_to_users: bool,
-    pub using: Option<ast::Expr>,
-    pub check: Option<ast::Expr>,
+    pub using: Option<PolicyClause>,
+    pub check: Option<PolicyClause>,
     pub security_invoker: Option<SubqueryMode>,
 }
 
@@ -63,9 +63,16 @@ pub struct AlterPolicy {
     pub name: String,
     pub table: TableRef,
     pub new_name: Option<String>,
-    pub using: Option<ast::Expr>,
-    pub check: Option<ast::Expr>,
+    pub using: Option<PolicyClause>,
+    pub check: Option<PolicyClause>,
     pub security_invoker: Option<SubqueryMode>,
+}
+
+/// A USING or WITH CHECK clause.
+#[derive(Clone, Debug, PartialEq)]
+pub struct PolicyClause {
+    pub condition: Expr,
+    pub edition: Option<Edition>,
 }
 
 /// The value of `security_invoker`, which decides the rows that a policy's subqueries see.
@@ -283,7 +290,7 @@ fn command(input: &mut TokenReader<'_>) -> Result<PolicyCommand, Error> {
     Ok(command)
 }
 
-fn clause(input: &mut TokenReader<'_>, words: &str) -> Result<Option<ast::Expr>, Error> {
+fn clause(input: &mut TokenReader<'_>, words: &str) -> Result<Option<PolicyClause>, Error> {
     if !input.eat(words) {
         return Ok(None);
     }
@@ -291,7 +298,8 @@ fn clause(input: &mut TokenReader<'_>, words: &str) -> Result<Option<ast::Expr>,
     let mut condition = input.expr()?;
     input.expect_token(&Token::RParen)?;
     check_expr_with_routines(&mut condition)?;
-    Ok(Some(condition))
+    let edition = input.edition()?;
+    Ok(Some(PolicyClause { condition, edition }))
 }
 
 /// Replaces each `auth.email()` in a row filter with the caller's verified address.

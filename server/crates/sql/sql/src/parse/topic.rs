@@ -4,10 +4,9 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use kalam_model::topic::{
-    AckedOffsets, ExpressionRules, GroupName, Incarnation, Operation, Payload, Resolution,
-    StartPosition, TopicDef,
+    AckedOffsets, GroupName, Incarnation, Operation, Payload, Resolution, StartPosition, TopicDef,
 };
-use kalam_model::{TableDef, Timestamp};
+use kalam_model::{Edition, TableDef, Timestamp};
 use serde::{Deserialize, Serialize};
 use sqlparser::tokenizer::Token;
 
@@ -17,7 +16,7 @@ use crate::parse::option_list::{self, HOURS_MAX};
 use crate::parse::{canonical, check_round_trip, parse_expr_with};
 use crate::predicate::Predicate;
 use crate::statement::{IfExists, TableRef};
-use crate::stored_features::check_frozen_condition;
+use crate::stored_features::check_forms;
 use crate::token_reader::TokenReader;
 
 pub const LIMIT_DEFAULT: usize = 100;
@@ -82,6 +81,7 @@ pub enum AlterTopic {
         operation: Operation,
         /// The SQL text of the WHERE clause, for [`bind_condition`].
         condition: Option<String>,
+        edition: Option<Edition>,
         options: SourceOptions,
     },
     DropSource {
@@ -168,12 +168,12 @@ pub enum Report {
 pub fn bind_condition(
     condition: &str,
     table: &TableDef,
-    rules: ExpressionRules,
+    edition: Edition,
 ) -> Result<Predicate, Error> {
-    let ast = parse_expr_with(condition, rules)?;
-    let compiled = compile_stored(&ast, &ColumnScope::Table { table, alias: None }, rules);
+    let ast = parse_expr_with(condition, edition)?;
+    let compiled = compile_stored(&ast, &ColumnScope::Table { table, alias: None }, edition);
     if let Ok(compiled) = &compiled {
-        check_frozen_condition(compiled, &ast)?;
+        check_forms(compiled, &ast, edition)?;
     }
     if let Some(function) = compiled.ok().and_then(|expr| expr.unportable_function()) {
         return Err(Error::unsupported_with_hint(
@@ -181,7 +181,7 @@ pub fn bind_condition(
             "its result can differ between servers: store the result in a column, or filter in the consumer",
         ));
     }
-    Predicate::bind_stored(&ast, table, rules).map_err(|error| match error {
+    Predicate::bind_stored(&ast, table, edition).map_err(|error| match error {
         Error::NeedsPlanner(shown) => Error::invalid(format!(
             "{shown} cannot be evaluated in the WHERE clause of a source"
         )),
@@ -242,10 +242,16 @@ fn create(input: &mut TokenReader<'_>) -> Result<TopicStatement, Error> {
 
 fn change(input: &mut TokenReader<'_>) -> Result<AlterTopic, Error> {
     if input.eat("ADD SOURCE") {
+        let (table, operation) = (input.table("the name of a table")?, operation(input)?);
+        let condition = input.after("WHERE", condition)?;
         Ok(AlterTopic::AddSource {
-            table: input.table("the name of a table")?,
-            operation: operation(input)?,
-            condition: input.after("WHERE", condition)?,
+            table,
+            operation,
+            edition: match condition {
+                Some(_) => input.edition()?,
+                None => None,
+            },
+            condition,
             options: input
                 .after("WITH", option_list::source_options)?
                 .unwrap_or_default(),
@@ -455,3 +461,6 @@ pub(super) fn number<N: Integer>(
 pub(super) trait Integer: std::str::FromStr + std::fmt::Display + PartialOrd {}
 
 impl<N: std::str::FromStr + std::fmt::Display + PartialOrd> Integer for N {}
+
+#[cfg(test)]
+mod tests;

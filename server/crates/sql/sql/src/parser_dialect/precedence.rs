@@ -2,7 +2,7 @@
 //!
 //! The numbers fit between sqlparser's own: 17 for IS, 19 for LIKE, 20 for IN and BETWEEN, 30 for `+` and 40 for `*`.
 
-use kalam_model::topic::ExpressionRules;
+use kalam_model::Edition;
 use sqlparser::tokenizer::Token;
 
 const IS: u8 = 17;
@@ -17,7 +17,7 @@ const PRODUCT: u8 = 40;
 const POWER: u8 = 41;
 
 /// Returns the precedence of an infix or postfix operator, or `None` if sqlparser's applies.
-pub(super) fn of_operator(token: &Token, rules: ExpressionRules) -> Option<u8> {
+pub(super) fn of_operator(token: &Token, edition: Edition) -> Option<u8> {
     use Token as T;
     Some(match token {
         T::Caret => POWER,
@@ -29,11 +29,11 @@ pub(super) fn of_operator(token: &Token, rules: ExpressionRules) -> Option<u8> {
         | T::Question
         | T::QuestionPipe
         | T::QuestionAnd => TEST,
-        T::Arrow | T::LongArrow | T::HashArrow | T::HashLongArrow | T::HashMinus => match rules {
-            ExpressionRules::Original => PRODUCT,
-            ExpressionRules::Revised => OTHER,
+        T::Arrow | T::LongArrow | T::HashArrow | T::HashLongArrow | T::HashMinus => match edition {
+            Edition::V1 => PRODUCT,
+            _ => OTHER,
         },
-        _ if rules.is_original() => return None,
+        _ if edition == Edition::V1 => return None,
         T::CaretAt
         | T::StringConcat
         | T::Pipe
@@ -57,18 +57,19 @@ pub(super) fn of_operator(token: &Token, rules: ExpressionRules) -> Option<u8> {
 }
 
 /// Returns the precedence of the prefix operators `|/`, `||/` and `@`.
-pub(super) const fn of_root(rules: ExpressionRules) -> u8 {
-    match rules {
-        ExpressionRules::Original => TEST,
-        ExpressionRules::Revised => OTHER,
+pub(super) const fn of_root(edition: Edition) -> u8 {
+    match edition {
+        Edition::V1 => TEST,
+        _ => OTHER,
     }
 }
 
 /// Returns the precedence of a prefix `-` or `~`, or `None` if sqlparser's applies.
-pub(super) const fn of_prefix(token: &Token, rules: ExpressionRules) -> Option<u8> {
-    match (token, rules) {
+pub(super) const fn of_prefix(token: &Token, edition: Edition) -> Option<u8> {
+    match (token, edition) {
         (Token::Minus, _) => Some(POWER),
-        (Token::Tilde, ExpressionRules::Revised) => Some(OTHER),
+        (_, Edition::V1) => None,
+        (Token::Tilde, _) => Some(OTHER),
         _ => None,
     }
 }

@@ -212,7 +212,7 @@ fn a_filter_that_compares_too_much_text_fails() {
 }
 
 #[test]
-fn i2_the_original_rules_keep_their_results_for_json() {
+fn i2_edition_1_keeps_its_results_for_json() {
     let mut table = table();
     table.columns[0] = crate::testing::column("j", kalam_link_core::DataType::Json);
     assert!(!crate::condition_is_extended(
@@ -225,14 +225,15 @@ fn i2_the_original_rules_keep_their_results_for_json() {
         ("j ->> 0 <> ''", r#"["\ud83d"]"#, None),
         ("to_jsonb(j) IS NOT NULL", deep.as_str(), None),
     ] {
-        let matches = |rules| {
+        let matches = |edition| {
             let predicate =
-                Predicate::bind_stored(&crate::parse_expr(filter).unwrap(), &table, rules).unwrap();
+                Predicate::bind_stored(&crate::parse_expr(filter).unwrap(), &table, edition)
+                    .unwrap();
             predicate
                 .matches(&[Value::Json(json.to_owned())], SeqId(1))
                 .ok()
         };
-        assert_eq!(matches(ExpressionRules::Original), original, "{filter}");
-        assert_eq!(matches(ExpressionRules::Revised), Some(true), "{filter}");
+        assert_eq!(matches(Edition::V1), original, "{filter}");
+        assert_eq!(matches(Edition::V2), Some(true), "{filter}");
     }
 }

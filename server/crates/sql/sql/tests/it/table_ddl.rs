@@ -355,6 +355,7 @@ fn alter_table() {
         (
             "ALTER COLUMN c DROP DEFAULT",
             AlterTable::SetDefault {
+                edition: None,
                 name: name(),
                 default: None,
             },

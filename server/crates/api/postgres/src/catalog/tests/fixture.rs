@@ -64,7 +64,7 @@ fn table(number: u32) -> Table {
         default: (id == 0).then(|| "nextval()".to_owned()),
         max_chars: None,
         declared: None,
-        is_corrected: false,
+        edition: kalam_model::Edition::V3,
         initial: Value::Null,
         comment: None,
     };

@@ -7,8 +7,8 @@ use std::sync::atomic::AtomicBool;
 use futures::TryFutureExt;
 use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
 use kalam_executor::{
-    DataRowEncoder, Freshness, InputRows, LockWait, RequestMeta, RowStream, ScriptHandle,
-    StatementResult, WritingCalls,
+    DataRowEncoder, Freshness, InputRows, LockWait, RequestMeta, RequestSettings, RowStream,
+    ScriptHandle, StatementResult, WritingCalls,
 };
 use kalam_link_core::BytesEncoding;
 use kalam_link_core::http::SqlRequest;
@@ -204,11 +204,14 @@ impl Connection {
                 .map(|encoder| encoder as &dyn DataRowEncoder),
             script: attachments.script,
             presence: Some(&self.presence),
-            allows_missing_tables: unit == Unit::Uninterrupted
-                && self.settings.get("check_function_bodies")?.1 == "off",
-            is_untimed: unit == Unit::Uninterrupted
-                && self.caller.role.is_admin()
-                && is_schema_change(&request.sql),
+            settings: RequestSettings {
+                allows_missing_tables: unit == Unit::Uninterrupted
+                    && self.settings.get("check_function_bodies")?.1 == "off",
+                is_untimed: unit == Unit::Uninterrupted
+                    && self.caller.role.is_admin()
+                    && is_schema_change(&request.sql),
+                ..meta.settings
+            },
             lock_wait: self.lock_wait(unit),
             is_committing: Some(&is_committing),
             ..meta
@@ -277,16 +280,19 @@ impl Connection {
         self.caller.settings = self.settings.custom().cloned();
         RequestMeta {
             client_ip: Some(self.address),
-            is_postgres_listener: true,
-            bytes: BytesEncoding::Base64,
-            array_bytes: match self.settings.result_style() {
-                ResultStyle::Http => BytesEncoding::Array,
-                _ => BytesEncoding::Base64,
-            },
-            writing_calls: if self.settings.is_read_only() {
-                WritingCalls::Forbidden
-            } else {
-                WritingCalls::Allowed
+            settings: RequestSettings {
+                is_postgres_listener: true,
+                bytes: BytesEncoding::Base64,
+                array_bytes: match self.settings.result_style() {
+                    ResultStyle::Http => BytesEncoding::Array,
+                    _ => BytesEncoding::Base64,
+                },
+                writing_calls: if self.settings.is_read_only() {
+                    WritingCalls::Forbidden
+                } else {
+                    WritingCalls::Allowed
+                },
+                ..RequestSettings::default()
             },
             freshness: std::mem::take(&mut self.freshness),
             ..RequestMeta::default()

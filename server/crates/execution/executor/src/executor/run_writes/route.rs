@@ -6,6 +6,7 @@ use kalam_engine::cluster::{Call, PERMISSIONS_AGE_MAX, Target};
 use kalam_link_core::BytesEncoding;
 use kalam_model::{Caller, RaftGroup, ServerError};
 use kalam_query::request::forwarded_call::ForwardedResponse;
+use kalam_query::request::request_settings::RequestSettings;
 use kalam_query::request::statement_env::RequestMeta;
 use kalam_query::request::write_batch::{BatchOutcome, WriteBatch};
 use kalam_query_runtime::Error;
@@ -22,7 +23,10 @@ struct RoutedBatch {
     batch: WriteBatch,
     x_request_id: Option<String>,
     client_ip: Option<IpAddr>,
+    /// A copy of the setting, for the nodes that do not know `settings`.
     bytes: BytesEncoding,
+    /// `None` from an older node.
+    settings: Option<RequestSettings>,
 }
 
 impl Call for RoutedBatch {
@@ -57,7 +61,8 @@ impl Executor {
             batch: batch.clone(),
             x_request_id: meta.x_request_id.map(str::to_owned),
             client_ip: meta.client_ip,
-            bytes: meta.bytes,
+            bytes: meta.settings.bytes,
+            settings: Some(meta.settings),
         };
         Some(self.send_writes(route.group, &routed).await)
     }
@@ -86,7 +91,9 @@ impl Executor {
         let meta = RequestMeta {
             x_request_id: routed.x_request_id.as_deref(),
             client_ip: routed.client_ip,
-            bytes: routed.bytes,
+            settings: routed
+                .settings
+                .unwrap_or(RequestSettings::with_bytes(routed.bytes)),
             ..RequestMeta::default()
         };
         let outcome = self.run_writes(&routed.caller, &routed.batch, meta).await?;

@@ -33,6 +33,9 @@ const CONCURRENT_USERS: usize = 32;
 /// The pause after an error that concerns the whole server.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
+/// The interval at which a job checks whether the rewrite of its table has ended.
+const REWRITE_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
 /// Runs jobs until the future is dropped. It uses no CPU while there are none.
 pub(crate) async fn run(state: Arc<ExecutorState>) {
     let mut changes = state.engine.watch_all_users_jobs();
@@ -75,7 +78,10 @@ async fn run_queued(state: &ExecutorState) -> Result<(), Error> {
                 break;
             };
             let page = Box::pin(run_page(state, &job, &stored, &prepared));
-            let command = long_polls::write(stored.sql.len(), page).await?;
+            let Some(command) = long_polls::write(stored.sql.len(), page).await? else {
+                tokio::time::sleep(REWRITE_POLL_INTERVAL).await;
+                continue;
+            };
             // If the command is stale, the next round reads the newer state.
             propose(engine, &job.id, command).await?;
         }
@@ -84,40 +90,52 @@ async fn run_queued(state: &ExecutorState) -> Result<(), Error> {
 }
 
 /// Runs the job's statement for the next page of accounts, and returns the command that records the outcome.
+/// Returns `None` if the page must be repeated, because a rewrite of the table has interfered with it.
 async fn run_page(
     state: &ExecutorState,
     job: &AllUsersJob,
     stored: &StoredStatement,
     prepared: &Result<Prepared, Error>,
-) -> Result<AllUsersCommand, Error> {
+) -> Result<Option<AllUsersCommand>, Error> {
     let (at, progress) = (Timestamp::now(), &job.progress);
     if progress.started_at.is_none() {
-        return Ok(AllUsersCommand::Run { at, error: None });
+        return Ok(Some(AllUsersCommand::Run { at, error: None }));
     }
     let after = progress.last_user.clone();
     let accounts = state.engine.users().page(after.as_ref(), PAGE_ACCOUNTS)?;
     let Some(until) = accounts.last().map(|account| account.id.clone()) else {
-        return Ok(AllUsersCommand::Finish { at, error: None });
+        return Ok(Some(AllUsersCommand::Finish { at, error: None }));
     };
     let admin = state.engine.users().active(&job.started_by)?;
     let page = match Page::new(state, job, stored, prepared, admin) {
         Ok(page) => page,
         Err(error) => {
             let error = Some(error);
-            return Ok(AllUsersCommand::Finish { at, error });
+            return Ok(Some(AllUsersCommand::Finish { at, error }));
         }
     };
-    match page.run(&accounts).await {
-        Ok(failures) => Ok(AllUsersCommand::Advance {
+    if state
+        .engine
+        .catalog()
+        .is_being_rewritten(page.table.def.number)
+    {
+        return Ok(None);
+    }
+    let outcome = page.run(&accounts).await;
+    if page.may_have_met_rewrite().await? {
+        return Ok(None);
+    }
+    match outcome {
+        Ok(failures) => Ok(Some(AllUsersCommand::Advance {
             after,
             until,
             accounts: accounts.len() as u64,
             failures,
-        }),
+        })),
         // A full disk needs an administrator, so `system.jobs` shows it.
         Err(error) if error.code() == ErrorCode::DiskFull && progress.error.is_none() => {
             let error = Some(job_error(&error));
-            Ok(AllUsersCommand::Run { at, error })
+            Ok(Some(AllUsersCommand::Run { at, error }))
         }
         Err(error) => Err(error),
     }
@@ -154,8 +172,7 @@ impl<'a> Page<'a> {
             });
         };
         let table = state.engine.catalog().table(&job.table).cloned();
-        let table =
-            table.filter(|table| table.def.number == stored.table && !table.def.has_one_scope());
+        let table = table.filter(|table| stored.writes(&table.def) && !table.def.has_one_scope());
         let Some(table) = table else {
             return Err(JobError {
                 code: ErrorCode::TableNotFound,
@@ -197,6 +214,17 @@ impl<'a> Page<'a> {
         Ok(failures)
     }
 
+    /// Returns whether a rewrite may have begun since the page was created. It rejects the page's writes, and afterwards the
+    /// replaced table has no rows, so the page can have skipped users without an error.
+    async fn may_have_met_rewrite(&self) -> Result<bool, Error> {
+        let (engine, def) = (&self.state.engine, &self.table.def);
+        engine.catch_up_with(UserRows::None, Duration::ZERO).await?;
+        let catalog = engine.catalog();
+        Ok(catalog.is_being_rewritten(def.number)
+            || (catalog.table_by_number(def.number))
+                .is_none_or(|now| now.def.schema_version != def.schema_version))
+    }
+
     /// Returns a caller for each account that the statement may affect. Dropped accounts are included until they are
     /// purged.
     async fn owners(&self, accounts: &[UserRecord]) -> Result<Vec<Caller>, Error> {
@@ -227,6 +255,7 @@ impl<'a> Page<'a> {
         }
         let meta = RequestMeta {
             rounded: stored.rounded.as_ref(),
+            settings: stored.settings,
             ..RequestMeta::default()
         };
         let env = StatementEnv {

@@ -1,6 +1,7 @@
 //! The statement of an unfinished EXECUTE FOR ALL USERS, with everything that any node needs to continue it.
 
-use kalam_model::{Namespace, Role, TableNumber, Timestamp, versioned_msgpack};
+use kalam_model::{Namespace, Role, TableDef, TableNumber, Timestamp, versioned_msgpack};
+use kalam_query::request::request_settings::RequestSettings;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_sql::RoundedParams;
@@ -24,10 +25,14 @@ pub(super) struct StoredStatement {
     pub now: Timestamp,
     /// The table that the statement writes. A later table with the same name has another number.
     pub table: TableNumber,
+    /// The table's number before its first rewrite. An older server does not store it.
+    origin: Option<TableNumber>,
+    #[serde(default)]
+    pub settings: RequestSettings,
 }
 
 impl StoredStatement {
-    pub fn of(env: &StatementEnv<'_>, table: TableNumber) -> Self {
+    pub fn of(env: &StatementEnv<'_>, table: &TableDef) -> Self {
         Self {
             role: env.caller.role,
             namespace: env.namespace.clone(),
@@ -35,8 +40,15 @@ impl StoredStatement {
             params: env.params.to_vec(),
             rounded: env.meta.rounded.cloned(),
             now: env.now,
-            table,
+            table: table.number,
+            origin: Some(table.origin()),
+            settings: env.meta.settings,
         }
+    }
+
+    /// Returns whether `table` is the one that the statement writes. A rewrite gives that table another number.
+    pub fn writes(&self, table: &TableDef) -> bool {
+        table.number == self.table || table.origin() == self.origin.unwrap_or(self.table)
     }
 
     pub fn encode(&self) -> Result<Vec<u8>, Error> {

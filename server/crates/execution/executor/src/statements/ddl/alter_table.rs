@@ -339,11 +339,15 @@ fn plan_change(
         AlterTable::SetNullable { name, nullable } => {
             set_nullable(table, &mut def, name, *nullable)?
         }
-        AlterTable::SetDefault { name, default } => {
+        AlterTable::SetDefault {
+            name,
+            default,
+            edition,
+        } => {
             let index = dml_plan::column(name, table)?;
             match default {
                 Some(default) => {
-                    column_definition::set_default(env, &mut def.columns[index], default)?
+                    column_definition::set_default(env, &mut def.columns[index], default, *edition)?
                 }
                 None => def.columns[index].default = None,
             }
@@ -429,12 +433,17 @@ fn is_half_added(env: &StatementEnv<'_>, def: &TableDef, new: &NewColumn) -> Res
     let Some(existing) = def.column_index(&new.name).map(|index| &def.columns[index]) else {
         return Ok(false);
     };
+    if !def.options.pending_not_null.contains(&existing.id) {
+        return Ok(false);
+    }
+    let defined = column_definition::define(env, existing.id, new)?;
+    // The earlier statement may have run before an upgrade.
     let finished = ColumnDef {
         nullable: false,
+        edition: defined.edition,
         ..existing.clone()
     };
-    Ok(def.options.pending_not_null.contains(&existing.id)
-        && column_definition::define(env, existing.id, new)? == finished)
+    Ok(defined == finished)
 }
 
 /// Adds a column to `def`. Existing rows get the default as evaluated now, unless the default needs a backfill.

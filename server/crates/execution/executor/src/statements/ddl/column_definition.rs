@@ -1,11 +1,14 @@
 //! Builds column definitions for CREATE TABLE and ALTER TABLE.
 
+use super::editions;
 use crate::statements::routines::column_defaults;
 use kalam_engine::Table;
 use kalam_link_core::Value;
 use kalam_link_core::diagnostics::Severity;
 use kalam_model::TableDef;
-use kalam_model::{ColumnDef, ColumnId, DataType, DeclaredType, Feature, TableKind};
+use kalam_model::{
+    ColumnDef, ColumnId, DataType, DeclaredType, DefinitionKind, Edition, Feature, TableKind,
+};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::names::table_lookup;
@@ -31,16 +34,21 @@ pub(crate) fn define(
         default: None,
         max_chars: new.max_chars,
         declared: new.declared.clone(),
-        is_corrected: false,
+        edition: Edition::V3,
         initial: Value::Null,
         comment: None,
     };
     resolve_declared(env, &mut column.declared)?;
     if let Some(default) = &new.default {
-        set_default(env, &mut column, default)?;
+        set_default(env, &mut column, default, new.edition)?;
     }
     if let Some(expr) = &new.generation {
         column.set_generation(&kalam_sql::generation_text(expr));
+        let (kind, name) = (
+            DefinitionKind::GeneratedColumn,
+            format!("column '{}'", new.name),
+        );
+        column.edition = editions::choose(env, kind, new.edition, &name, |_| Ok(()))?;
     }
     Ok(column)
 }
@@ -84,6 +92,7 @@ pub(crate) fn set_default(
     env: &StatementEnv<'_>,
     column: &mut ColumnDef,
     default: &ast::Expr,
+    edition: Option<Edition>,
 ) -> Result<(), Error> {
     let mut default = default.clone();
     let _ = walk::expressions_mut(&mut default, |expr| {
@@ -101,7 +110,7 @@ pub(crate) fn set_default(
         ControlFlow::<()>::Continue(())
     });
     let default = &default;
-    store_default(env, column, kalam_sql::canonical(default));
+    store_default(env, column, kalam_sql::canonical(default), edition)?;
     if column.is_serial() && column.serial_max().is_none() {
         let reason = "a serial column must be SMALLINT, INT or BIGINT";
         return Err(Error::definition(&column.name, reason));
@@ -115,17 +124,39 @@ pub(crate) fn set_default(
     }
     if let Err(error) = default_value(env, column) {
         let with_cast = with_assignment_cast(env, column, default).ok_or(error)?;
-        store_default(env, column, with_cast);
+        store_default(env, column, with_cast, Some(column.edition))?;
         default_value(env, column)?;
     }
     kalam_sql::compile_default(column)?;
     Ok(())
 }
 
-fn store_default(env: &StatementEnv<'_>, column: &mut ColumnDef, sql: String) {
-    column.default = Some(sql);
-    column.is_corrected = env.state.engine.supports(Feature::CorrectedExpressions)
-        && kalam_sql::default_is_corrected(column);
+fn store_default(
+    env: &StatementEnv<'_>,
+    column: &mut ColumnDef,
+    sql: String,
+    written: Option<Edition>,
+) -> Result<(), Error> {
+    (column.default, column.edition) = (Some(sql), Edition::V3);
+    if column.is_serial() || !kalam_sql::default_calls(column).is_empty() {
+        let reason = "a serial column or a default that calls a routine has no EDITION";
+        return written.map_or(Ok(()), |_| Err(Error::definition(&column.name, reason)));
+    }
+    let name = format!("the default of column '{}'", column.name);
+    column.edition = editions::choose(
+        env,
+        DefinitionKind::ColumnDefault,
+        written,
+        &name,
+        |edition| {
+            kalam_sql::compile_default(&ColumnDef {
+                edition,
+                ..column.clone()
+            })?;
+            Ok(())
+        },
+    )?;
+    Ok(())
 }
 
 /// Checks the generated columns of `new` and its defaults that call routines, unless they are the same as in `old`. Also
@@ -168,12 +199,6 @@ pub(super) fn check_expressions(
         new.columns[at].set_generation(&sql);
     }
     for (position, _) in kalam_sql::compile_generated(new)? {
-        let column = &new.columns[position];
-        if old.is_none_or(|old| old.def.column(column.id).is_none()) {
-            new.columns[position].is_corrected =
-                env.state.engine.supports(Feature::CorrectedExpressions)
-                    && kalam_sql::generation_is_corrected(column, new);
-        }
         if new.owner_position() == Some(position)
             || new.columns[position].data_type == DataType::File
         {

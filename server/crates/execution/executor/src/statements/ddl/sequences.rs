@@ -75,6 +75,7 @@ pub(super) fn change(
         env,
         &mut def.columns[index],
         &kalam_sql::parse_expr("nextval()")?,
+        None,
     )
 }
 

@@ -375,14 +375,20 @@ fn type_statement(def: &EnumType) -> String {
 fn topic_statements(catalog: &Catalog, topic: &TopicDef) -> Vec<String> {
     let name = qualified(&topic.id);
     let add_source = |source: &TopicSource| {
-        let table = qualified(&catalog.table_by_number(source.table)?.def.id);
+        let def = &catalog.table_by_number(source.table)?.def;
+        let table = qualified(&def.id);
         let operation = source.operation.as_str().to_ascii_uppercase();
         let mut sql = format!("ALTER TOPIC {name} ADD SOURCE {table} ON {operation}");
         if let Some(condition) = &source.condition {
-            sql += &format!(" WHERE {condition}");
+            sql += &format!(" WHERE {condition}{}", source.edition.clause());
         }
-        if source.payload != Payload::default() {
-            sql += &format!(" WITH (PAYLOAD='{}')", source.payload.as_str());
+        let payload = (source.payload != Payload::default())
+            .then(|| format!("PAYLOAD='{}'", source.payload.as_str()));
+        let key = (source.ordering_column.and_then(|id| def.column(id)))
+            .map(|column| format!("ORDERING_KEY={}", literal(&column.name)));
+        let options = Vec::from_iter(payload.into_iter().chain(key));
+        if !options.is_empty() {
+            sql += &format!(" WITH ({})", options.join(", "));
         }
         Some(sql)
     };

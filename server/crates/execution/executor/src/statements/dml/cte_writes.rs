@@ -53,7 +53,7 @@ pub(super) async fn evaluate(
         let mut part = Step::new(env.clone(), write);
         part.env.cte_results = &returned;
         part.env.result_budget = budget;
-        part.env.meta.bytes = BytesEncoding::default();
+        part.env.meta.settings.bytes = BytesEncoding::default();
         let result = evaluate_write(&part, write_set).await?;
         result.charge(&mut budget);
         returned.push(returned_rows(env, &result, &memory).await?);

@@ -51,7 +51,8 @@ fn check_body(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<bool, Error> {
     role_comparisons::check(&def.body)?;
     let program = match compile::routine(&env.catalog(), def) {
         Err(Error::Routine { error, .. })
-            if env.meta.allows_missing_tables && error.code == ErrorCode::TableNotFound =>
+            if env.meta.settings.allows_missing_tables
+                && error.code == ErrorCode::TableNotFound =>
         {
             return Ok(def.has_extended_signature());
         }

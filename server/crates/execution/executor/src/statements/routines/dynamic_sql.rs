@@ -34,7 +34,7 @@ impl Interpreter<'_, '_> {
                 if !matches!(self.host.writes, Writes::Autocommit(_)) || !is_definition(&code) {
                     self.run_dynamic(&sql, parameters, self.wanted(destination))
                         .await?
-                } else if self.env.meta.is_postgres_listener
+                } else if self.env.meta.settings.is_postgres_listener
                     && code[..2].join(" ").eq_ignore_ascii_case("CREATE TABLE")
                 {
                     // The listener applies `kalam.table_type` only to the statements that it can see.

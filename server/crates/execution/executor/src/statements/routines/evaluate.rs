@@ -378,7 +378,7 @@ fn statement_env<'e>(
     if env.read_view.is_none() && env.caller.routine.is_none() {
         env.sql = prepared.parsed.text(sql);
     }
-    (env.meta.bytes, env.meta.input_rows) = (BytesEncoding::default(), None);
+    (env.meta.settings.bytes, env.meta.input_rows) = (BytesEncoding::default(), None);
     env
 }
 

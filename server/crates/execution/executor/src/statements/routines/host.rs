@@ -139,7 +139,7 @@ impl<'t> Host<'t> {
             .as_mut()
             .filter(|_| env.caller.routine.is_none());
         if let Some(write) = &client_write {
-            env.meta.bytes = write.bytes;
+            env.meta.settings.bytes = write.bytes;
         }
         let mut result = match (&prepared.parsed.statement, &mut self.writes) {
             (Statement::Select(query), _) => return select(&env, prepared, query, wanted).await,

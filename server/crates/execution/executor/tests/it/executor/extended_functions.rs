@@ -11,21 +11,21 @@ use crate::support::requests::{outcome_of, root};
 const SETUP: &str = "CREATE SHARED TABLE t (id INT PRIMARY KEY, s TEXT, j JSON, a TIMESTAMP, b TIMESTAMP); CREATE TOPIC news";
 
 const BASIC: [&str; 3] = [
-    "ALTER TABLE t ALTER COLUMN a SET DEFAULT NOW() + INTERVAL '1 day'",
-    "CREATE POLICY basic ON t FOR INSERT WITH CHECK (lower(s) <> '2026-01-31 18:30')",
-    "ALTER TOPIC news ADD SOURCE t ON UPDATE WHERE j ->> 'a' = coalesce(s, '') AND CAST(id * 0.5 AS INT) > 1",
+    "ALTER TABLE t ALTER COLUMN a SET DEFAULT NOW() + INTERVAL '1 day' EDITION 3",
+    "CREATE POLICY basic ON t FOR INSERT WITH CHECK (lower(s) <> '2026-01-31 18:30') EDITION 2",
+    "ALTER TOPIC news ADD SOURCE t ON UPDATE WHERE j ->> 'a' = coalesce(s, '') AND CAST(id * 0.5 AS INT) > 1 EDITION 1",
 ];
 
 const EXTENDED: [&str; 9] = [
-    "ALTER TABLE t ALTER COLUMN s SET DEFAULT md5('a')",
-    "CREATE TABLE u (id UUID PRIMARY KEY DEFAULT gen_random_uuid())",
-    "CREATE POLICY extended ON t FOR INSERT WITH CHECK (s ~ 'a')",
-    "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE j ? 'a'",
-    "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE mod(id, 2) = 0",
-    "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE concat(a) = s",
-    "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE b - a > INTERVAL '1 hour'",
-    "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE a > '2026-01-31 18:30'",
-    "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE s::jsonb ->> 'a' = 'b'",
+    "ALTER TABLE t ALTER COLUMN s SET DEFAULT md5('a') EDITION 3",
+    "CREATE TABLE u (id UUID PRIMARY KEY DEFAULT gen_random_uuid() EDITION 3)",
+    "CREATE POLICY extended ON t FOR INSERT WITH CHECK (s ~ 'a') EDITION 2",
+    "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE j ? 'a' EDITION 1",
+    "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE mod(id, 2) = 0 EDITION 1",
+    "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE concat(a) = s EDITION 1",
+    "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE b - a > INTERVAL '1 hour' EDITION 1",
+    "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE a > '2026-01-31 18:30' EDITION 1",
+    "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE s::jsonb ->> 'a' = 'b' EDITION 1",
 ];
 
 async fn with_basic_expressions() -> Db {
@@ -169,7 +169,7 @@ async fn i11_stored_uses_of_search_need_level_5_and_format_10() {
 
 #[tokio::test]
 async fn i11_analyzer_version_2_needs_level_9_and_format_14() {
-    let source = "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE text_match(s, 'urgent')";
+    let source = "ALTER TOPIC news ADD SOURCE t ON INSERT WHERE text_match(s, 'urgent') EDITION 2";
     assert_eq!(
         outcome_of(&at_level(8).await, &root(), source).await,
         Err(ErrorCode::Unsupported)

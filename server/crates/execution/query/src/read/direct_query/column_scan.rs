@@ -33,7 +33,8 @@ pub(super) fn try_encode(
     };
     let (mut encoded, mut count, mut stored_bytes) = (Vec::with_capacity(TYPICAL_BYTES), 0, 0);
     while count < limit
-        && let Some(row_bytes) = scan.append_next(&columns, env.meta.bytes, &mut encoded)?
+        && let Some(row_bytes) =
+            scan.append_next(&columns, env.meta.settings.bytes, &mut encoded)?
     {
         count += 1;
         stored_bytes += row_bytes;

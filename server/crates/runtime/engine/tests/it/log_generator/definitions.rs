@@ -177,6 +177,7 @@ fn policy(members: TableDef, lookup: MemberLookup) -> Policy {
         is_negated: false,
     };
     let condition = Condition {
+        edition: kalam_model::Edition::V2,
         sql: format!(
             "id IN (SELECT id FROM {} WHERE body = CURRENT_USER)",
             query.table_id

@@ -66,7 +66,7 @@ impl LogGenerator {
             operation: self.pick(&[Operation::Insert, Operation::Update, Operation::Delete]),
             condition: self.pick(&CONDITIONS).map(str::to_owned),
             payload: self.pick(&Payload::ALL),
-            rules: kalam_model::topic::ExpressionRules::Original,
+            edition: kalam_model::Edition::V1,
         });
         Some(Command::Meta(MetaCommand::PutTopic { topic }))
     }

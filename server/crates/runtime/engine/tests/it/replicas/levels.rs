@@ -8,10 +8,10 @@ use std::path::PathBuf;
 
 use kalam_model::connector::ConnectorDef;
 use kalam_model::member::CLUSTER_LEVEL;
-use kalam_model::topic::TopicDef;
+use kalam_model::topic::{Operation, Payload, TopicDef, TopicNumber, TopicSource};
 use kalam_model::{
     AllUsersJob, Analyzer, AnalyzerVersion, ApiKey, ColumnId, Command, Constraint, ConstraintRule,
-    ConstraintState, Feature, IndexMethod, MetaCommand, QueryList, TableKind,
+    ConstraintState, Edition, Feature, IndexMethod, MetaCommand, QueryList, TableKind, TableNumber,
 };
 use kalam_store::{hot_tier, index, key_encoding};
 use sha2::{Digest as _, Sha256};
@@ -79,13 +79,13 @@ fn record(level: u32) {
 fn define_corrected_table(generator: &mut LogGenerator) {
     let mut table = table_def("corrected", TableKind::User);
     table.columns[1].default = Some("encode('a', 'base64')".to_owned());
-    table.columns[1].is_corrected = true;
+    table.columns[1].edition = Edition::V5;
     table.constraints.push(Constraint {
         name: "matches".to_owned(),
         rule: ConstraintRule::Check {
             sql: "regexp_substr(body, 'a|ab') <> 'ab'".to_owned(),
             columns: vec![ColumnId(2)],
-            is_corrected: true,
+            edition: Edition::V5,
         },
         state: ConstraintState::Valid,
     });
@@ -108,12 +108,38 @@ fn define_corrected_table(generator: &mut LogGenerator) {
         .unwrap()
         .def
         .number;
+    generator.apply(Command::Meta(MetaCommand::PutTopic {
+        topic: Box::new(corrected_topic(number)),
+    }));
     let row = table_write(
         number,
         &alice(),
         vec![insert(1, "हिन्दी orders.total_price")],
     );
     generator.apply(Command::Write(write(at(0), vec![row])));
+}
+
+/// Returns a topic whose source publishes rows only in edition 5.
+fn corrected_topic(table: TableNumber) -> TopicDef {
+    let source = TopicSource {
+        table,
+        operation: Operation::Insert,
+        condition: Some("encode(digest(body, 'md5'), 'base64') LIKE '%=='".to_owned()),
+        payload: Payload::Full,
+        edition: Edition::V5,
+        ordering_column: None,
+        normalizes_key: false,
+    };
+    TopicDef {
+        number: TopicNumber(0),
+        id: table_def("corrected_news", TableKind::User).id,
+        partitions: 1,
+        retention_hours: 1,
+        sources: vec![source],
+        revision: 1,
+        created_at: at(0),
+        attempts_max: Default::default(),
+    }
 }
 
 #[test]

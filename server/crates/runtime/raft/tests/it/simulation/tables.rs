@@ -92,7 +92,7 @@ pub fn definition(name: &str, kind: TableKind) -> TableDef {
         default: None,
         max_chars: None,
         declared: None,
-        is_corrected: false,
+        edition: kalam_model::Edition::V3,
         initial: Value::Null,
         comment: None,
     };
@@ -207,7 +207,7 @@ fn journal_topic() -> TopicDef {
             operation: Operation::Insert,
             condition: None,
             payload: Payload::Key,
-            rules: kalam_model::topic::ExpressionRules::Original,
+            edition: kalam_model::Edition::V1,
             ordering_column: None,
             normalizes_key: false,
         }],

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 
 use kalam_link_core::Decimal;
+use kalam_model::Edition;
 
 use super::document::{DEPTH_MAX, Level, key_order, sort_members};
 use crate::error::Error;
@@ -43,7 +44,7 @@ fn is_container(json: &str) -> bool {
 }
 
 fn contains_at(call: &Call<'_>, outer: &str, inner: &str, depth: usize) -> Result<bool, Error> {
-    if depth == DEPTH_MAX && outer == inner && !call.resources.budget.has_original_rules() {
+    if depth == DEPTH_MAX && outer == inner && call.resources.budget.edition() >= Edition::V2 {
         return Ok(true);
     }
     if !is_container(outer) && !is_container(inner) {

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use kalam_link_core::DataType;
+use kalam_model::Edition;
 
 use super::build::append_json_string;
 use crate::cast::invalid;
@@ -213,7 +214,7 @@ pub(super) fn walk<'j>(
     let (mut open, mut pending) = (Vec::<(Level<'j>, usize)>::new(), Some(json));
     loop {
         if let Some(value) = pending {
-            if open.is_empty() || call.resources.budget.has_original_rules() {
+            if open.is_empty() || call.resources.budget.edition() == Edition::V1 {
                 descend(call, value, open.len())?;
             } else if open.len() > DEPTH_MAX {
                 call.spend(LEVEL_COST)?;

@@ -1,5 +1,6 @@
 //! Compiles regular expressions and finds their matches, within the limits of a call.
 
+use kalam_model::Edition;
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -115,7 +116,7 @@ fn compile(call: &Call<'_>, pattern: &str, flags: &str, wanted: Wanted) -> Resul
             .iter()
             .any(|repeated| pattern.contains(repeated));
     let needs_longest =
-        wanted != Wanted::Existence && has_choices && !is_lazy && !call.keeps_results();
+        wanted != Wanted::Existence && has_choices && !is_lazy && call.edition() >= Edition::V4;
     let mut builder = meta::Builder::new();
     builder.syntax(syntax::Config::new().dot_matches_new_line(!flags.contains('m')));
     for &(size, cost) in &SIZE_CLASSES[..if has_timer { 3 } else { 2 }] {
@@ -187,7 +188,7 @@ pub(super) struct Matches<'c, 'a> {
     call: &'c Call<'a>,
     regex: Arc<Regex>,
     text: &'a str,
-    /// The number of bytes before `text`. The original rules hide them, so that `^` matches at the start position.
+    /// The number of bytes before `text`. Edition 1 hides them, so that `^` matches at the start position.
     hidden: usize,
     /// The offset in `text` at which the first search starts.
     start: usize,
@@ -206,7 +207,7 @@ impl<'c, 'a> Matches<'c, 'a> {
     ) -> Result<Self, Error> {
         let text = call.text(0)?;
         let regex = compiled(call, flags, text.len() - start, wanted)?;
-        let hidden = if call.resources.rules.is_original() {
+        let hidden = if call.edition() == Edition::V1 {
             start
         } else {
             0
@@ -230,7 +231,7 @@ impl<'c, 'a> Matches<'c, 'a> {
                 // Each search may read all of the remaining text, as it does for `.*[^A-Z]|[A-Z]`.
                 charge(self.call, self.text.len() - last.end, 1)?;
                 // A stored expression skips an empty match directly after any match.
-                let skips_empty = last.is_empty() || self.call.keeps_results();
+                let skips_empty = last.is_empty() || self.call.edition() < Edition::V4;
                 match self.find(last.end) {
                     Some(next) if next.end == last.end && skips_empty => {
                         let skipped = self.text[last.end..].chars().next();

@@ -233,11 +233,13 @@ fn alter_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
         Ok(AlterTable::SetDefault {
             name,
             default: Some(default(input)?),
+            edition: input.edition()?,
         })
     } else if input.eat("DROP DEFAULT") {
         Ok(AlterTable::SetDefault {
             name,
             default: None,
+            edition: None,
         })
     } else if input.eat("TYPE") || input.eat("SET DATA TYPE") {
         change_type(input, name)

@@ -39,7 +39,7 @@ pub(crate) fn follow_column_changes(table: &Table, new: &mut TableDef) -> Result
         let ConstraintRule::Check {
             sql,
             columns,
-            is_corrected,
+            edition,
         } = &mut constraint.rule
         else {
             continue;
@@ -51,7 +51,7 @@ pub(crate) fn follow_column_changes(table: &Table, new: &mut TableDef) -> Result
         };
         *sql = CheckCondition::follow_renames(sql, old, new)?;
         if columns.iter().any(becomes_double)
-            || CheckCondition::compile(sql, new, *is_corrected).is_err()
+            || CheckCondition::compile(sql, new, *edition).is_err()
         {
             return Err(needed_by(table, &constraint.name));
         }

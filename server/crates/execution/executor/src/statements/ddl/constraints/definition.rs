@@ -2,8 +2,8 @@
 
 use kalam_engine::{Catalog, Table};
 use kalam_model::{
-    ColumnId, ConstraintRule, Feature, ForeignKey, IndexDef, IndexMethod, IndexOrigin, OnDelete,
-    TableDef, TableKind,
+    ColumnId, ConstraintRule, DefinitionKind, Feature, ForeignKey, IndexDef, IndexMethod,
+    IndexOrigin, OnDelete, TableDef, TableKind,
 };
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
@@ -15,7 +15,7 @@ use kalam_sql::parse::index::{CreateIndex, IndexedName};
 use kalam_sql::statement::{IfExists, TableRef};
 
 use super::names::Names;
-use crate::statements::ddl::indexes;
+use crate::statements::ddl::{editions, indexes};
 
 /// Returns the stored form of a CHECK constraint or a foreign key.
 pub(super) fn rule(
@@ -25,19 +25,16 @@ pub(super) fn rule(
     new: &NewRule,
 ) -> Result<ConstraintRule, Error> {
     match new {
-        NewRule::Check(condition) => {
-            let mut rule = CheckCondition::define(condition, &table.def)?;
-            if let ConstraintRule::Check {
-                sql, is_corrected, ..
-            } = &mut rule
-            {
-                *is_corrected = env
-                    .state
-                    .engine
-                    .supports(kalam_model::Feature::CorrectedExpressions)
-                    && kalam_sql::check_is_corrected(sql, &table.def);
-            }
-            Ok(rule)
+        NewRule::Check(condition, written) => {
+            let define = |edition| Ok(CheckCondition::define(condition, &table.def, edition)?);
+            let name = format!("CHECK ({})", kalam_sql::canonical(condition));
+            define(editions::choose(
+                env,
+                DefinitionKind::Check,
+                *written,
+                &name,
+                |edition| define(edition).map(drop),
+            )?)
         }
         NewRule::ForeignKey(key) => {
             let id = table_lookup::table_id(&env.namespace, &key.parent);
@@ -110,6 +107,7 @@ fn index(
         columns: columns.iter().map(ascending).collect(),
         included: Vec::new(),
         declared: None,
+        edition: None,
         is_unique: origin == IndexOrigin::UniqueConstraint,
         if_exists: IfExists::Fail,
         method: IndexMethod::BTree,

@@ -61,13 +61,9 @@ pub(crate) enum RowTest {
 impl RowTest {
     pub fn of(rule: &ConstraintRule, def: &TableDef, catalog: &Catalog) -> Result<Self, Error> {
         match rule {
-            ConstraintRule::Check {
-                sql, is_corrected, ..
-            } => Ok(Self::Check(CheckCondition::compile(
-                sql,
-                def,
-                *is_corrected,
-            )?)),
+            ConstraintRule::Check { sql, edition, .. } => {
+                Ok(Self::Check(CheckCondition::compile(sql, def, *edition)?))
+            }
             ConstraintRule::ForeignKey(key) => {
                 let parent = catalog.table_by_number(key.parent).ok_or(Conflict)?;
                 let indexes = Vec::from_iter(parent.indexes.iter().map(AsRef::as_ref));

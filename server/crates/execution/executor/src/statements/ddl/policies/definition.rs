@@ -5,26 +5,31 @@ use std::ops::ControlFlow;
 use kalam_engine::Catalog;
 use kalam_model::TableId;
 use kalam_model::{
-    ColumnId, Condition, MemberLookup, Policy, PolicyCommand, PolicyExpansion, TableDef,
+    ColumnId, Condition, DefinitionKind, Edition, MemberLookup, Policy, PolicyCommand,
+    PolicyExpansion, TableDef,
 };
 use kalam_policy::{ConditionContext, ConditionUse, Scans, compile_condition, compile_expanded};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
+use kalam_query_runtime::names::table_lookup;
 use kalam_routines::policy_expansion::{Expander, with_qualified_tables};
 use kalam_sql::ast::{self, Ident, ObjectNamePart};
-use kalam_sql::parse::policy::{AlterPolicy, CreatePolicy, SubqueryMode, check_clauses};
+use kalam_sql::parse::call::possible_routine_name;
+use kalam_sql::parse::policy::{
+    AlterPolicy, CreatePolicy, PolicyClause, SubqueryMode, check_clauses,
+};
 use kalam_sql::walk;
 
 use super::negated_subqueries;
-use crate::statements::ddl::tables;
+use crate::statements::ddl::{editions, tables};
 use crate::statements::role_comparisons;
 use kalam_sql::sql_text::identifier;
 
 /// The maximum number of policies per table. A row may have to be checked against each of them.
 const POLICIES_MAX: usize = 64;
 
-/// The USING and WITH CHECK clauses of a statement.
-type Clauses<'a> = [Option<&'a ast::Expr>; 2];
+/// The USING and WITH CHECK clauses of a statement, with their editions.
+type Clauses<'a> = [Option<(&'a ast::Expr, Edition)>; 2];
 
 pub(super) fn created(
     env: &StatementEnv<'_>,
@@ -56,7 +61,7 @@ pub(super) fn created(
     with_conditions(
         env,
         table,
-        policy,
+        &policy,
         [statement.using.as_ref(), statement.check.as_ref()],
     )
 }
@@ -75,7 +80,7 @@ pub(super) fn altered(
     with_conditions(
         env,
         table,
-        policy,
+        &policy,
         [statement.using.as_ref(), statement.check.as_ref()],
     )
 }
@@ -126,16 +131,46 @@ fn set_mode(policy: &mut Policy, mode: Option<SubqueryMode>) {
 fn with_conditions(
     env: &StatementEnv<'_>,
     table: &TableDef,
+    policy: &Policy,
+    written: [Option<&PolicyClause>; 2],
+) -> Result<Policy, Error> {
+    let compile = |chosen| {
+        let clauses =
+            written.map(|own| own.map(|own| (&own.condition, own.edition.unwrap_or(chosen))));
+        compiled(env, table, policy.clone(), clauses)
+    };
+    for edition in written.iter().flatten().filter_map(|own| own.edition) {
+        editions::require(env, DefinitionKind::Policy, edition)?;
+    }
+    if written.iter().flatten().all(|own| own.edition.is_some()) {
+        return compile(Edition::NEWEST);
+    }
+    let name = format!("policy '{}'", policy.name);
+    compile(editions::choose(
+        env,
+        DefinitionKind::Policy,
+        None,
+        &name,
+        |edition| match compile(edition) {
+            Ok(_) | Err(Error::PolicyIndex { .. }) => Ok(()),
+            Err(error) => Err(error),
+        },
+    )?)
+}
+
+fn compiled(
+    env: &StatementEnv<'_>,
+    table: &TableDef,
     mut policy: Policy,
     clauses: Clauses<'_>,
 ) -> Result<Policy, Error> {
-    for clause in clauses.into_iter().flatten() {
+    for (clause, _) in clauses.into_iter().flatten() {
         role_comparisons::check(&kalam_sql::canonical(clause))?;
     }
     let has_default_mode = policy.expansion.is_empty();
     if has_default_mode {
         let has_subquery = |policy: &Policy| policy.member_queries().next().is_some();
-        let follows_postgres = env.meta.is_postgres_listener && !has_subquery(&policy);
+        let follows_postgres = env.meta.settings.is_postgres_listener && !has_subquery(&policy);
         // The forms that older releases accept keep their meaning, except on the listener. The expansion reports the errors
         // of all other forms.
         let mode = match unexpanded(env, table, policy.clone(), clauses) {
@@ -177,8 +212,13 @@ fn unexpanded(
     clauses: Clauses<'_>,
 ) -> Result<Policy, Error> {
     for ((stored, usage), clause) in conditions_of(&mut policy).into_iter().zip(clauses) {
-        let Some(written) = clause else { continue };
-        let mut condition = in_context(env, table, |context| {
+        let Some((written, edition)) = clause else {
+            continue;
+        };
+        if calls_routine(env, written) {
+            return Err(kalam_policy::not_allowed("a stored function").into());
+        }
+        let mut condition = in_context(env, table, edition, |context| {
             compile_condition(written, usage, context)
         })?;
         if condition.needs_format_9 {
@@ -187,6 +227,18 @@ fn unexpanded(
         *stored = Some(condition);
     }
     Ok(policy)
+}
+
+/// Returns whether a condition calls a routine, which can have the name of a built-in function such as `digest`.
+fn calls_routine(env: &StatementEnv<'_>, condition: &ast::Expr) -> bool {
+    walk::any_expression(condition, |expr| {
+        let ast::Expr::Function(call) = expr else {
+            return false;
+        };
+        possible_routine_name(&call.name)
+            .and_then(|name| table_lookup::table_id(&env.namespace, &name))
+            .is_some_and(|id| env.catalog().routine(&id).is_some())
+    })
 }
 
 /// Compiles the clauses and the policy's remaining conditions, with the functions and policies that they use.
@@ -204,13 +256,16 @@ fn expanded(
         Scans::Rejected
     };
     for ((stored, usage), clause) in conditions_of(&mut policy).into_iter().zip(clauses) {
-        let written = match (clause, &stored) {
-            (Some(clause), _) => expander.qualified(table, clause.clone())?,
-            (None, Some(stored)) => kalam_sql::parse_expr(&with_qualified_tables(stored)?)?,
+        let (written, edition) = match (clause, &stored) {
+            (Some((clause, edition)), _) => (expander.qualified(table, clause.clone())?, edition),
+            (None, Some(stored)) => (
+                kalam_sql::parse_expr(&with_qualified_tables(stored)?)?,
+                stored.edition,
+            ),
             (None, None) => continue,
         };
-        let full = expander.expanded(table, written.clone(), usage)?;
-        *stored = Some(in_context(env, table, |context| {
+        let full = expander.expanded(table, written.clone(), usage, edition)?;
+        *stored = Some(in_context(env, table, edition, |context| {
             compile_expanded(&written, &full, usage, scans, context)
         })?);
     }
@@ -238,6 +293,7 @@ fn checked(env: &StatementEnv<'_>, table: &TableDef, policy: Policy) -> Result<P
 fn in_context(
     env: &StatementEnv<'_>,
     table: &TableDef,
+    edition: Edition,
     compile: impl FnOnce(&ConditionContext<'_, Error>) -> Result<Condition, Error>,
 ) -> Result<Condition, Error> {
     let catalog = env.catalog();
@@ -247,6 +303,7 @@ fn in_context(
     };
     let context: ConditionContext<'_, Error> = ConditionContext {
         table,
+        edition,
         user: &env.caller.user,
         now: env.now,
         find_table: &|reference| Ok(TableDef::clone(&tables::target_table(env, reference)?.def)),

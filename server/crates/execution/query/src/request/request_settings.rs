@@ -1,0 +1,37 @@
+//! The settings of a request, which travel with it to other nodes.
+
+use kalam_link_core::BytesEncoding;
+use serde::{Deserialize, Serialize};
+
+use super::routine_context::WritingCalls;
+
+/// The choices of a client or a listener on which a statement's result depends.
+///
+/// Every call between nodes, journal entry and stored job has the whole struct, so that a result does not depend on the
+/// node. An older node omits the fields that it lacks, so the default of each field must be the behaviour without it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RequestSettings {
+    /// The client's chosen encoding for BYTES values.
+    pub bytes: BytesEncoding,
+    /// The preferred encoding for BYTES elements of arrays. A result may still have arrays of numbers.
+    pub array_bytes: BytesEncoding,
+    pub writing_calls: WritingCalls,
+    /// Whether the variables of a new routine may take their types from tables that do not exist yet.
+    pub allows_missing_tables: bool,
+    /// Whether the request came through the PostgreSQL listener, where a new policy has PostgreSQL's meaning.
+    pub is_postgres_listener: bool,
+    /// Whether the statement timeout is lifted, as it is for the DDL of a large dump.
+    pub is_untimed: bool,
+}
+
+impl RequestSettings {
+    /// Returns the default settings with an encoding, which is the one setting that every older node sends.
+    #[must_use]
+    pub fn with_bytes(bytes: BytesEncoding) -> Self {
+        Self {
+            bytes,
+            ..Self::default()
+        }
+    }
+}
