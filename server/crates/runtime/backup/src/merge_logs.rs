@@ -4,6 +4,7 @@
 
 use crate::commit_log::{HOUR_MICROS, LOG, LogEntry, LogFile, LogName};
 use crate::error::Error;
+use crate::manifest::BackupInfo;
 use crate::repository::{PART_BYTES, Repository};
 use crate::transfer::in_parallel_requests;
 
@@ -21,6 +22,12 @@ pub(crate) struct LogMerger {
 }
 
 impl LogMerger {
+    /// Leaves the files before a backup unmerged, because pruning may delete them.
+    pub fn skip_before(&mut self, backup: &BackupInfo) {
+        self.recent.retain(|log| log.name.follows(backup));
+        self.unmerged = self.unmerged.min(self.recent.len());
+    }
+
     /// Adds the file that was shipped last, and runs the merges that are due. After a failure, the earlier files stay as they are.
     pub fn add(&mut self, repository: &Repository, log: LogEntry) -> Result<(), Error> {
         let bytes: u64 = (self.recent.iter().chain([&log]))
@@ -78,7 +85,6 @@ mod tests {
 
     use super::*;
     use crate::log_index::LogIndex;
-    use crate::manifest::BackupInfo;
 
     const TIMELINE: &str = "20270101T000000000Z-000000";
 

@@ -259,6 +259,9 @@ impl Shipper<'_> {
         repository.check_room(engine.store(), commits.bytes.len() as u64)?;
         repository.write_log(&entry, log)?;
         self.backups.shipping.record_written(commits.until);
+        if let Some(shipped) = self.backups.shipping.shipped() {
+            timeline.merger.skip_before(&shipped.backup);
+        }
         if !is_final && let Err(error) = timeline.merger.add(&repository, entry) {
             tracing::warn!(%error, "cannot merge log files");
         }
