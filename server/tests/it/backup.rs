@@ -26,7 +26,7 @@ const NOTES: &str = "CREATE SHARED TABLE notes (id INT PRIMARY KEY, body TEXT)";
 const COUNT: &str = "SELECT count(*)::INT FROM notes";
 
 /// The environment variables of a command.
-type Variables = Vec<(&'static str, String)>;
+pub type Variables = Vec<(&'static str, String)>;
 
 /// Runs statements that must succeed, and returns the rows of the last one.
 async fn rows(session: &Session, sql: &str) -> Value {
@@ -86,7 +86,11 @@ async fn verify(directory: &Path) -> Result<String, String> {
 }
 
 /// Runs `restore` with a source and its options.
-async fn restore(source: &[&str], data: &Path, variables: &Variables) -> Result<String, String> {
+pub async fn restore(
+    source: &[&str],
+    data: &Path,
+    variables: &Variables,
+) -> Result<String, String> {
     let arguments = [
         &["restore", "--data-dir", data.to_str().unwrap()][..],
         source,

@@ -2,6 +2,7 @@
 //! ([`TestNode`]) or as the real binary, which can be killed ([`ServerProcess`]).
 
 mod cluster;
+mod network;
 mod pg_client;
 mod pg_values;
 pub mod postgres_server;
@@ -23,7 +24,10 @@ use tempfile::TempDir;
 
 pub use cluster::{ClusterProcess, TestCluster, eventually, poll_pause};
 pub use kalam_testkit::{CLUSTER_SECRET, unused_address};
+pub use network::Network;
 pub use pg_client::{PgClient, Protocol};
+#[cfg(target_os = "linux")]
+pub use process::compile_library;
 pub use process::{ServerProcess, Session, server_command};
 pub use response::TestResponse;
 pub use sql_socket::SqlSocket;

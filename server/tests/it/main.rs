@@ -42,6 +42,7 @@ mod sql_coverage;
 mod sql_logic;
 mod startup_and_config;
 mod stream_expiry;
+#[cfg(target_os = "linux")]
 mod stress;
 mod table_rewrites;
 mod text_generator;

@@ -3,24 +3,34 @@
 //! Each list of [`Operation`]s runs concurrently with the others, in an order that the seed determines. To test a new feature, add
 //! one function to one list. Writes are retried with their request id, so the model knows the outcome of each.
 
+mod contention;
 mod coverage;
 mod database;
+mod disk;
 mod faults;
+mod histories;
+mod machine;
 mod maintenance;
+mod restores;
 mod schema_changes;
 mod traffic;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures::future::{LocalBoxFuture, join_all};
 use kalam_testkit::{is_long, short_or_long};
+use serde_json::Value;
 use tokio::sync::{Mutex, MutexGuard};
 
 use self::database::{Database, Topology};
+use self::histories::SavedDatabase;
+use self::restores::RestorePoint;
 use self::traffic::User;
+use crate::harness::ClusterProcess;
 use crate::text_generator::SeededRng;
 
 const USERS: usize = 8;
@@ -30,7 +40,8 @@ const VIOLATIONS_MAX: usize = 3;
 
 const SCHEMA: &str = "
     CREATE USER TABLE folders (id INT PRIMARY KEY);
-    CREATE USER TABLE notes (id BIGINT PRIMARY KEY, body TEXT, folder INT DEFAULT 0 REFERENCES folders, price INT);
+    CREATE USER TABLE notes (id BIGINT PRIMARY KEY, body TEXT, folder INT DEFAULT 0 REFERENCES folders, price INT)
+        WITH (FLUSH_POLICY = 'rows:{flush_rows}');
     CREATE INDEX ON notes (body); CREATE INDEX ON notes USING fulltext (body);
     CREATE USER TABLE docs (id INT PRIMARY KEY, f FILE);
     CREATE USER TABLE events (id BIGINT PRIMARY KEY, body TEXT);
@@ -44,6 +55,12 @@ const SCHEMA: &str = "
     CREATE SHARED TABLE bans (id BIGINT PRIMARY KEY, name TEXT UNIQUE, body TEXT, price INT);
     CREATE SHARED TABLE secrets (id INT PRIMARY KEY);
     CREATE POLICY unbanned ON secrets USING (NOT EXISTS (SELECT 1 FROM bans WHERE name = CURRENT_USER())) WITH (security_invoker = false);
+    CREATE USER TABLE profiles (id INT PRIMARY KEY);
+    CREATE STREAM TABLE readings (value TEXT) WITH (TTL_SECONDS = 5);
+    CREATE SHARED TABLE counters (id INT PRIMARY KEY, n INT) WITH (ACCESS_LEVEL = 'PUBLIC', WRITE_LEVEL = 'PUBLIC');
+    CREATE SHARED TABLE accounts (id INT PRIMARY KEY, balance INT)
+        WITH (ACCESS_LEVEL = 'PUBLIC', WRITE_LEVEL = 'PUBLIC', FLUSH_POLICY = 'rows:{flush_rows}');
+    INSERT INTO counters VALUES (0, 0), (1, 0); INSERT INTO accounts VALUES (0, 0), (1, 0), (2, 0);
     CREATE PROCEDURE add_note(new_id BIGINT, new_body TEXT) LANGUAGE sql AS 'INSERT INTO notes (id, body) VALUES (new_id, new_body)';
     GRANT EXECUTE ON PROCEDURE add_note TO user;
     INSERT INTO posts VALUES (0, 'stable', 'root', 0); INSERT INTO likes VALUES (0, 'stable', 0);
@@ -92,16 +109,50 @@ struct Stress {
     worker: kalam_link::Client,
     /// Each maintenance operation holds this lock.
     jobs: Mutex<()>,
-    /// The price of the stable rows in each table, which every conversion raises by one. A schema change holds the lock.
+    /// The price of the stable rows in each table, which every conversion raises. A schema change holds the lock.
     prices: Mutex<BTreeMap<&'static str, u64>>,
     /// The ids of the acknowledged events that no consumer has received yet.
     unconsumed: RefCell<BTreeSet<u64>>,
+    /// The number of acknowledged increments of the counter.
+    increments: Cell<u64>,
+    profile_columns: RefCell<Vec<String>>,
+    /// The id of the database's current history.
+    history: RefCell<Value>,
+    /// Some earlier states, also of histories that a restore has discarded.
+    saved: RefCell<Vec<Rc<SavedDatabase>>>,
     /// The values of purged users.
     purged: RefCell<Vec<String>>,
     random: RefCell<SeededRng>,
     last_id: Cell<u64>,
     /// The number of successes and the violations of each operation.
     outcomes: RefCell<BTreeMap<&'static str, (u64, Vec<String>)>>,
+}
+
+/// The locks under which no acknowledged write can happen.
+struct Paused<'a> {
+    prices: MutexGuard<'a, BTreeMap<&'static str, u64>>,
+    nodes: MutexGuard<'a, Vec<ClusterProcess>>,
+    users: Vec<MutexGuard<'a, User>>,
+}
+
+/// Returns the operations that hold the lock `jobs`.
+fn jobs(topology: Topology) -> Vec<Operation> {
+    // A new cluster can take longer than the short form has.
+    let (has_time, has_log) = (
+        is_long() || topology == Topology::Single,
+        topology.has_continuous_backups(),
+    );
+    let lists = [
+        (maintenance::OPERATIONS, true),
+        (restores::OPERATIONS, true),
+        (restores::TIMED, has_log),
+        (histories::OPERATIONS, has_time),
+        (histories::IN_PLACE, topology == Topology::Single),
+        (faults::OF_CLOCK, has_time),
+        (faults::OF_BACKUPS, has_time && has_log),
+    ];
+    let included = lists.into_iter().filter(|(_, is_included)| *is_included);
+    included.flat_map(|(list, _)| list).copied().collect()
 }
 
 impl Stress {
@@ -114,10 +165,10 @@ impl Stress {
         );
         // A single node runs every operation even in the short form.
         let is_over = |rounds| Instant::now() > end && (rounds > 0 || topology != Topology::Single);
-        let mut jobs = maintenance::OPERATIONS.to_vec();
-        if stress.database.continuous_backups.is_some() {
-            jobs.extend(maintenance::TIMED_RESTORES);
-        }
+        let (jobs, traffic) = (
+            jobs(topology),
+            [traffic::OPERATIONS, contention::OPERATIONS].concat(),
+        );
         let background = async {
             tokio::join!(
                 stress.repeat(schema_changes::OPERATIONS, 20, is_over),
@@ -126,8 +177,7 @@ impl Stress {
             );
             is_done.set(true);
         };
-        let clients =
-            (0..USERS).map(|_| stress.repeat(traffic::OPERATIONS, 200, |_| is_done.get()));
+        let clients = (0..USERS).map(|_| stress.repeat(&traffic, 200, |_| is_done.get()));
         let reader = stress.repeat(traffic::STABLE_READS, 20, |_| is_done.get());
         tokio::join!(background, join_all(clients), reader);
         for operation in maintenance::FINAL_CHECKS {
@@ -144,8 +194,10 @@ impl Stress {
             Topology::Split if is_long() => 5,
             _ => 3,
         };
-        let database = Database::start(size, topology).await;
-        database.administer(SCHEMA).await.unwrap();
+        let mut random = SeededRng::seeded(setting("KALAMDB_STRESS_SEED").unwrap_or(1));
+        let database = Database::start(size, topology, &mut random).await;
+        let schema = SCHEMA.replace("{flush_rows}", random.pick(&["10", "40"]));
+        database.administer(&schema).await.unwrap();
         let mut users = Vec::new();
         for number in 0..USERS {
             users.push(Mutex::new(
@@ -161,10 +213,15 @@ impl Stress {
             prices: Mutex::new(schema_changes::TABLES.map(|table| (table, 0)).into()),
             unconsumed: RefCell::default(),
             purged: RefCell::default(),
-            random: SeededRng::seeded(setting("KALAMDB_STRESS_SEED").unwrap_or(1)).into(),
+            increments: Cell::new(0),
+            profile_columns: RefCell::default(),
+            history: RefCell::default(),
+            saved: RefCell::default(),
+            random: random.into(),
             last_id: Cell::new(0),
             outcomes: RefCell::default(),
         };
+        stress.learn_history().await.unwrap();
         if topology == Topology::Split {
             let writes = join_all(traffic::OPERATIONS.iter().map(|one| stress.perform(one)));
             tokio::join!(
@@ -201,8 +258,9 @@ impl Stress {
     }
 
     async fn perform(&self, (name, run): &Operation) {
-        let mut jobs = (maintenance::OPERATIONS.iter()).chain(maintenance::TIMED_RESTORES);
-        let is_job = jobs.any(|(job, _)| job == name);
+        let is_job = jobs(self.database.topology)
+            .iter()
+            .any(|(job, _)| job == name);
         let _jobs = if is_job {
             Some(self.jobs.lock().await)
         } else {
@@ -251,6 +309,25 @@ impl Stress {
     fn next_id(&self) -> u64 {
         self.last_id.set(self.last_id.get() + 1);
         self.last_id.get()
+    }
+
+    async fn pause(&self) -> Paused<'_> {
+        let (prices, nodes) = (self.prices.lock().await, self.database.nodes.lock().await);
+        let mut users = Vec::new();
+        for user in &self.users {
+            users.push(user.lock().await);
+        }
+        Paused {
+            prices,
+            nodes,
+            users,
+        }
+    }
+
+    async fn learn_history(&self) -> Checked {
+        let history = RestorePoint::of_backup(self).await?.history;
+        self.history.replace(history);
+        Ok(())
     }
 
     /// Locks a random user, whose rows only the caller then changes.

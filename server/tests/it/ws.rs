@@ -16,7 +16,7 @@ pub mod raw_client;
 mod restarts;
 mod rfc6455_conformance;
 pub mod rust_client_live;
-mod rust_client_offline;
+pub mod rust_client_offline;
 pub mod test_client;
 mod transactions;
 mod user_isolation;

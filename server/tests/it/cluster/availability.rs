@@ -1,7 +1,5 @@
 //! A cluster with default settings serves its users despite delay, broken links, elections and a lack of CPU time.
 
-mod network;
-
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -10,8 +8,7 @@ use kalam_testkit::short_or_long;
 use serde_json::{Value, json};
 
 use super::cold_tier::run;
-use crate::harness::{ClusterProcess, TestCluster, eventually};
-use network::Network;
+use crate::harness::{ClusterProcess, Network, TestCluster, eventually};
 
 const NOTES: &str = "CREATE TABLE notes (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), body TEXT)";
 const WRITE_AND_READ: &str = "INSERT INTO notes (body) VALUES ('hi'); SELECT count(*) FROM notes";
@@ -113,7 +110,7 @@ async fn all_nodes_serve_all_users_while_any_one_link_is_cut() {
                 .sum::<usize>()
         };
         let before = detours();
-        network.cut.send_replace(Some(*link));
+        network.cut(&cluster.nodes, vec![*link]);
         eventually("a detour", async || (detours() > before).then_some(())).await;
         wait_until_stable(&cluster, &users, 3).await;
         let status = cluster[leader].sql_ok("CLUSTER STATUS").await.to_string();
@@ -129,7 +126,7 @@ async fn all_nodes_serve_all_users_while_any_one_link_is_cut() {
             cluster[*node].sql_ok(&sql).await;
         }
     }
-    network.cut.send_replace(None);
+    network.cut(&cluster.nodes, Vec::new());
     eventually("direct links", async || {
         let status = cluster[leader].sql("CLUSTER STATUS").await.to_string();
         status.contains("is healthy").then_some(())

@@ -55,7 +55,10 @@ impl PgClient {
 
     /// Opens a socket, and sends nothing.
     pub async fn connect(address: SocketAddr) -> Self {
-        let stream = TcpStream::connect(address).await.unwrap();
+        Self::over(TcpStream::connect(address).await.unwrap())
+    }
+
+    fn over(stream: TcpStream) -> Self {
         stream.set_nodelay(true).unwrap();
         Self {
             output: BytesMut::new(),
@@ -73,7 +76,8 @@ impl PgClient {
         parameters: &[(&str, &str)],
         password: &str,
     ) -> Result<Self, Value> {
-        let mut client = Self::connect(address).await;
+        let stream = TcpStream::connect(address).await;
+        let mut client = Self::over(stream.map_err(|error| json!(error.to_string()))?);
         frontend::startup_message(parameters.iter().copied(), &mut client.output).unwrap();
         frontend::password_message(password.as_bytes(), &mut client.output).unwrap();
         let mut response = client.exchange().await;

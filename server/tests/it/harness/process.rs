@@ -229,6 +229,18 @@ pub fn server_command(dir: &Path) -> Command {
     command
 }
 
+/// Builds a library for `LD_PRELOAD` in `dir`, with the C compiler that also links the server. Returns the library's path.
+#[cfg(target_os = "linux")]
+pub fn compile_library(source: &str, dir: &Path) -> String {
+    let library = dir.join("preload.so").display().to_string();
+    let compiled = Command::new("cc")
+        .args(["-shared", "-fPIC", "-o", &library])
+        .arg(crate::package_dir().join("tests/it").join(source))
+        .status();
+    assert!(compiled.unwrap().success());
+    library
+}
+
 /// Starts a binary with [`ROOT_PASSWORD`], and returns immediately.
 pub(super) fn spawn_server(
     binary: &Path,

@@ -2,16 +2,18 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use reqwest::{Client, RequestBuilder};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use tokio::sync::Mutex;
 
+use super::machine::Machine;
 use super::{Checked, coverage};
-use crate::harness::{ClusterProcess, USER_PASSWORD, client, unused_address};
+use crate::harness::{ClusterProcess, USER_PASSWORD, client};
+use crate::text_generator::SeededRng;
 
 /// The errors after which a statement may or may not have taken effect.
 const UNCERTAIN: [&str; 4] = [
@@ -39,6 +41,12 @@ pub enum Topology {
     Split,
 }
 
+impl Topology {
+    pub fn has_continuous_backups(self) -> bool {
+        self != Self::Split
+    }
+}
+
 pub struct Database {
     /// A fault holds the lock until the nodes are running again.
     pub nodes: Mutex<Vec<ClusterProcess>>,
@@ -48,45 +56,32 @@ pub struct Database {
     pub statement_kinds: RefCell<BTreeSet<String>>,
     /// The number of retries for each error code.
     pub retries: RefCell<BTreeMap<String, u64>>,
-    /// The destination of continuous backups, which a split cluster does not support.
-    pub continuous_backups: Option<TempDir>,
+    /// The addresses of the PostgreSQL listeners.
+    pub postgres: Vec<SocketAddr>,
+    pub topology: Topology,
+    pub machine: Machine,
     client: Client,
     requests: Cell<usize>,
 }
 
 impl Database {
-    pub async fn start(size: usize, topology: Topology) -> Self {
-        let peers = Vec::from_iter((0..size).map(|_| unused_address()));
-        let mut settings = vec![
-            ("FAILPOINT_PAUSE_MS_MAX", "30"),
-            ("KALAMDB_JWT_ACCESS_SECONDS", "86400"),
-        ];
-        let continuous_backups = (topology != Topology::Split).then(|| TempDir::new().unwrap());
-        if let Some(directory) = &continuous_backups {
-            settings.push(("KALAMDB_BACKUP_CONTINUOUS", "true"));
-            settings.push((
-                "KALAMDB_BACKUP_DIRECTORY",
-                directory.path().to_str().unwrap(),
-            ));
-        }
-        let mut nodes = Vec::from_iter(
-            peers
-                .iter()
-                .map(|own| ClusterProcess::new(own, &peers, &settings)),
-        );
-        if size == 1 {
-            nodes[0]
-                .settings
-                .retain(|name, _| !name.starts_with("KALAMDB_CLUSTER"));
-        }
+    pub async fn start(size: usize, topology: Topology, random: &mut SeededRng) -> Self {
+        let machine = Machine::new(topology.has_continuous_backups(), random);
+        let mut nodes = match size {
+            1 => vec![machine.single_node()],
+            _ => machine.cluster(size).await,
+        };
         join_all(nodes.iter_mut().map(ClusterProcess::start)).await;
+        let postgres = |node: &ClusterProcess| node.settings["KALAMDB_POSTGRES_LISTEN"].parse();
         Self {
             urls: nodes.iter().map(ClusterProcess::url).collect(),
+            postgres: nodes.iter().map(|node| postgres(node).unwrap()).collect(),
             root: nodes[0].session().token,
             nodes: Mutex::new(nodes),
             statement_kinds: RefCell::default(),
             retries: RefCell::default(),
-            continuous_backups,
+            topology,
+            machine,
             client: client(),
             requests: Cell::new(0),
         }
@@ -105,20 +100,9 @@ impl Database {
         Ok(response["access_token"].as_str().unwrap().to_owned())
     }
 
-    /// Connects a client that knows every node. The name determines its first node.
+    /// Connects a client that knows every node.
     pub async fn connect(&self, name: &str, token: &str) -> kalam_link::Client {
-        let mut urls = self.urls.clone();
-        urls.rotate_left(name.bytes().map(usize::from).sum::<usize>() % self.urls.len());
-        let builder = urls[1..]
-            .iter()
-            .fold(kalam_link::Client::builder(&urls[0]), |builder, url| {
-                builder.url(url)
-            });
-        builder
-            .auth(kalam_link::Auth::jwt(token))
-            .connect()
-            .await
-            .unwrap()
+        builder(name, token, &self.urls).connect().await.unwrap()
     }
 
     /// Runs an idempotent statement, and returns its rows.
@@ -200,6 +184,17 @@ impl Database {
     fn next_number(&self) -> usize {
         self.requests.replace(self.requests.get() + 1)
     }
+}
+
+/// Prepares a client. The name determines its first node.
+pub fn builder(name: &str, token: &str, urls: &[String]) -> kalam_link::ClientBuilder {
+    let mut urls = urls.to_vec();
+    let first = name.bytes().map(usize::from).sum::<usize>() % urls.len();
+    urls.rotate_left(first);
+    let builder = kalam_link::Client::builder(&urls[0]).auth(kalam_link::Auth::jwt(token));
+    urls[1..]
+        .iter()
+        .fold(builder, |builder, url| builder.url(url))
 }
 
 pub fn is_uncertain(response: &Value) -> bool {

@@ -1,10 +1,12 @@
-//! The DDL of the stress test. A *conversion* raises the prices of a table by one, which shows whether it was lost or repeated.
+//! The DDL of the stress test. A *conversion* raises the prices of a table by a new amount. That shows whether it was
+//! lost or repeated, and tells the conversions of two histories apart.
 
 use std::collections::BTreeMap;
 
 use serde_json::json;
 
 use super::database::{is_uncertain, until};
+use super::traffic::User;
 use super::{Checked, Operation, Stress, USERS, expect_equal, operations};
 
 pub const OPERATIONS: &[Operation] = operations![
@@ -25,8 +27,6 @@ pub const OPERATIONS: &[Operation] = operations![
 /// The tables whose stable rows have a price.
 pub const TABLES: [&str; 4] = ["notes", "posts", "likes", "bans"];
 
-const CONVERSION: &str = "ALTER price TYPE INT USING price + 1";
-
 /// Checks the price of every stable row.
 pub async fn verify_prices(stress: &Stress, prices: &BTreeMap<&str, u64>, table: &str) -> Checked {
     let (source, rows) = match table {
@@ -39,6 +39,37 @@ pub async fn verify_prices(stress: &Stress, prices: &BTreeMap<&str, u64>, table:
         stress.database.rows(&stress.database.root, &sql).await?,
         json!(vec![[prices[table]]; rows]),
     )
+}
+
+/// Adds a column to the profiles. Its value is its name, which shows if a restore puts a value into another column.
+pub async fn add_profile_column(stress: &Stress) -> Checked {
+    let (_prices, name) = (stress.prices.lock().await, format!("c{}", stress.next_id()));
+    let script = format!(
+        "ALTER TABLE profiles ADD COLUMN {name} TEXT; EXECUTE FOR ALL USERS (UPDATE profiles SET {name} = '{name}')"
+    );
+    stress.database.administer(&script).await?;
+    // A fault may have interrupted the job.
+    for user in &stress.users {
+        let sql = format!("UPDATE profiles SET {name} = '{name}' WHERE {name} IS NULL");
+        stress
+            .database
+            .write(&user.lock().await.token, &sql)
+            .await?;
+    }
+    stress.profile_columns.borrow_mut().push(name);
+    Ok(())
+}
+
+pub async fn verify_profile(stress: &Stress, user: &User) -> Checked {
+    let sql = "SELECT * FROM profiles";
+    let stored = stress.database.rows(&user.token, sql).await?;
+    let values = stored[0].as_array().into_iter().flatten();
+    let names = Vec::from_iter(
+        values
+            .filter_map(|value| value.as_str().filter(|text| text.starts_with('c')))
+            .map(str::to_owned),
+    );
+    expect_equal(sql, &names, &*stress.profile_columns.borrow())
 }
 
 /// Cancels the rewrites that a fault has interrupted, as an administrator would.
@@ -67,10 +98,8 @@ pub async fn convert(
     table: &str,
     others: &str,
 ) -> Checked<bool> {
-    let (database, sql) = (
-        &stress.database,
-        format!("ALTER TABLE {table} {CONVERSION}{others}"),
-    );
+    let (database, amount) = (&stress.database, stress.next_id());
+    let sql = format!("ALTER TABLE {table} ALTER price TYPE INT USING price + {amount}{others}");
     let response = until(async || {
         let response = database.attempt(&sql).await;
         if is_uncertain(&response) {
@@ -83,7 +112,7 @@ pub async fn convert(
     })
     .await?;
     let is_converted = response["status"] == "success";
-    *prices.get_mut(table).unwrap() += u64::from(is_converted);
+    *prices.get_mut(table).unwrap() += amount * u64::from(is_converted);
     if let Err(violation) = verify_prices(stress, prices, table).await {
         reset_prices(stress, prices, table).await?;
         return Err(format!("after {sql}: {violation}"));

@@ -1,16 +1,18 @@
 //! The users of the stress test, with their writes, reads and live queries. The row with the id 0 is *stable*: nobody deletes it.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
-use kalam_link::{Client, Live};
+use kalam_link::{Client, Live, OfflineOptions, UserId};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::database::{Database, until};
+use super::database::{Database, builder, until};
 use super::{Checked, Operation, Stress, USERS, expect_equal, operations};
+use crate::ws::rust_client_offline::Memory;
 
 pub const OPERATIONS: &[Operation] = operations![
     insert,
@@ -29,6 +31,7 @@ pub const OPERATIONS: &[Operation] = operations![
     read_all,
     read_by_index,
     compare_live,
+    go_online,
     subscribe_as_banned,
 ];
 
@@ -47,17 +50,27 @@ pub type Rows = BTreeMap<u64, String>;
 pub struct User {
     pub name: String,
     pub token: String,
+    pub data: UserData,
+    pub client: Client,
+    live: Vec<Live>,
+    /// The storage of a device that is offline between two operations.
+    device: Memory,
+}
+
+/// The model of what a user has stored.
+#[derive(Clone)]
+pub struct UserData {
     pub rows: BTreeMap<&'static str, Rows>,
     /// The content of the file in `docs`.
     pub file: Option<u64>,
-    client: Client,
-    live: Vec<Live>,
 }
 
 impl User {
     pub async fn create(database: &Database, name: &str) -> Self {
         let token = database.create_user(name).await.unwrap();
-        let stable = "BEGIN; INSERT INTO folders VALUES (0); INSERT INTO notes VALUES (0, 'stable', 0, 0); COMMIT";
+        let stable =
+            "BEGIN; INSERT INTO folders VALUES (0); INSERT INTO notes VALUES (0, 'stable', 0, 0);
+            INSERT INTO profiles VALUES (0); COMMIT";
         database.write(&token, stable).await.unwrap();
         let client = database.connect(name, &token).await;
         let mut live = Vec::new();
@@ -67,10 +80,13 @@ impl User {
         Self {
             name: name.to_owned(),
             token,
-            rows: TABLES.map(|table| (table, Rows::new())).into(),
-            file: None,
+            data: UserData {
+                rows: TABLES.map(|table| (table, Rows::new())).into(),
+                file: None,
+            },
             client,
             live,
+            device: Memory::default(),
         }
     }
 
@@ -78,10 +94,10 @@ impl User {
     pub async fn verify(&mut self, database: &Database) -> Checked {
         for table in TABLES {
             let stored = database.rows(&self.token, &select(table)).await?;
-            let expected = self.rows.insert(table, parse_rows(&stored)).unwrap();
+            let expected = self.data.rows.insert(table, parse_rows(&stored)).unwrap();
             compare(
                 &format!("{table} of {}", self.name),
-                &self.rows[table],
+                &self.data.rows[table],
                 &expected,
             )?;
         }
@@ -97,35 +113,35 @@ impl User {
                 .await?
                 .as_u64();
         }
-        expect_equal("the file", content, self.file)
+        expect_equal("the file", content, self.data.file)
     }
 
     /// Waits until each live query has the rows of the model.
     pub async fn verify_live(&mut self) -> Checked {
         for (table, live) in TABLES.iter().zip(&mut self.live) {
-            until(async || {
-                let update = live.next().now_or_never().flatten();
-                let rows = Rows::from_iter(
-                    live.rows()
-                        .iter()
-                        .map(|row| entry(&row.get("id").unwrap(), &row.get("body").unwrap())),
-                );
-                let what = format!(
-                    "live {table} of {} ({:?}, {:?})",
-                    self.name,
-                    live.status(),
-                    update.and_then(Result::err)
-                );
-                compare(&what, &rows, &self.rows[table])
-            })
-            .await?;
+            let what = format!("live {table} of {}", self.name);
+            wait_for_rows(&what, live, &self.data.rows[table]).await?;
         }
         Ok(())
     }
 
-    fn table(&mut self, table: &str) -> &mut Rows {
-        self.rows.get_mut(table).unwrap()
+    pub fn table(&mut self, table: &str) -> &mut Rows {
+        self.data.rows.get_mut(table).unwrap()
     }
+}
+
+async fn wait_for_rows(what: &str, live: &mut Live, expected: &Rows) -> Checked {
+    until(async || {
+        let error = live.next().now_or_never().flatten().and_then(Result::err);
+        let rows = Rows::from_iter(
+            live.rows()
+                .iter()
+                .map(|row| entry(&row.get("id").unwrap(), &row.get("body").unwrap())),
+        );
+        let what = format!("{what} ({:?}, {error:?})", live.status());
+        compare(&what, &rows, expected)
+    })
+    .await
 }
 
 pub fn parse_rows(rows: &Value) -> Rows {
@@ -286,6 +302,7 @@ async fn append(stress: &Stress) -> Checked {
 }
 
 /// Streams into a row of two users, through one client. Each text grows long enough to be stored as a tail.
+/// A stream rewrites its text if an append was lost, so each chunk waits until the earlier ones are stored.
 async fn stream_answers(stress: &Stress) -> Checked {
     let (table, first) = (
         stress.pick(&TABLES),
@@ -296,18 +313,36 @@ async fn stream_answers(stress: &Stress) -> Checked {
         stress.users[first + 1].lock().await,
     ];
     let streams = users.map(async |mut user| {
-        let Some(id) = user.rows[table].keys().next_back().copied() else {
+        let Some(id) = user.data.rows[table].keys().next_back().copied() else {
             return Ok(());
         };
         let chunks = Vec::from_iter([250, 50, 2, 2, 2].map(|count| "tokén ".repeat(count)));
+        let (sql, lost) = (
+            format!("SELECT body FROM {table} WHERE id = {id}"),
+            RefCell::new(Ok(())),
+        );
+        let wait_until_stored = async |count: usize| {
+            sleep(Duration::from_millis(60)).await;
+            let expected = json!([[chunks[..count].concat()]]);
+            let stored = async || stress.database.rows(&user.token, &sql).await;
+            if let Err(violation) =
+                until(async || expect_equal(&sql, &stored().await?, &expected)).await
+            {
+                *lost.borrow_mut() = Err(violation);
+            }
+        };
         let text = until(async || {
             let key = json!({"id": id}).as_object().unwrap().clone();
             let stream = stress
                 .worker
                 .stream_into(("default", table), key, "body")
                 .on_behalf_of(&user.name);
-            let paced = futures::stream::iter(chunks.clone())
-                .then(|chunk| sleep(Duration::from_millis(60)).map(|()| chunk));
+            let paced = futures::stream::iter(0..chunks.len()).then(async |index| {
+                if index > 0 {
+                    wait_until_stored(index).await;
+                }
+                chunks[index].clone()
+            });
             match stream.write(paced).await {
                 // A stream does not retry before the client's first HTTP response.
                 Err(error @ kalam_link::Error::Unreachable { .. }) => Err(error.to_string()),
@@ -316,14 +351,14 @@ async fn stream_answers(stress: &Stress) -> Checked {
         });
         expect_equal("the streamed text", text.await??, chunks.concat())?;
         user.table(table).insert(id, chunks.concat());
-        Ok(())
+        lost.into_inner()
     });
     join_all(streams).await.into_iter().collect()
 }
 
 async fn upsert(stress: &Stress) -> Checked {
     let (mut user, table, new) = (stress.user().await, stress.pick(&TABLES), stress.next_id());
-    let id = user.rows[table].keys().next().copied().unwrap_or(new);
+    let id = user.data.rows[table].keys().next().copied().unwrap_or(new);
     let sql = format!(
         "INSERT INTO {table} (id, body) VALUES ({id}, '{new}') ON CONFLICT (id) DO UPDATE SET body = excluded.body"
     );
@@ -334,7 +369,7 @@ async fn upsert(stress: &Stress) -> Checked {
 
 async fn delete(stress: &Stress) -> Checked {
     let (mut user, table) = (stress.user().await, stress.pick(&TABLES));
-    let mut ids = user.rows[table].keys();
+    let mut ids = user.data.rows[table].keys();
     let last = ids
         .clone()
         .nth_back(ROWS_KEPT)
@@ -391,14 +426,14 @@ async fn replace_file(stress: &Stress) -> Checked {
             stress.pick(&["TRUNCATE docs", "DELETE FROM docs"]),
         )
         .await?;
-    user.file = None;
+    user.data.file = None;
     database
         .write(
             &user.token,
             &format!("INSERT INTO docs VALUES (1, '{file}')"),
         )
         .await?;
-    user.file = Some(content);
+    user.data.file = Some(content);
     Ok(())
 }
 
@@ -416,7 +451,7 @@ async fn read_by_index(stress: &Stress) -> Checked {
         }),
     ]);
     let sql = format!("SELECT count(*)::int FROM {table} WHERE {condition}");
-    let expected = user.rows[table]
+    let expected = user.data.rows[table]
         .values()
         .filter(|body| matches(body))
         .count();
@@ -429,6 +464,38 @@ async fn read_by_index(stress: &Stress) -> Checked {
 
 async fn compare_live(stress: &Stress) -> Checked {
     stress.user().await.verify_live().await
+}
+
+/// Queues a note on the offline device. The device then connects, sends the note, and resumes its saved query.
+async fn go_online(stress: &Stress) -> Checked {
+    let (mut user, id) = (stress.user().await, stress.next_id());
+    let open = |urls: &[String]| {
+        let options = OfflineOptions::new(UserId::new(&user.name).unwrap());
+        let builder = builder(&user.name, &user.token, urls);
+        let tables = [("default.notes", &["id"][..])];
+        builder
+            .offline(user.device.clone(), options, &tables)
+            .build()
+            .unwrap()
+    };
+    let client = open(&["http://127.0.0.1:0".to_owned()]);
+    let note = json!({"id": id, "body": "queued"});
+    let queued = client.outbox().unwrap().insert("default.notes", note).await;
+    queued.map_err(|error| error.to_string())?;
+    client.close().await;
+
+    let client = open(&stress.database.urls);
+    user.table("notes").insert(id, "queued".to_owned());
+    let outcome = async {
+        let sending = async || client.outbox().unwrap().flush().await;
+        until(async || sending().await.map_err(|error| error.to_string())).await?;
+        let live = client.live(select("notes"), &[]).await;
+        let mut live = live.map_err(|error| error.to_string())?;
+        wait_for_rows("the offline device", &mut live, &user.data.rows["notes"]).await
+    };
+    let outcome = outcome.await;
+    client.close().await;
+    outcome
 }
 
 async fn subscribe_as_banned(stress: &Stress) -> Checked {

@@ -1,10 +1,11 @@
-//! Shifts the clock of a server process. The library is built with the C compiler that also links the server.
+//! Shifts the clock of a server process.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
-use std::process::Command;
 
 use tempfile::TempDir;
+
+use crate::harness::compile_library;
 
 /// The system clock of the processes that are started with its [`settings`](Self::settings).
 pub struct ShiftedClock {
@@ -16,14 +17,8 @@ pub struct ShiftedClock {
 impl ShiftedClock {
     pub fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let [library, shifts] =
-            ["shift_clock.so", "shifts"].map(|name| dir.path().join(name).display().to_string());
-        let source = crate::package_dir().join("tests/it/wrong_clocks/shift_clock.c");
-        let compiled = Command::new("cc")
-            .args(["-shared", "-fPIC", "-o", &library])
-            .arg(source)
-            .status();
-        assert!(compiled.unwrap().success());
+        let library = compile_library("wrong_clocks/shift_clock.c", dir.path());
+        let shifts = dir.path().join("shifts").display().to_string();
         std::fs::write(&shifts, [0; 16]).unwrap();
         Self {
             library,
@@ -32,7 +27,7 @@ impl ShiftedClock {
         }
     }
 
-    pub fn settings(&self) -> [(&str, &str); 2] {
+    pub fn settings(&self) -> [(&'static str, &str); 2] {
         [
             ("LD_PRELOAD", self.library.as_str()),
             ("CLOCK_SHIFTS", self.shifts.as_str()),
@@ -40,7 +35,11 @@ impl ShiftedClock {
     }
 
     pub fn set_error_days(&self, days: i64) {
-        self.write(0, days * 86_400);
+        self.set_error_seconds(days * 86_400);
+    }
+
+    pub fn set_error_seconds(&self, seconds: i64) {
+        self.write(0, seconds);
     }
 
     /// Lets time pass, as if the machine had been suspended for this long in total.

@@ -13,7 +13,7 @@ use kalam_link::{
 use crate::harness::{TestNode, unused_address};
 
 #[derive(Clone, Default)]
-struct Memory(Arc<Mutex<BTreeMap<String, String>>>);
+pub struct Memory(Arc<Mutex<BTreeMap<String, String>>>);
 
 impl Storage for Memory {
     async fn scan(&self, prefix: &str) -> io::Result<Vec<(String, String)>> {

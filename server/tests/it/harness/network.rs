@@ -13,14 +13,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::harness::{ClusterProcess, TestCluster};
+use super::{ClusterProcess, TestCluster};
 
 /// The state of all proxies.
 #[derive(Default)]
 pub struct Network {
     one_way_delay: Duration,
-    /// The indexes of the two nodes whose link delivers nothing.
-    pub cut: watch::Sender<Option<[usize; 2]>>,
+    cut: watch::Sender<Vec<[usize; 2]>>,
     pub connections: AtomicUsize,
     pids: Mutex<Vec<libc::pid_t>>,
 }
@@ -35,30 +34,40 @@ impl Network {
             one_way_delay: round_trip / 2,
             ..Self::default()
         });
+        let settings = [("KALAMDB_CLUSTER_INITIAL_GROUPS", groups)];
+        let mut nodes = network.add_nodes(size, &settings).await;
+        join_all(nodes.iter_mut().map(ClusterProcess::start)).await;
+        (TestCluster { nodes }, network)
+    }
+
+    /// Prepares the nodes of a cluster without starting them.
+    pub async fn add_nodes(
+        self: &Arc<Self>,
+        size: usize,
+        settings: &[(&str, &str)],
+    ) -> Vec<ClusterProcess> {
         let (peers, mut nodes) = (
             Vec::from_iter((0..size).map(|_| unused_address())),
             Vec::new(),
         );
         for (index, address) in peers.iter().enumerate() {
             let (listener, target) = (TcpListener::bind(address).await.unwrap(), unused_address());
-            nodes.push(ClusterProcess::new(
-                address,
-                &peers,
-                &[
-                    ("KALAMDB_CLUSTER_LISTEN", &target),
-                    ("KALAMDB_CLUSTER_INITIAL_GROUPS", groups),
-                ],
-            ));
-            let network = Arc::clone(&network);
+            let settings = [settings, &[("KALAMDB_CLUSTER_LISTEN", &target)]].concat();
+            nodes.push(ClusterProcess::new(address, &peers, &settings));
+            let network = Arc::clone(self);
             tokio::spawn(async move {
                 while let Ok((client, _)) = listener.accept().await {
                     tokio::spawn(Arc::clone(&network).carry(client, index, target.clone()));
                 }
             });
         }
-        join_all(nodes.iter_mut().map(ClusterProcess::start)).await;
-        *network.pids.lock().unwrap() = nodes.iter().map(ClusterProcess::pid).collect();
-        (TestCluster { nodes }, network)
+        nodes
+    }
+
+    /// Makes these links, and no others, deliver nothing. Each has the indexes of two running nodes.
+    pub fn cut(&self, nodes: &[ClusterProcess], links: Vec<[usize; 2]>) {
+        *self.pids.lock().unwrap() = nodes.iter().map(ClusterProcess::pid).collect();
+        self.cut.send_replace(links);
     }
 
     async fn carry(
@@ -106,8 +115,11 @@ impl Network {
         };
         let writing = async {
             while let Some((arrival, bytes)) = in_flight.recv().await {
-                sleep_until(arrival).await;
-                cut.wait_for(|cut| !cut.is_some_and(is_cut)).await.unwrap();
+                if arrival > Instant::now() {
+                    sleep_until(arrival).await;
+                }
+                let is_open = |links: &Vec<_>| !links.iter().copied().any(is_cut);
+                cut.wait_for(is_open).await.unwrap();
                 let _ = writer.write_all(&bytes).await;
             }
         };

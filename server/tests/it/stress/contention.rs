@@ -1,0 +1,84 @@
+//! The writes of the stress test that compete for rows, or that span several requests.
+
+use kalam_link::{Error, TransactionOptions};
+use serde_json::json;
+
+use super::database::until;
+use super::{Checked, Operation, Stress, expect_equal, operations};
+use crate::harness::PgClient;
+
+pub const OPERATIONS: &[Operation] =
+    operations![increment, transfer, read_total, copy_rows, add_readings];
+
+async fn increment(stress: &Stress) -> Checked {
+    let user = stress.user().await;
+    let sql = "UPDATE counters SET n = n + 1 WHERE id = 0";
+    expect_equal(sql, stress.database.write(&user.token, sql).await?, 1)?;
+    stress.increments.set(stress.increments.get() + 1);
+    Ok(())
+}
+
+/// Checks that each increment has committed exactly once. No user may be writing.
+pub async fn verify_counter(stress: &Stress) -> Checked {
+    let (database, sql) = (&stress.database, "SELECT n FROM counters WHERE id = 0");
+    let stored = database.rows(&database.root, sql).await?;
+    expect_equal(sql, stored, json!([[stress.increments.get()]]))
+}
+
+/// Moves money in an interactive transaction. The client computes the balances, so a lost update changes the total.
+async fn transfer(stress: &Stress) -> Checked {
+    let (user, from, amount) = (stress.user().await, stress.below(3), stress.below(9) as i64);
+    let (isolation, lock) = stress.pick(&[("SERIALIZABLE", ""), ("READ COMMITTED", "FOR UPDATE")]);
+    let attempt = async || {
+        let transaction = user.client.begin(&TransactionOptions::default()).await?;
+        let setting = format!("SET TRANSACTION ISOLATION LEVEL {isolation}");
+        transaction.query(setting, &[]).await?;
+        for (id, change) in [(from, -amount), ((from + 1) % 3, amount)] {
+            let read = format!("SELECT balance FROM accounts WHERE id = {id} {lock}");
+            let response = transaction.query(read, &[]).await?;
+            let balance = response.results[0].rows.as_ref().unwrap()[0][0].as_i64();
+            let balance = balance.unwrap() + change;
+            let write = format!("UPDATE accounts SET balance = {balance} WHERE id = {id}");
+            transaction.query(write, &[]).await?;
+        }
+        transaction.commit().await
+    };
+    until(async || attempt().await.map_err(|error: Error| error.to_string())).await
+}
+
+async fn read_total(stress: &Stress) -> Checked {
+    let (database, sql) = (&stress.database, "SELECT sum(balance)::int FROM accounts");
+    expect_equal(sql, database.rows(&database.root, sql).await?, json!([[0]]))
+}
+
+/// Copies notes in, and deletes them again. A COPY with an unknown outcome can commit much later, so each attempt has new negative
+/// ids, which the model ignores.
+async fn copy_rows(stress: &Stress) -> Checked {
+    let (user, database, count) = (stress.user().await, &stress.database, 1 + stress.below(40));
+    let ids = until(async || {
+        let ids = Vec::from_iter((0..count).map(|_| format!("-{}", stress.next_id() + 1)));
+        let data = String::from_iter(ids.iter().map(|id| format!("{id}\tcopied\n")));
+        let (address, name) = (stress.pick(&database.postgres), [("user", &*user.name)]);
+        let client = PgClient::log_in(address, &name, &user.token).await;
+        let mut client = client.map_err(|error| error.to_string())?;
+        let copying = client.copy_in("COPY notes (id, body) FROM STDIN", &data, 100);
+        let response = copying.await;
+        let copied = response["results"][0]["row_count"].as_u64();
+        let is_committed = response["error"].is_null() && response["transaction"] == "closed";
+        expect_equal(
+            &response.to_string(),
+            (is_committed, copied),
+            (true, Some(count)),
+        )?;
+        Ok(ids.join(", "))
+    });
+    let sql = format!("DELETE FROM notes WHERE id IN ({})", ids.await?);
+    expect_equal(&sql, database.write(&user.token, &sql).await?, count)
+}
+
+/// Writes without an fsync, which leaves sectors for a power loss to drop.
+async fn add_readings(stress: &Stress) -> Checked {
+    let sql = "INSERT INTO readings SELECT repeat('reading ', 40) FROM generate_series(1, 10)";
+    let user = stress.user().await;
+    expect_equal(sql, stress.database.write(&user.token, sql).await?, 10)
+}
