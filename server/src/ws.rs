@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kalam_engine::Engine;
-use kalam_engine::live::ConnOptions;
+use kalam_engine::live::{ConnOptions, QueueLimits};
 use kalam_serving::auth::Auth;
 use kalam_serving::config::{Config, Origins, Scheme};
 use kalam_serving::metrics::Metrics;
@@ -96,6 +96,10 @@ fn options(config: &Config, exposure: Exposure) -> ConnOptions {
         ping_after_ms: settings.ping_after_ms,
         ping_timeout_ms: settings.ping_timeout_ms,
         load_timeout_ms: settings.load_timeout_ms,
+        queue_limits: QueueLimits {
+            large_bytes: settings.large_changes_bytes,
+            ..QueueLimits::default()
+        },
         ..ConnOptions::default()
     }
 }

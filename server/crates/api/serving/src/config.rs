@@ -411,6 +411,8 @@ settings! {
         /// How long an initial snapshot waits for the client to request the next batch. After that, the server releases
         /// the snapshot's resources and reads the rows again when the request arrives.
         load_timeout_ms: u64 = kalam_engine::live::ConnOptions::default().load_timeout_ms,
+        /// Total memory for the changes above 64 kB that wait for subscribers. One socket can hold a quarter of it.
+        large_changes_bytes: usize = kalam_engine::live::QueueLimits::default().large_bytes,
     }
     /// Request limits. Exceeding a limit is an error; results are never truncated.
     limits: LimitsConfig {

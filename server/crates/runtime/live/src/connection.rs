@@ -396,11 +396,18 @@ impl Conn {
         }
     }
 
-    fn drain_queue(&mut self, now: Timestamp) {
+    /// Returns false if events remain in the queue, which then notifies again.
+    fn drain_queue(&mut self, now: Timestamp) -> bool {
         if self.auth.is_closed() {
-            return;
+            return true;
         }
-        for event in self.queue.take() {
+        let (events, is_drained) = self.queue.take();
+        self.handle_events(events, now);
+        is_drained
+    }
+
+    fn handle_events(&mut self, events: VecDeque<Event>, now: Timestamp) {
+        for event in events {
             match event {
                 Event::UserChanged => {
                     if let Some(caller) = self.auth.caller() {

@@ -26,7 +26,7 @@ use kalam_state::{Catalog, Table};
 use kalam_store::Slice;
 use parking_lot::Mutex;
 
-use outbound_queue::{ConnQueue, Slot};
+use outbound_queue::{ConnQueue, LargeChangeCharge, Slot};
 use polled_rows::is_system_table;
 use row_deltas::{RowVersion, VersionedDelta};
 use row_object::RowObject;
@@ -89,6 +89,15 @@ impl QueryShape {
     /// subscriber may see, because an error reveals something about the row (I16).
     pub(crate) fn add_computed(&self, row: &mut Row, seq: SeqId) -> Result<(), kalam_sql::Error> {
         self.query.projection.extend(&mut row.0, seq)
+    }
+
+    /// Frees the values of a row that are not sent. The row must have its computed values.
+    pub(crate) fn clear_unsent(&self, row: &mut Row) {
+        for (position, value) in row.0.iter_mut().enumerate() {
+            if value.heap_bytes() > 0 && !self.query.carried.contains(&position) {
+                *value = Value::Null;
+            }
+        }
     }
 
     /// Returns the change with the computed values of the row versions that `effect` sends.
@@ -527,6 +536,7 @@ pub(crate) struct RoutedChange {
     pub(crate) more: bool,
     shape: Arc<QueryShape>,
     bytes: usize,
+    large_charge: Option<Box<LargeChangeCharge>>,
     bodies: Bodies,
     /// The encodings with base64 BYTES values. They are boxed because few tables have BYTES columns.
     base64_bodies: OnceLock<Box<Bodies>>,
@@ -546,11 +556,14 @@ impl RoutedChange {
         shape: Arc<QueryShape>,
         effect: ResultChange,
         more: bool,
+        large_bytes: &Arc<AtomicUsize>,
     ) -> Self {
         // The size of this struct and of the message around the rows.
         const FIXED_BYTES: usize = 160;
+        let bytes = FIXED_BYTES + change.memory_bytes();
         Self {
-            bytes: FIXED_BYTES + change.memory_bytes(),
+            bytes,
+            large_charge: LargeChangeCharge::new(large_bytes, bytes),
             change,
             effect,
             more,

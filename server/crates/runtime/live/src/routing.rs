@@ -132,6 +132,8 @@ pub(crate) struct SubscriptionRegistry {
     next_connection: AtomicU64,
     /// The size of the rows in the router's queue.
     waiting_bytes: AtomicUsize,
+    /// The size of the large changes that subscribers have queued.
+    large_bytes: Arc<AtomicUsize>,
     /// The number of commits that are in the router's queue or being routed by its thread.
     unrouted_commits: AtomicUsize,
     /// The commits that did not fit into the router's queue.
@@ -155,6 +157,7 @@ struct DroppedCommits {
 impl SubscriptionRegistry {
     pub(crate) fn new(state: Arc<NodeState>) -> Self {
         Self {
+            large_bytes: Arc::default(),
             state,
             watched: RwLock::default(),
             feed_counts: Mutex::default(),
@@ -369,9 +372,9 @@ impl SubscriptionRegistry {
         let mut feeds = Vec::new();
         let mut encodings = Vec::new();
         if let [change] = changes {
-            return self
-                .candidates(change, &mut feeds)
-                .for_each(|feed| deliver(&feed, change, change.seq, &mut encodings));
+            return self.candidates(change, &mut feeds).for_each(|feed| {
+                deliver(&feed, change, change.seq, &mut encodings, &self.large_bytes)
+            });
         }
         // Scan backwards to find the last change that affects each feed. The map keeps the feed alive, so that its
         // address is not reused.
@@ -391,7 +394,7 @@ impl SubscriptionRegistry {
                 if let Some(&(last, _)) = lasts.get(&Arc::as_ptr(&feed))
                     && change.seq <= last
                 {
-                    deliver(&feed, change, last, &mut encodings);
+                    deliver(&feed, change, last, &mut encodings, &self.large_bytes);
                 }
             }
         }
@@ -530,7 +533,13 @@ impl SubscriptionRegistry {
 ///
 /// `encodings` holds the encodings that other feeds received. Each member of a chat room has a separate feed, and they
 /// all share the encoded bytes.
-fn deliver(feed: &Feed, change: &Arc<Change>, last: SeqId, encodings: &mut Vec<Arc<RoutedChange>>) {
+fn deliver(
+    feed: &Feed,
+    change: &Arc<Change>,
+    last: SeqId,
+    encodings: &mut Vec<Arc<RoutedChange>>,
+    large_bytes: &Arc<AtomicUsize>,
+) {
     match feed.evaluate(change) {
         Ok(None) => {}
         Ok(Some(effect)) => {
@@ -547,7 +556,8 @@ fn deliver(feed: &Feed, change: &Arc<Change>, last: SeqId, encodings: &mut Vec<A
                         return feed.overflow();
                     };
                     encodings.truncate(SHARED_ENCODINGS_MAX - 1);
-                    let routed = RoutedChange::new(change, Arc::clone(shape), effect, more);
+                    let routed =
+                        RoutedChange::new(change, Arc::clone(shape), effect, more, large_bytes);
                     encodings.push(Arc::new(routed));
                     encodings.len() - 1
                 }

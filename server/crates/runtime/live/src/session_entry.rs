@@ -55,6 +55,7 @@ impl SessionEntry {
     pub fn take_events(&self) -> impl Iterator<Item = SessionEvent> + use<> {
         self.queue
             .take()
+            .0
             .into_iter()
             .filter_map(|event| match event {
                 Event::UserChanged => Some(SessionEvent::AccountChanged),

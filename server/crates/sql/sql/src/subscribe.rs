@@ -54,6 +54,8 @@ pub enum SelectedName {
     /// `*`, or `t.*`.
     All {
         qualifier: Vec<String>,
+        /// The items of `REPLACE (…)`: each expression with the name of its column.
+        replaced: Vec<(Expr, String)>,
     },
     Column(ColumnName),
     /// An expression, or a column under another name.
@@ -220,8 +222,14 @@ fn selected(item: SelectItem) -> Result<SelectedName, Error> {
         other => return Err(unsupported_clause(format!("`{other}`"))),
     };
     reject_if(options.opt_exclude.is_some(), "* EXCLUDE")?;
-    reject_if(options.opt_replace.is_some(), "* REPLACE")?;
-    Ok(SelectedName::All { qualifier })
+    let items = options.opt_replace.into_iter().flat_map(|list| list.items);
+    let replaced = items
+        .map(|item| (item.expr, fold(&item.column_name)))
+        .collect();
+    Ok(SelectedName::All {
+        qualifier,
+        replaced,
+    })
 }
 
 fn selected_expression(expr: Expr, alias: Option<String>) -> Result<SelectedName, Error> {
@@ -295,13 +303,24 @@ impl Subscription {
             .columns
             .iter()
             .map(|item| match item {
-                SelectedName::All { qualifier } => dotted(qualifier, None),
+                SelectedName::All {
+                    qualifier,
+                    replaced,
+                } if replaced.is_empty() => dotted(qualifier, None),
+                SelectedName::All {
+                    qualifier,
+                    replaced,
+                } => {
+                    let items =
+                        Vec::from_iter(replaced.iter().map(|(expr, name)| aliased(expr, name)));
+                    format!("{} REPLACE ({})", dotted(qualifier, None), items.join(", "))
+                }
                 SelectedName::Column(column) => column.to_string(),
                 SelectedName::Expression { expr, alias: None } => canonical(expr),
                 SelectedName::Expression {
                     expr,
                     alias: Some(alias),
-                } => format!("{} AS {}", canonical(expr), quoted(alias)),
+                } => aliased(expr, alias),
             })
             .collect();
         let namespace = self.table.namespace.as_deref().unwrap_or(namespace);
@@ -340,6 +359,10 @@ impl std::fmt::Display for ColumnName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&dotted(&self.qualifier, Some(&self.name)))
     }
+}
+
+fn aliased(expr: &Expr, alias: &str) -> String {
+    format!("{} AS {}", canonical(expr), quoted(alias))
 }
 
 /// Formats `a.b.name`, or `a.b.*` without a name.

@@ -101,6 +101,84 @@ async fn an_evicted_row_is_sent_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_append_to_a_large_row_sends_only_its_suffix() {
+    let fill = "INSERT INTO app.notes VALUES (1, repeat('x', 1200000), 0)";
+    let node = prepared(&[NOTES, fill]).await;
+    for sql in ["SELECT * FROM app.notes", "SELECT * FROM app.notes LIMIT 5"] {
+        let mut pair = Pair::subscribe(&node, "root", sql).await;
+        // Together, these changes exceed an ordinary queue several times.
+        let append = "UPDATE app.notes SET body = body || '.' WHERE id = 1;";
+        root(&node, &append.repeat(4)).await;
+        for round in 0..4 {
+            let delta = pair.next_delta().await;
+            assert_eq!(delta["append"], json!({"body": "."}), "{sql}");
+            assert_eq!(delta["old"].is_object(), round == 0, "{sql}");
+        }
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn four_slots_hold_large_rows() {
+    let node = prepared(&[NOTES, &insert("app.notes", 5)]).await;
+    let mut pair = Pair::subscribe(&node, "root", "SELECT * FROM app.notes").await;
+    let (grow, count) = ("body = body || repeat('x', 1100000)", "n = n + 1");
+    for (id, set, slot, has_old) in [
+        (5, count, 0, true),
+        (1, grow, 1, true),
+        (2, grow, 2, true),
+        (3, grow, 3, true),
+        (4, grow, 4, true),
+        (1, count, 1, false),
+        (5, grow, 2, true),
+        (2, count, 3, true),
+    ] {
+        root(
+            &node,
+            &format!("UPDATE app.notes SET {set} WHERE id = {id}"),
+        )
+        .await;
+        let delta = pair.next_delta().await;
+        let actual = (&delta["slot"], delta["old"].is_object());
+        assert_eq!(actual, (&json!(slot), has_old), "{id}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_changes_beyond_the_budget_are_read_from_storage() {
+    let settings = [("KALAMDB_WEBSOCKET_LARGE_CHANGES_BYTES", "1000000")];
+    let fill = "INSERT INTO app.notes VALUES (1, repeat('x', 600000), 0)";
+    let node = prepared_with(&settings, &[NOTES, fill]).await;
+    let mut pair = Pair::subscribe(&node, "root", "SELECT * FROM app.notes").await;
+    root(&node, "UPDATE app.notes SET n = 7").await;
+    let change = pair.with_deltas.next_typed("s", "change").await;
+    assert_eq!(change["rows"][0]["n"], 7);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_window_holds_only_the_values_that_it_sends() {
+    let node = prepared(&[NOTES]).await;
+    let insert = |id| format!("INSERT INTO app.notes VALUES ({id}, repeat('x', 6000000), 0)");
+    for id in 1..=3 {
+        root(&node, &insert(id)).await;
+    }
+    let sql = "SELECT * REPLACE (left(body, 200) AS body) FROM app.notes ORDER BY n LIMIT 9";
+    let mut pair = Pair::subscribe(&node, "root", sql).await;
+    root(&node, "UPDATE app.notes SET n = 1 WHERE id = 2").await;
+    let delta = pair.next_delta().await;
+    assert_eq!(delta["old"]["body"], "x".repeat(200));
+    assert_eq!(delta["set"], json!({"n": 1}));
+    for id in 4..=6 {
+        root(&node, &insert(id)).await;
+        let change = pair.plain.next_typed("s", "change").await;
+        assert_eq!(change["rows"][0]["body"], "x".repeat(200));
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i16_a_delta_never_refers_to_a_hidden_version() {
     let node = prepared(&[
         "CREATE SHARED TABLE app.docs (id BIGINT PRIMARY KEY, body TEXT, n INT)",

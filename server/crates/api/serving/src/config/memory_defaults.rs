@@ -65,6 +65,11 @@ impl Config {
                 &mut storage.segment_cache_bytes,
                 memory / 32,
             ),
+            (
+                "websocket.large_changes_bytes",
+                &mut self.websocket.large_changes_bytes,
+                memory / 16,
+            ),
         ] {
             *bytes = fit(path, *bytes as u64, part) as usize;
         }
@@ -183,7 +188,7 @@ mod tests {
         assert_eq!(small.limits.request_memory_bytes, 384 << 20);
         assert_eq!(small.storage.block_cache_bytes, 64 << 20);
         assert_eq!(small.storage.row_cache_bytes, 500_000_000);
-        assert_eq!(small.to_toml().matches("# memory limit").count(), 8);
+        assert_eq!(small.to_toml().matches("# memory limit").count(), 9);
         assert!(!load(8 << 30).to_toml().contains("# memory limit"));
     }
 }

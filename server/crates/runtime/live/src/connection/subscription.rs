@@ -24,7 +24,7 @@ use super::sync::AwaitedWork;
 use super::{ABOUT_SUBSCRIBE, Conn, Output};
 use crate::feed::encode_ack_and_window::WindowChangeEncoder;
 use crate::feed::limit_window::{Window, WindowChange};
-use crate::feed::outbound_queue::{QueueLimits, Slot};
+use crate::feed::outbound_queue::{QueueLimits, QueuedBytes, Slot};
 use crate::feed::read_snapshot_or_changes::{LoadProgress, RowLoader};
 use crate::feed::{Feed, RoutedChange, Status};
 use crate::load_job::resume::resync_message;
@@ -104,7 +104,7 @@ struct ChangeBuffer(Option<Box<BufferedChanges>>);
 #[derive(Default)]
 struct BufferedChanges {
     changes: VecDeque<Arc<RoutedChange>>,
-    bytes: usize,
+    bytes: QueuedBytes,
     /// Whether changes were dropped, and must be read from storage instead.
     overflowed: bool,
 }
@@ -115,8 +115,8 @@ impl ChangeBuffer {
         if buffered.overflowed {
             return;
         }
-        buffered.bytes += change.bytes();
-        if buffered.changes.len() >= limits.changes || buffered.bytes > limits.bytes {
+        buffered.bytes = buffered.bytes.with(&change, limits);
+        if buffered.changes.len() >= limits.changes || buffered.bytes.exceeds(limits) {
             buffered.overflow();
         } else {
             buffered.changes.push_back(change);
@@ -132,7 +132,7 @@ impl BufferedChanges {
     fn overflow(&mut self) {
         self.overflowed = true;
         self.changes = VecDeque::new();
-        self.bytes = 0;
+        self.bytes = QueuedBytes::default();
     }
 }
 

@@ -39,7 +39,7 @@ pub(crate) type SeqRow = (SeqId, Row);
 #[derive(Debug)]
 pub(crate) struct Window {
     limit: usize,
-    /// The first rows in query order, without gaps. Once loaded, they include their computed values.
+    /// The first rows in query order, without gaps. Once loaded, they have their computed values, and only the values that are sent.
     rows: Vec<SeqRow>,
     /// The memory used by those rows.
     bytes: usize,
@@ -88,9 +88,7 @@ impl Window {
             })?;
         }
         window.sort(feed)?;
-        if feed.shape.query.projection.has_computed() {
-            window.add_computed(feed, scan_control)?;
-        }
+        window.add_computed(feed, scan_control)?;
         Ok(window)
     }
 
@@ -103,8 +101,10 @@ impl Window {
     ) -> Result<(), LoadError> {
         self.bytes = 0;
         for (seq, mut row) in std::mem::take(&mut self.rows) {
-            scan_control.count_row()?;
-            let computed = feed.shape.add_computed(&mut row, seq);
+            if feed.shape.query.projection.has_computed() {
+                scan_control.count_row()?;
+            }
+            let computed = project(feed, &mut row, seq);
             let bytes = self.bytes + row.memory_bytes();
             if computed.is_err() || bytes > ORDERED_BYTES_MAX {
                 if self.rows.len() < self.limit {
@@ -135,6 +135,14 @@ impl Window {
         self.rows.sort_by(|(a_seq, a), (b_seq, b)| {
             feed.shape.query.compare((&a.0, *a_seq), (&b.0, *b_seq))
         });
+        if self.is_too_large() {
+            // Only the values that are sent count. A row whose expression fails stays whole until `add_computed`.
+            for (seq, row) in self.rows.iter_mut().take(capacity(self.limit)) {
+                self.bytes -= row.memory_bytes();
+                let _ = project(feed, row, *seq);
+                self.bytes += row.memory_bytes();
+            }
+        }
         self.trim();
         if self.is_too_large() {
             return Err(LoadError::SortLimitExceeded);
@@ -240,7 +248,8 @@ impl Window {
 
     /// Inserts a row in query order. A row after the last kept row is omitted from an incomplete window, because
     /// storage may have other rows in between.
-    fn insert_sorted(&mut self, feed: &Feed, row: SeqRow) {
+    fn insert_sorted(&mut self, feed: &Feed, mut row: SeqRow) {
+        feed.shape.clear_unsent(&mut row.1);
         let at = self.rows.partition_point(|(seq, kept)| {
             feed.shape
                 .query
@@ -329,6 +338,16 @@ impl Window {
         });
         deletes.chain(changes).collect()
     }
+}
+
+/// Adds a row's computed values unless it has them, and frees the values that are not sent. A failure leaves the row unchanged.
+fn project(feed: &Feed, row: &mut Row, seq: SeqId) -> Result<(), kalam_sql::Error> {
+    let columns = feed.table().def.columns.len();
+    if row.0.len() == columns {
+        (feed.shape.add_computed(row, seq)).inspect_err(|_| row.0.truncate(columns))?;
+    }
+    feed.shape.clear_unsent(row);
+    Ok(())
 }
 
 /// Returns the number of rows that a window keeps, including spare rows.

@@ -1,9 +1,12 @@
 //! The bounded queue of events for one connection. When a change does not fit, its subscription catches up from storage
 //! instead (I7).
+//!
+//! One append to a large row would fill a queue, because its change has both versions of the row. *Large* changes therefore have
+//! a separate budget, which all connections of the node share.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use kalam_model::{Timestamp, UserId};
 use parking_lot::Mutex;
@@ -16,6 +19,8 @@ use super::RoutedChange;
 pub struct QueueLimits {
     pub changes: usize,
     pub bytes: usize,
+    /// The node's budget for large changes. One receiver can hold a quarter of it.
+    pub large_bytes: usize,
 }
 
 impl Default for QueueLimits {
@@ -23,7 +28,68 @@ impl Default for QueueLimits {
         Self {
             changes: 4_096,
             bytes: 1 << 20,
+            large_bytes: 256 << 20,
         }
+    }
+}
+
+/// The size above which a change is large.
+const LARGE_CHANGE_BYTES: usize = 64 << 10;
+
+/// The share of one large change in the node's budget, however many receivers have queued it.
+#[derive(Debug)]
+pub(crate) struct LargeChangeCharge {
+    node_bytes: Arc<AtomicUsize>,
+    bytes: usize,
+    /// The size of all large changes when this one was added.
+    total: usize,
+}
+
+impl LargeChangeCharge {
+    /// Returns `None` for a change that is not large.
+    pub(crate) fn new(node_bytes: &Arc<AtomicUsize>, bytes: usize) -> Option<Box<Self>> {
+        (bytes > LARGE_CHANGE_BYTES).then(|| {
+            Box::new(Self {
+                node_bytes: Arc::clone(node_bytes),
+                bytes,
+                total: node_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes,
+            })
+        })
+    }
+}
+
+impl Drop for LargeChangeCharge {
+    fn drop(&mut self) {
+        self.node_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+/// The size of the changes that wait for one receiver.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct QueuedBytes {
+    ordinary: usize,
+    large: usize,
+}
+
+impl QueuedBytes {
+    /// Returns the sizes with a further change. A large change counts as an ordinary one if the node's budget is used up.
+    pub(crate) fn with(mut self, change: &RoutedChange, limits: QueueLimits) -> Self {
+        match &change.large_charge {
+            Some(charge) if charge.total <= limits.large_bytes => self.large += change.bytes(),
+            _ => self.ordinary += change.bytes(),
+        }
+        self
+    }
+
+    fn with_event(self, event: &Event, limits: QueueLimits) -> Self {
+        match event {
+            Event::Change { change, .. } => self.with(change, limits),
+            _ => self,
+        }
+    }
+
+    pub(crate) const fn exceeds(self, limits: QueueLimits) -> bool {
+        self.ordinary > limits.bytes || self.large > limits.large_bytes / 4
     }
 }
 
@@ -76,7 +142,7 @@ pub(crate) enum Event {
 #[derive(Default)]
 struct QueuedEvents {
     events: VecDeque<Event>,
-    bytes: usize,
+    bytes: QueuedBytes,
     /// The subscriptions whose changes are dropped until the connection takes their overflow event.
     overflowed: BTreeSet<Slot>,
 }
@@ -139,9 +205,9 @@ impl ConnQueue {
         if queued.overflowed.contains(&slot) {
             return;
         }
-        let bytes = queued.bytes + change.bytes();
-        if queued.events.len() >= self.limits.changes || bytes > self.limits.bytes {
-            queued.overflow(slot);
+        let bytes = queued.bytes.with(change, self.limits);
+        if queued.events.len() >= self.limits.changes || bytes.exceeds(self.limits) {
+            queued.overflow(slot, self.limits);
         } else {
             queued.bytes = bytes;
             queued.events.push_back(Event::Change {
@@ -155,7 +221,7 @@ impl ConnQueue {
 
     /// Drops a subscription's changes until the connection takes its overflow event.
     pub(crate) fn overflow(&self, slot: Slot) {
-        self.queued.lock().overflow(slot);
+        self.queued.lock().overflow(slot, self.limits);
         self.notify.notify_one();
     }
 
@@ -175,36 +241,61 @@ impl ConnQueue {
         self.has_user_changed.swap(false, Ordering::AcqRel)
     }
 
-    /// Takes all queued events, in order. Subscriptions that had overflowed receive changes again from now on.
-    pub(crate) fn take(&self) -> VecDeque<Event> {
+    /// Takes the queued events in order, and returns whether they were all. A subscription receives changes again once its
+    /// overflow event is taken.
+    ///
+    /// Each connection copies what it takes into its own frames, so large changes are taken only a few at a time.
+    pub(crate) fn take(&self) -> (VecDeque<Event>, bool) {
         let mut queued = self.queued.lock();
-        queued.bytes = 0;
-        queued.overflowed.clear();
-        let events = std::mem::take(&mut queued.events);
-        if events.capacity() <= KEPT_CAPACITY && events.is_empty() {
-            queued.events = events;
-            return VecDeque::new();
+        if let Some(count) = queued.portion(self.limits) {
+            let events = VecDeque::from_iter(queued.events.drain(..count));
+            for event in &events {
+                if let Event::Overflow { slot } = event {
+                    queued.overflowed.remove(slot);
+                }
+            }
+            queued.count_bytes(self.limits);
+            self.notify.notify_one();
+            return (events, false);
         }
-        events
+        queued.bytes = QueuedBytes::default();
+        queued.overflowed.clear();
+        if queued.events.capacity() <= KEPT_CAPACITY && queued.events.is_empty() {
+            return (VecDeque::new(), true);
+        }
+        (std::mem::take(&mut queued.events), true)
     }
 }
 
 impl QueuedEvents {
-    fn overflow(&mut self, slot: Slot) {
+    fn overflow(&mut self, slot: Slot, limits: QueueLimits) {
         if !self.overflowed.insert(slot) {
             return;
         }
         self.events
             .retain(|event| !matches!(event, Event::Change { slot: other, .. } if *other == slot));
-        self.bytes = self
-            .events
-            .iter()
-            .map(|event| match event {
-                Event::Change { change, .. } => change.bytes(),
-                _ => 0,
-            })
-            .sum();
+        self.count_bytes(limits);
         self.events.push_back(Event::Overflow { slot });
+    }
+
+    fn count_bytes(&mut self, limits: QueueLimits) {
+        let events = self.events.iter();
+        self.bytes = events.fold(QueuedBytes::default(), |bytes, event| {
+            bytes.with_event(event, limits)
+        });
+    }
+
+    /// Returns the number of events to take, unless all can be taken.
+    fn portion(&self, limits: QueueLimits) -> Option<usize> {
+        if self.bytes.large <= limits.bytes {
+            return None;
+        }
+        let mut bytes = QueuedBytes::default();
+        self.events.iter().position(|event| {
+            let is_full = bytes.large > limits.bytes;
+            bytes = bytes.with_event(event, limits);
+            is_full
+        })
     }
 }
 

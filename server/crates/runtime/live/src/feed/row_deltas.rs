@@ -4,7 +4,6 @@
 //! that the `change` message would have had, so it reveals nothing further (I16).
 
 use std::borrow::Borrow;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use kalam_link_core::SubscriptionId;
@@ -15,9 +14,12 @@ use kalam_model::{Row, SeqId, Value};
 use super::encode_ack_and_window::change_frame;
 use super::outbound_queue::Slot;
 
-/// The sizes of the JSON rows that are sent as deltas. A smaller row is not worth a slot, and the upper limit bounds the
-/// client's memory.
-const ROW_BYTES: RangeInclusive<usize> = 128..=1 << 20;
+/// The size of the smallest JSON row that is worth a slot.
+const ROW_BYTES_MIN: usize = 128;
+
+/// Only a few slots hold rows above this size, which bounds the client's memory.
+const LARGE_ROW_BYTES: usize = 1 << 20;
+const LARGE_SLOTS_MAX: usize = 4;
 
 /// One side of an update.
 #[derive(Clone, Copy)]
@@ -45,11 +47,12 @@ pub(crate) struct VersionedDelta {
     delta: RowDelta,
     old: u64,
     new: u64,
+    is_large: bool,
 }
 
 impl VersionedDelta {
     /// Returns `None` if the update must be sent with whole rows. `encode` writes the `columns` of a row as JSON. It
-    /// never sees the text that the client already has, so an append costs one comparison and its suffix.
+    /// never sees the large values that the client already has, so an append costs one comparison and its suffix.
     pub(crate) fn between(
         old: RowVersion<'_>,
         new: RowVersion<'_>,
@@ -67,6 +70,10 @@ impl VersionedDelta {
                     let suffix = text[start.len()..].to_owned();
                     (Value::Text(String::new()), Value::Text(suffix))
                 }
+                (before @ (Value::Json(_) | Value::Bytes(_)), after) if before == after => {
+                    omitted_bytes += before.heap_bytes();
+                    continue;
+                }
                 (before, after) => (before.clone(), after.clone()),
             };
         }
@@ -75,13 +82,15 @@ impl VersionedDelta {
         else {
             unreachable!("JSON is text");
         };
-        if !ROW_BYTES.contains(&(omitted_bytes + new_rest.len())) {
+        let bytes = omitted_bytes + new_rest.len();
+        if bytes < ROW_BYTES_MIN {
             return None;
         }
         Some(Arc::new(Self {
             delta: RowDelta::between(&old_rest, &new_rest, seq)?,
             old: old.id,
             new: new.id,
+            is_large: bytes > LARGE_ROW_BYTES,
         }))
     }
 }
@@ -90,9 +99,16 @@ impl VersionedDelta {
 #[derive(Default)]
 pub(crate) struct DeltaSlots {
     pub(crate) is_requested: bool,
-    /// The number of each used slot with its subscription and row version, least recently used first. A resync
-    /// renumbers the subscription, so its earlier rows no longer match.
-    slots: Vec<(usize, (Slot, u64))>,
+    /// The used slots, least recently used first.
+    slots: Vec<UsedSlot>,
+}
+
+/// The record of one row that the client keeps.
+struct UsedSlot {
+    number: usize,
+    /// The subscription and the row version. A resync renumbers the subscription, so its earlier rows no longer match.
+    row: (Slot, u64),
+    is_large: bool,
 }
 
 impl DeltaSlots {
@@ -109,15 +125,22 @@ impl DeltaSlots {
         let Some(update) = is_enabled.then(delta).flatten() else {
             return change_frame(protocol, id, body().borrow(), more);
         };
-        let known = self
-            .slots
-            .iter()
-            .position(|(_, row)| *row == (subscription, update.old));
-        let slot = match known {
-            None if self.slots.len() < DELTA_SLOTS => self.slots.len(),
-            known => self.slots.remove(known.unwrap_or(0)).0,
+        let large = self.slots.iter().filter(|slot| slot.is_large);
+        let needs_large_slot = update.is_large && large.count() == LARGE_SLOTS_MAX;
+        let is_usable = |slot: &UsedSlot| slot.is_large || !needs_large_slot;
+        let has_old = |slot: &UsedSlot| is_usable(slot) && slot.row == (subscription, update.old);
+        let known = self.slots.iter().position(has_old);
+        let is_full = needs_large_slot || self.slots.len() == DELTA_SLOTS;
+        let evicted = || self.slots.iter().position(is_usable).filter(|_| is_full);
+        let slot = match known.or_else(evicted) {
+            Some(at) => self.slots.remove(at).number,
+            None => self.slots.len(),
         };
-        self.slots.push((slot, (subscription, update.new)));
+        self.slots.push(UsedSlot {
+            number: slot,
+            row: (subscription, update.new),
+            is_large: update.is_large,
+        });
         let body = known.is_none().then(body);
         let body = body.as_ref().map(<Body as Borrow<ChangeBody>>::borrow);
         let old = body.and_then(ChangeBody::json_update).map(|(old, ..)| old);

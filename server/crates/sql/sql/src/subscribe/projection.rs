@@ -166,14 +166,28 @@ impl<'a> SelectListBinder<'a> {
         let mut expressions = Vec::new();
         for item in items {
             match item {
-                SelectedName::All { qualifier } => {
+                SelectedName::All {
+                    qualifier,
+                    replaced,
+                } => {
                     if !qualifies(qualifier, self.table, self.alias) {
                         return Err(Error::UnknownColumn {
                             column: format!("{}.*", qualifier.join(".")),
                         });
                     }
-                    let all = 0..self.table.visible_columns().len();
-                    selected.extend(all.map(SelectedColumn::Column));
+                    let expected = expressions.len() + replaced.len();
+                    for (index, column) in self.table.visible_columns().iter().enumerate() {
+                        let at = selected.len() + expressions.len();
+                        match replaced.iter().find(|(_, name)| *name == column.name) {
+                            Some((expr, name)) => expressions.push((at, expr, Some(name.as_str()))),
+                            None => selected.push(SelectedColumn::Column(index)),
+                        }
+                    }
+                    if expressions.len() != expected {
+                        return Err(unsupported_clause(
+                            "* REPLACE of an unknown or repeated column",
+                        ));
+                    }
                 }
                 SelectedName::Column(name) => {
                     let column = resolve_column(name, self.table, self.alias)?;
@@ -183,14 +197,18 @@ impl<'a> SelectListBinder<'a> {
                     selected.push(column);
                 }
                 SelectedName::Expression { expr, alias } => {
-                    Error::check_count(
-                        expressions.len() + 1,
-                        COLUMNS_MAX,
-                        "aliases and expressions in the select list",
-                    )?;
-                    expressions.push((selected.len() + expressions.len(), expr, alias));
+                    expressions.push((
+                        selected.len() + expressions.len(),
+                        &**expr,
+                        alias.as_deref(),
+                    ));
                 }
             }
+            Error::check_count(
+                expressions.len(),
+                COLUMNS_MAX,
+                "aliases and expressions in the select list",
+            )?;
         }
         if !expressions.is_empty() {
             self.named = selected
@@ -199,7 +217,7 @@ impl<'a> SelectListBinder<'a> {
                 .collect();
         }
         for (at, expr, alias) in expressions {
-            let position = self.expression(expr, alias.as_deref())?;
+            let position = self.expression(expr, alias)?;
             selected.insert(at, SelectedColumn::Column(position));
         }
         Ok(selected)

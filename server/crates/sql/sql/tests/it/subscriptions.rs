@@ -71,6 +71,7 @@ fn every_part_of_a_select_is_parsed() {
         subscription.columns,
         [
             SelectedName::All {
+                replaced: Vec::new(),
                 qualifier: vec!["m".to_owned()],
             },
             SelectedName::Column(column(&[], "id")),
@@ -214,7 +215,6 @@ fn unsupported_clauses_are_rejected_by_name() {
 fn wildcard_options_and_sort_expressions_are_declined() {
     for (text, named) in [
         ("SELECT * EXCLUDE (a) FROM t", "EXCLUDE"),
-        ("SELECT * REPLACE (1 AS a) FROM t", "REPLACE"),
         ("SELECT a FROM t ORDER BY a + 1", "ORDER BY a + 1"),
         ("SELECT a FROM t ORDER BY 1", "ORDER BY 1"),
         ("SELECT a FROM t ORDER BY ALL", "ORDER BY ALL"),

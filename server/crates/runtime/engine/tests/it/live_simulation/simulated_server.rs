@@ -44,6 +44,7 @@ const OPTIONS: ConnOptions = ConnOptions {
     queue_limits: QueueLimits {
         changes: 8,
         bytes: 1 << 20,
+        large_bytes: 256 << 20,
     },
 };
 

@@ -42,8 +42,11 @@ impl Conn {
         }
         // The seqs are read first, so that the queue has every change up to them (I6).
         let routed = self.live.registry.routed.lock().clone();
-        self.drain_queue(now);
+        let is_drained = self.drain_queue(now);
         self.progress_at = Some(now.plus_ms(REPORT_PAUSE_MS));
+        if !is_drained {
+            return;
+        }
         // A resume point after a change of the user's role would hide that change from the next connection.
         if self
             .output

@@ -18,7 +18,10 @@ fn sent(list: &str, rest: &str, params: &[Json]) -> Result<Vec<(String, Value)>,
     let named = query.carried.iter().map(|&position| {
         let (name, value) = (query.projection.name(&table, position), &row[position]);
         let data_type = query.projection.data_type(&table, position);
-        assert_eq!(value.data_type().unwrap_or(DataType::Text), data_type);
+        // A stored decimal does not record its column's precision.
+        if position >= table.columns.len() || !matches!(data_type, DataType::Decimal { .. }) {
+            assert_eq!(value.data_type().unwrap_or(DataType::Text), data_type);
+        }
         (name.to_owned(), value.clone())
     });
     Ok(named.collect())
@@ -52,6 +55,27 @@ fn an_alias_renames_its_column() {
     );
     let query = bind("big AS id", "", &[], "alice").unwrap();
     assert!(!query.projection.has_computed());
+}
+
+#[test]
+fn a_wildcard_replaces_columns_in_their_places() {
+    let mut expected = sent("*", "", &[]).unwrap();
+    let small = expected.iter_mut().find(|(name, _)| name == "small");
+    small.unwrap().1 = INT.clone();
+    let list = "t.* REPLACE (t.int AS SMALL)";
+    assert_eq!(sent(list, "", &[]).unwrap(), expected);
+    let parsed = parse_subscription(&format!("SELECT {list} FROM test.things t")).unwrap();
+    assert_eq!(
+        parse_subscription(&parsed.to_select("test")).unwrap(),
+        parsed
+    );
+
+    for list in [
+        "* REPLACE (1 AS nope)",
+        "* REPLACE (1 AS small, 2 AS small)",
+    ] {
+        assert!(matches!(sent(list, "", &[]), Err(Error::NotRowByRow(_))));
+    }
 }
 
 #[test]
