@@ -1,4 +1,5 @@
 // The `kalam-link/ai` entry point: runs the AI SDK's chats on the tables of ai/migration.sql.
+export type { AttemptOptions, ChatHandler, ChatRequest } from "./ai/handler.js";
 export { chatKeys, type MessageRow } from "./ai/rows.js";
 export {
   type ChatTransportOptions,
@@ -7,6 +8,4 @@ export {
 export {
   type AnswerOptions,
   answerChats,
-  type ChatHandler,
-  type ChatRequest,
 } from "./ai/worker.js";

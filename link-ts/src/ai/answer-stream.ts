@@ -2,6 +2,7 @@
 import { getToolName, isToolUIPart, type UIMessageChunk } from "ai";
 import type { ChatFiles } from "./files.js";
 import {
+  attemptOf,
   ChunkDecoder,
   type MessageRow,
   type RequestKey,
@@ -14,6 +15,8 @@ export class AnswerStream {
   readonly stream: ReadableStream<UIMessageChunk>;
   /** Whether the live query reflects the request. */
   isStored = false;
+  /** The stored parts that the AI SDK continues. This device's own request counts as empty. */
+  readonly #parts: string;
   readonly #decoder = new ChunkDecoder();
   /** The chunks that the AI SDK has not read yet. */
   readonly #unread: UIMessageChunk[] = [];
@@ -25,11 +28,12 @@ export class AnswerStream {
 
   /** `onEnd` is called when the AI SDK has handled all chunks and asks for more, or when it gives up. */
   constructor(
-    request: RequestKey,
+    request: RequestKey & { parts?: string },
     files: ChatFiles,
     onEnd: (isRead: boolean) => void,
   ) {
     this.request = request;
+    this.#parts = request.parts ?? "[]";
     const end = (isRead: boolean) => {
       this.#state = "ended";
       onEnd(isRead);
@@ -74,6 +78,9 @@ export class AnswerStream {
     if (row.status === "done")
       return this.#state === "open" && this.#decoder.isFinished;
     if (row.status !== "running") return row.status === "waiting";
+    // The row has kept the tool results of an attempt whose chunks this stream has missed.
+    if (!this.#attempt && attemptOf(row) > 1 && row.parts !== this.#parts)
+      return false;
     for (const chunk of this.#decoder.read(row.chunks as string)) {
       if (!this.#attempt) this.#send({ type: "start", messageId: row.id });
       this.#attempt = row.attempt_id;

@@ -85,7 +85,7 @@ export class History {
     if (this.#page) this.#next ??= this.#load(limit, this.#page.isBounded);
   }
 
-  /** The server re-executes a bounded query after each change, so only a page that is too large uses one. */
+  /** Only a page that is too large uses a bounded query, because that needs a request for each large row. */
   #load(limit: number, isBounded: boolean): Page {
     const map = (row: MessageRow) =>
       row.conversation_id === this.#id ? { ...UNSENT, ...row } : undefined;

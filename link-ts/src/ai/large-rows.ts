@@ -1,7 +1,13 @@
 // Reads conversations whose rows exceed the size limit of one result. A query omits large content, which is fetched by key.
 import type { Queries } from "kalam-link";
 import { isPending, pendingRows } from "../pending-rows.js";
-import { BY_KEY, isUnfinished, MESSAGES, type MessageRow } from "./rows.js";
+import {
+  attemptOf,
+  BY_KEY,
+  isUnfinished,
+  MESSAGES,
+  type MessageRow,
+} from "./rows.js";
 
 /** The columns that hold a message's content. `parts` and `text` are NULL only if they are omitted. */
 const CONTENT = ["parts", "text", "metadata", "body"];
@@ -35,7 +41,7 @@ export function fetchContent(
   options = {},
 ): Promise<MessageRow | undefined> {
   return db.queryOne<MessageRow>(
-    `SELECT ${CONTENT}, status, request_id, _seq FROM ${MESSAGES} WHERE ${BY_KEY}`,
+    `SELECT ${CONTENT}, status, request_id, attempt_id, _seq FROM ${MESSAGES} WHERE ${BY_KEY}`,
     [conversation, id],
     options,
   );
@@ -97,10 +103,14 @@ export class OmittedContent {
   }
 }
 
-/** Appending chunks changes `_seq`, but not the content. */
+/** Appending chunks changes `_seq`, but not the content. A retry can add tool results. */
 function hasSameContent(a: MessageRow, b: MessageRow): boolean {
   return (
     String(a._seq) === String(b._seq) ||
-    (isUnfinished(a) && isUnfinished(b) && a.request_id === b.request_id)
+    (isUnfinished(a) &&
+      isUnfinished(b) &&
+      a.request_id === b.request_id &&
+      (a.attempt_id === b.attempt_id ||
+        Math.max(attemptOf(a), attemptOf(b)) <= 1))
   );
 }

@@ -1,5 +1,6 @@
 // The stored form of messages and chunks, which the web app and the worker share.
 import type { UIMessage, UIMessageChunk } from "ai";
+import { newRequestId } from "../request-id.js";
 import { applyEdits, draftKey, editsOf, type Splice } from "./splices.js";
 
 export const MESSAGES = "ai.messages";
@@ -31,7 +32,7 @@ export interface MessageRow extends Record<string, unknown> {
   id: string;
   position: bigint | string;
   role: "user" | "assistant";
-  /** The parts, as JSON. They exclude the output of a running request. */
+  /** The parts, as JSON. They exclude the output of a running attempt. */
   parts: string;
   /** The metadata, as JSON. */
   metadata: string | null;
@@ -69,6 +70,17 @@ export function isFor(
 
 export function isUnfinished({ status }: MessageRow): boolean {
   return status === "waiting" || status === "running";
+}
+
+/** Returns an id that starts with the attempt's number. It is as long as the request's id, so a claim needs no quota. */
+export function newAttemptId(attempt: number): string {
+  const id = newRequestId();
+  return `${attempt}:${id}`.slice(0, id.length);
+}
+
+/** Returns the number of the request's last attempt, or 0 if it has had none. */
+export function attemptOf({ attempt_id }: MessageRow): number {
+  return Number(/^\d{1,9}(?=:)/.exec(String(attempt_id))?.[0] ?? 0);
 }
 
 export function toMessage({

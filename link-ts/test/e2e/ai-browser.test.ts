@@ -128,13 +128,8 @@ test("an answer survives a reload and a killed worker, and another browser stops
   for (const page of [one, two]) await hasCount(page, 4);
   await bothShow("About weather", "streaming");
   worker.kill("SIGKILL");
-  const successor = startWorker("tool");
-  await bothShow("input-available", "streaming");
-  for (const page of [one, two])
-    expect(await page.locator("li").last().textContent()).not.toContain(
-      "About",
-    );
-  successor.send("tool");
+  // The tool has its result, so the successor never reaches that gate.
+  startWorker("tool");
   await bothShow(" end", "ready");
 
   const reference = newChat();

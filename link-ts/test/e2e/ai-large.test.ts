@@ -86,7 +86,7 @@ test("a chat whose page exceeds 16 MB opens, and continues on every device", asy
   for (const one of [chat, laptop.chat])
     await eventually(() => outputSizes(one.messages)).toEqual(sizes);
 
-  // The server can skip versions of a re-executed query, so a request can end before its chat has the whole answer.
+  // Omitted content is fetched separately, so a request can end before its chat has the whole answer.
   const bothShow = async (pattern: RegExp) => {
     for (const one of [chat, laptop.chat])
       await eventually(

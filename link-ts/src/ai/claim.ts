@@ -1,0 +1,87 @@
+// Starts an attempt, which takes an answer's row from the previous attempt and keeps that attempt's tool results.
+import type { Queries, Row } from "kalam-link";
+import { updateSet } from "../build-statements.js";
+import { KalamError } from "../errors.js";
+import { checkpointOf } from "./compaction.js";
+import {
+  attemptOf,
+  BY_KEY,
+  contentOf,
+  MESSAGES,
+  type MessageRow,
+  newAttemptId,
+} from "./rows.js";
+
+/** The number of times that a claim reads a row which changes before the claim's write. */
+const READS_MAX = 10;
+
+export interface Claim {
+  /** The row after the claim, with its `_seq`. */
+  row: MessageRow;
+  /** The reason why the previous attempt's tool results could not be kept, such as a full quota. */
+  error: unknown;
+}
+
+/** Claims the answer whose key is `$1` and `$2`, if its row satisfies `condition`. */
+export async function claim(
+  db: Queries,
+  params: unknown[],
+  condition: string,
+  signal?: AbortSignal,
+): Promise<Claim | undefined> {
+  const options = signal ? { signal } : {};
+  for (let reads = 0; reads < READS_MAX; reads += 1) {
+    const old = await db.queryOne<MessageRow>(
+      `SELECT *, _seq FROM ${MESSAGES} WHERE ${BY_KEY} AND ${condition}`,
+      params,
+      options,
+    );
+    if (!old) return;
+    const { conversation_id, id, _seq } = old;
+    const values = {
+      status: "running",
+      attempt_id: newAttemptId(attemptOf(old) + 1),
+      error: null,
+    };
+    const [row, error] = await keepingResults(old, (content) => {
+      const update = updateSet(
+        MESSAGES,
+        { conversation_id, id },
+        { ...content, ...values },
+      );
+      return db.queryOne<MessageRow>(
+        `${update.sql} AND _seq = $${update.params.length + 1} RETURNING *, _seq`,
+        [...update.params, _seq],
+        options,
+      );
+    });
+    if (row) return { row, error };
+  }
+  throw new KalamError({
+    code: "CONFLICT",
+    message: "the answer's row keeps changing",
+  });
+}
+
+/** Returns the filter of an attempt's writes. It no longer matches after Stop, or once another attempt has begun. */
+export function claimOf({ conversation_id, id, attempt_id }: MessageRow) {
+  return { conversation_id, id, attempt_id, status: "running" };
+}
+
+/**
+ * Calls `write` with the columns that clear a row's log and keep its tool results. If the log is invalid or the server
+ * rejects the results, it only clears the log, and also returns that error. The row could never change otherwise.
+ */
+export async function keepingResults<T>(
+  row: MessageRow,
+  write: (content: Row) => Promise<T>,
+): Promise<[result: T, error?: unknown]> {
+  const cleared = { chunks: "" };
+  try {
+    const message = await checkpointOf(row);
+    return [await write({ ...(message && contentOf(message)), ...cleared })];
+  } catch (error) {
+    if (!row.chunks || Object(error).retryable) throw error;
+    return [await write(cleared), error];
+  }
+}

@@ -1,0 +1,82 @@
+// Turns the log in an answer's `chunks` column into its message.
+import {
+  isToolUIPart,
+  readUIMessageStream,
+  type UIMessage,
+  type UIMessageChunk,
+} from "ai";
+import { ChunkDecoder, type MessageRow, toMessage } from "./rows.js";
+
+type Part = UIMessage["parts"][number];
+
+/** Returns the row's message after the chunks of a complete log. Throws if the AI SDK rejects a chunk. */
+export function compact(row: MessageRow, log: string): Promise<UIMessage> {
+  return replay(row, log, true);
+}
+
+/**
+ * Returns the part of an unfinished answer that the next attempt continues: everything up to the last result of a tool.
+ * Returns `undefined` if the log has no such result.
+ */
+export async function checkpointOf(
+  row: MessageRow,
+): Promise<UIMessage | undefined> {
+  if (!row.chunks) return;
+  const before = toMessage(row).parts;
+  // The attempt may have failed because of an invalid chunk.
+  const message = await replay(row, row.chunks as string, false);
+  // A result of the provider's own tool is in the middle of a model's call, which not every provider can resume.
+  const last = message.parts
+    .map(
+      (part, index) =>
+        hasResult(part) &&
+        !hasResult(before[index]) &&
+        !Object(part).providerExecuted,
+    )
+    .lastIndexOf(true);
+  if (last < 0) return;
+  const parts = message.parts.flatMap((part, index): Part | Part[] => {
+    if (hasResult(part) && (index <= last || index < before.length))
+      return part;
+    // An approved call without a result runs in the next attempt.
+    const old = before[index];
+    if (old) return old;
+    // The model repeats the other calls.
+    if (index > last || isToolUIPart(part)) return [];
+    return part.type === "text" || part.type === "reasoning"
+      ? { ...part, state: "done" }
+      : part;
+  });
+  return { ...message, parts };
+}
+
+function hasResult(part: Part | undefined): boolean {
+  return (
+    !!part &&
+    isToolUIPart(part) &&
+    part.state.startsWith("output-") &&
+    !Object(part).preliminary
+  );
+}
+
+async function replay(
+  row: MessageRow,
+  log: string,
+  terminateOnError: boolean,
+): Promise<UIMessage> {
+  const stream = new ReadableStream<UIMessageChunk>({
+    start(controller) {
+      for (const chunk of new ChunkDecoder().read(log))
+        controller.enqueue(chunk);
+      controller.close();
+    },
+  });
+  let message = toMessage(row);
+  for await (const next of readUIMessageStream({
+    message,
+    stream,
+    terminateOnError,
+  }))
+    message = next;
+  return message;
+}

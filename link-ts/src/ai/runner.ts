@@ -1,0 +1,144 @@
+// Runs one attempt of a claimed answer, for a worker or a route: calls the handler, logs its chunks, and stores the outcome.
+import type { UIMessageChunk } from "ai";
+import { type Claim, claimOf, keepingResults } from "./claim.js";
+import { compact } from "./compaction.js";
+import { ChatFiles } from "./files.js";
+import type { AttemptOptions, ChatHandler, ChatRequest } from "./handler.js";
+import { chunksOf } from "./output.js";
+import { loadPrompt } from "./prompt.js";
+import { isRetryable } from "./retries.js";
+import {
+  BY_KEY,
+  chunkEncoder,
+  contentOf,
+  FAILED,
+  MESSAGES,
+  type MessageRow,
+} from "./rows.js";
+
+const HISTORY_MESSAGES = 100;
+const ATTEMPTS_MAX = 3;
+/** The AI SDK's default text for an error. Users see it if a tool fails. */
+const HIDDEN_ERROR = "An error occurred.";
+
+interface RunOptions extends AttemptOptions {
+  /** Runs before the prompt is loaded. */
+  prepare?: (request: ChatRequest) => Promise<void>;
+}
+
+export interface AttemptFailure {
+  error: unknown;
+  /** Whether the row has failed. Otherwise, it stays `running` until the next claim. */
+  isFinal: boolean;
+}
+
+/** Returns the attempt's failure, or `undefined` if the answer is done or stopped. Throws once the signal is aborted. */
+export async function runAttempt(
+  { row, error: claimError }: Claim,
+  context: Omit<ChatRequest, "row" | "body">,
+  {
+    attemptsMax = ATTEMPTS_MAX,
+    historyMessages = HISTORY_MESSAGES,
+    onFailure,
+    prepare,
+  }: RunOptions,
+  handler: ChatHandler,
+): Promise<AttemptFailure | undefined> {
+  const body = row.body ? JSON.parse(row.body as string) : undefined;
+  const request = { ...context, row, body };
+  const { attempt, signal } = request;
+  // The model must also stop if a write fails.
+  const failed = new AbortController();
+  signal.addEventListener("abort", () => failed.abort(signal.reason));
+  try {
+    signal.throwIfAborted();
+    if (claimError) throw claimError;
+    if (attempt > attemptsMax)
+      throw new Error("the last attempt was interrupted");
+    await prepare?.(request);
+    const messages = await loadPrompt(request, historyMessages);
+    let cause: unknown;
+    const onError = (error: unknown) => {
+      cause = error;
+      return HIDDEN_ERROR;
+    };
+    const output = await handler({
+      ...request,
+      messages,
+      onError,
+      signal: failed.signal,
+    });
+    await store(
+      request,
+      chunksOf(output, signal, () => cause),
+    );
+  } catch (error) {
+    failed.abort();
+    signal.throwIfAborted();
+    // Stop can make a write fail before it aborts the signal.
+    const current = await readClaimed(request);
+    if (!current) return;
+    const isFinal = attempt >= attemptsMax || !isRetryable(error);
+    if (isFinal) {
+      const { name, message } = Object(error);
+      const reason = await onFailure?.(error, request);
+      await storeFailure(
+        { ...request, row: current },
+        reason ?? (name === "PermanentError" ? message : FAILED),
+      );
+    }
+    return { error, isFinal };
+  }
+}
+
+async function store(
+  { db, row, signal }: ChatRequest,
+  chunks: AsyncIterable<UIMessageChunk>,
+): Promise<void> {
+  const files = new ChatFiles(db, row.conversation_id);
+  async function* lines() {
+    const encode = chunkEncoder();
+    for await (const chunk of chunks)
+      if (chunk.type === "start") yield encode({ ...chunk, messageId: row.id });
+      else
+        yield encode(chunk.type === "file" ? await files.store(chunk) : chunk);
+  }
+  const log = await db.streamInto(MESSAGES, claimOf(row), "chunks", lines(), {
+    signal,
+  });
+  await db.update(
+    MESSAGES,
+    claimOf(row),
+    { ...contentOf(await compact(row, log)), status: "done", chunks: "" },
+    { signal },
+  );
+}
+
+function readClaimed({
+  db,
+  row,
+  signal,
+}: ChatRequest): Promise<MessageRow | undefined> {
+  const sql = `SELECT * FROM ${MESSAGES} WHERE ${BY_KEY} AND attempt_id = $3 AND status = $4`;
+  return db.queryOne<MessageRow>(sql, Object.values(claimOf(row)), { signal });
+}
+
+async function storeFailure(
+  { db, row, signal }: ChatRequest,
+  reason: string,
+): Promise<void> {
+  await keepingResults(row, (content) => {
+    const write = (error: string | null) =>
+      db.update(
+        MESSAGES,
+        claimOf(row),
+        { ...content, status: "failed", error },
+        { signal },
+      );
+    return write(reason).catch((error) => {
+      if (error?.code !== "QUOTA_EXCEEDED") throw error;
+      // Without the reason, the row does not grow.
+      return write(null);
+    });
+  });
+}
