@@ -22,11 +22,14 @@ const LEASE_RENEWAL_MS = 20_000;
 const BACKOFF_SECONDS_MAX = 60;
 /** The longest delay that the server accepts. */
 const DELAY_SECONDS_MAX = 3_600;
+/** The redelivery delay of a message whose user has no free handler. */
+const POSTPONED_SECONDS = 2;
 
 /** A message whose handler is running or waiting to start. */
 interface Delivery {
   /** The ordering key and the user. */
   queue: string;
+  user: string;
   lost: AbortController;
   ended: Promise<void>;
 }
@@ -78,6 +81,8 @@ export class Consumer<T> {
       concurrency > CONCURRENCY_MAX
     )
       throw invalid(`\`concurrency\` must be 1 to ${CONCURRENCY_MAX}`);
+    if (!((options.concurrencyPerUser ?? 1) >= 1))
+      throw invalid("`concurrencyPerUser` must be at least 1");
   }
 
   /** Runs until it is stopped or hits an error that is not retryable. All handlers have finished when it returns. */
@@ -127,14 +132,22 @@ export class Consumer<T> {
     this.#isPolling = true;
     try {
       for (const message of await this.#group.poll<T>(this.#from, free))
-        if (!this.#isStopping) this.#begin(message);
-        // An older server does not know the clause, and has no attempt limits.
-        else this.#nack(message, message.maxAttempts ? "UNHANDLED" : "");
+        if (this.#isStopping)
+          // An older server does not know the clause, and has no attempt limits.
+          this.#nack(message, message.maxAttempts ? "UNHANDLED" : "");
+        else if (this.#hasFreeHandler(message.user)) this.#begin(message);
+        else this.#nack(message, `DELAY ${POSTPONED_SECONDS} UNHANDLED`);
     } catch (error) {
       this.#changed(error);
     }
     this.#isPolling = false;
     this.#advance();
+  }
+
+  #hasFreeHandler(user: string): boolean {
+    const { concurrencyPerUser = Infinity } = this.#options;
+    const own = [...this.#running].filter((one) => one.user === user);
+    return own.length < concurrencyPerUser;
   }
 
   async #acknowledge(first: MessagePosition): Promise<void> {
@@ -180,7 +193,7 @@ export class Consumer<T> {
         this.#running.delete(delivery);
         this.#advance();
       });
-    const delivery = { queue, lost, ended };
+    const delivery = { queue, user: message.user, lost, ended };
     this.#running.add(delivery);
   }
 

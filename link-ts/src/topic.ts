@@ -113,6 +113,11 @@ export interface ConsumeOptions<T = Row> {
   from?: "earliest" | "latest" | number;
   /** The maximum number of concurrent handlers, each for a different user or ordering key. From 1 to 256; defaults to 16. */
   concurrency?: number;
+  /**
+   * The maximum number of concurrent handlers for one user, whose messages have different ordering keys. It keeps handlers
+   * free for other users. A message beyond it is redelivered after two seconds, which is not an attempt. Defaults to no limit.
+   */
+  concurrencyPerUser?: number;
   /** Stops the consumer gracefully: it fetches no more messages and lets running handlers finish. */
   signal?: AbortSignal;
   /**

@@ -22,8 +22,14 @@ import { runAttempt } from "./runner.js";
  */
 export interface AnswerOptions
   extends AttemptOptions,
-    Pick<ConsumeOptions, "concurrency" | "signal" | "onError"> {}
+    Pick<ConsumeOptions, "concurrency" | "signal" | "onError"> {
+  /** The number of one user's chats that this worker answers concurrently. Defaults to three quarters of `concurrency`. */
+  concurrencyPerUser?: number;
+}
 
+const CONCURRENCY = 16;
+/** The share of the handlers that one user can occupy by default. */
+const USER_SHARE = 0.75;
 /** `RETRY FAILED` redelivers the request of a failed row. */
 const CLAIMABLE = "status IN ('waiting', 'running', 'failed')";
 
@@ -42,10 +48,16 @@ export function answerChats(
   options: AnswerOptions,
   handler: ChatHandler,
 ): Promise<void> {
+  const {
+    concurrency = CONCURRENCY,
+    concurrencyPerUser = Math.ceil(concurrency * USER_SHARE),
+  } = options;
   return service.consume(
     "ai.requests",
     {
       ...options,
+      concurrency,
+      concurrencyPerUser,
       group: "assistant",
       runWhile: ({ row }) => [
         `SELECT id FROM ${MESSAGES} WHERE ${BY_KEY} AND status <> 'stopped'`,

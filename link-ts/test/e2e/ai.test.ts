@@ -276,3 +276,25 @@ test.each(["wrong key", "rate limit"])(
     expect([attempts, chat.error?.message]).toEqual([1, "AI_APICallError"]);
   },
 );
+
+test("one user's chats leave a handler for other users, and waiting is not an attempt", async () => {
+  const ids = ["busy-1", "busy-2", "busy-3", "busy-4"];
+  const busy = await Promise.all(ids.map((id) => open(id)));
+  for (const { chat } of busy) void chat.sendMessage({ text: "hello" });
+  for (const { statuses } of busy)
+    await eventually(statuses).toBe("done,waiting");
+  let resume = () => {};
+  const blocked = new Promise<void>((resolve) => {
+    resume = resolve;
+  });
+  work(
+    ({ user, messages }) => generate(messages, () => user === "ada" && blocked),
+    // An earlier test's request can be redelivered, and then fails.
+    { concurrency: 4, attemptsMax: 1, onError: () => {} },
+  );
+  const { chat } = await open("other", signIn("ben"));
+  await chat.sendMessage({ text: "hello" });
+  await answered(chat);
+  resume();
+  for (const { statuses } of busy) await eventually(statuses).toBe("done,done");
+});
