@@ -62,7 +62,7 @@ export class KalamError extends Error {
    *
    * `PROTOCOL` means that this client version does not understand the response.
    *
-   * `UNCLAIMED` means that no worker has started a chat's answer.
+   * `UNCLAIMED` means that no worker or route has started a chat's answer.
    *
    * In offline mode, `CANCELLED` reports a cancelled write, `LOCAL_STORAGE` an unusable storage, and `WRITES_LOST` that
    * the server has lost committed writes.

@@ -79,7 +79,7 @@ export class ChatErrors {
       waiting.error = new KalamError({
         code: "UNCLAIMED",
         message: "No worker has started this answer yet.",
-        hint: "run `answerChats`, and sign in with the role `user`, because workers receive no requests of other roles",
+        hint: "run `answerChats` or set `api`, and sign in with the role `user`, because workers receive no requests of other roles",
       });
       this.#onChange();
     };

@@ -13,6 +13,7 @@ import { ChatFiles, mapFiles } from "./files.js";
 import { History } from "./history.js";
 import { intentOf, type Step } from "./intents.js";
 import { applyPatches, type MessagePatch, patchesOf } from "./patches.js";
+import type { RouteRequests } from "./route-requests.js";
 import {
   FAILED,
   isFor,
@@ -32,6 +33,7 @@ export interface ConversationOptions {
   pageSize: number;
   claimTimeoutMs: number;
   columns: Columns | undefined;
+  route: RouteRequests | undefined;
 }
 
 /**
@@ -74,6 +76,7 @@ export class Conversation {
   readonly #view: ChatView;
   readonly #writes: ChatWrites;
   readonly #errors: ChatErrors;
+  readonly #route: RouteRequests | undefined;
   /** The patches of each intent that the live query may not reflect yet, oldest first. */
   readonly #pending = new Set<MessagePatch[]>();
   #state: State = { name: "closed" };
@@ -83,7 +86,7 @@ export class Conversation {
   constructor(
     client: KalamClient,
     chat: ChatHelpers,
-    { pageSize, claimTimeoutMs, columns }: ConversationOptions,
+    { pageSize, claimTimeoutMs, columns, route }: ConversationOptions,
   ) {
     this.#client = client;
     this.#chat = chat;
@@ -102,12 +105,14 @@ export class Conversation {
     this.#errors = new ChatErrors(client, chat, claimTimeoutMs, () =>
       this.#sync(),
     );
+    this.#route = route;
+    if (route) route.onError = () => this.#sync();
     this.#snapshot = this.#takeSnapshot();
   }
 
   readonly snapshot = (): ChatSnapshot<MessageRow> => this.#snapshot;
 
-  /** Starts the live query, and returns a function that closes it. Writes and the worker's answer continue. */
+  /** Starts the live query, and returns a function that closes it. Writes and answers continue. */
   open(listener: () => void): () => void {
     this.#listener = listener;
     this.#state = { name: "idle", due: this.#due() };
@@ -124,6 +129,7 @@ export class Conversation {
       clearInterval(timer);
       this.#history.close();
       this.#errors.close();
+      this.#route?.watch([]);
       this.#view.close();
     };
   }
@@ -171,6 +177,7 @@ export class Conversation {
 
   readonly #clearError = (): void => {
     this.#errors.dismiss();
+    this.#route?.dismiss();
     this.#chat.clearError();
     this.#sync();
   };
@@ -195,6 +202,7 @@ export class Conversation {
     this.#pending.add(patches);
     const mayBeNew = !!answer && !this.#history.hasStoredRows;
     const failure = await this.#writes.commit(steps, mayBeNew);
+    if (answer && !failure) this.#route?.submit(answer.request);
     const readsRows = steps.some((step) => "row" in step || "rows" in step);
     if (!failure) await this.#history.catchUp(readsRows);
     else if (readsRows) void this.#history.catchUp(readsRows);
@@ -307,6 +315,7 @@ export class Conversation {
       this.#advance(this.#state.answer, rows, next);
     this.#show(rows, next);
     this.#errors.update(this.#history.rows);
+    this.#route?.watch(this.#history.rows);
     this.#snapshot = this.#takeSnapshot();
     this.#listener();
   }
@@ -371,7 +380,7 @@ export class Conversation {
       rows,
       isLoading,
       hasMore,
-      error: own ?? this.#errors.stored,
+      error: own ?? this.#route?.error ?? this.#errors.stored,
       idleStatus: own ? "error" : "ready",
       loadMore: this.#loadMore,
       stop: this.#stop,

@@ -19,11 +19,11 @@ export interface ChatRequest {
   row: MessageRow;
   /** The `body` option of `sendMessage` or `regenerate`. */
   body: unknown;
-  /** The sequence number of the request. All attempts have the same, so it can be the key of a charge. */
+  /** The sequence number of the request. All attempts have the same, so it can be the key of a charge. A route that takes over an answer has a new one. */
   seq: string;
-  /** The delivery count, starting at 1. */
+  /** The number of the attempt, starting at 1. */
   attempt: number;
-  /** Aborted when the answer is stopped or deleted, or when the worker loses its lease. */
+  /** Aborted when the answer is stopped or deleted, or when the worker or the route loses its lease. */
   signal: AbortSignal;
 }
 

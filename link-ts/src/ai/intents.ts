@@ -122,15 +122,16 @@ export function questionOf({
   messageId,
   messages,
   body,
-}: Request): Step[] | undefined {
+}: Request): Intent | undefined {
   const message = messages.at(-1);
   if (trigger !== "submit-message" || messageId || message?.role !== "user")
     return;
   const key = { id: generateId(), request_id: newRequestId() };
-  return [
+  const steps: Step[] = [
     { type: "insert", message },
     { type: "request", key, body },
   ];
+  return { key, steps };
 }
 
 /** Returns the rows whose messages the application has removed. `tail` has those after the last remaining row. */

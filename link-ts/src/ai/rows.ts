@@ -1,10 +1,11 @@
-// The stored form of messages and chunks, which the web app and the worker share.
+// The stored form of messages and chunks, which the web app, the worker and the route share.
 import type { UIMessage, UIMessageChunk } from "ai";
 import { newRequestId } from "../request-id.js";
 import { applyEdits, draftKey, editsOf, type Splice } from "./splices.js";
 
 export const MESSAGES = "ai.messages";
 export const BY_KEY = "conversation_id = $1 AND id = $2";
+export const PAGE_SIZE = 50;
 
 /**
  * The `keys` that an offline client needs for chats. Generated keys include them.

@@ -123,18 +123,18 @@ function readClaimed({
   return db.queryOne<MessageRow>(sql, Object.values(claimOf(row)), { signal });
 }
 
+/** Takes no signal, because a heartbeat that follows this write aborts it. */
 async function storeFailure(
-  { db, row, signal }: ChatRequest,
+  { db, row }: ChatRequest,
   reason: string,
 ): Promise<void> {
   await keepingResults(row, (content) => {
     const write = (error: string | null) =>
-      db.update(
-        MESSAGES,
-        claimOf(row),
-        { ...content, status: "failed", error },
-        { signal },
-      );
+      db.update(MESSAGES, claimOf(row), {
+        ...content,
+        status: "failed",
+        error,
+      });
     return write(reason).catch((error) => {
       if (error?.code !== "QUOTA_EXCEEDED") throw error;
       // Without the reason, the row does not grow.

@@ -5,10 +5,11 @@ import { invalid } from "../build-statements.js";
 import { Conversation, type SendOptions } from "./conversation.js";
 import { ChatFiles } from "./files.js";
 import { questionOf } from "./intents.js";
+import { RouteRequests } from "./route-requests.js";
+import { PAGE_SIZE } from "./rows.js";
 import type { ChatHelpers } from "./store.js";
 import { ChatWrites } from "./writes.js";
 
-const PAGE_SIZE = 50;
 const CLAIM_TIMEOUT_MS = 30_000;
 
 /** The transport that each chat has last used, by its `sendMessage`, which lasts as long as the chat. */
@@ -27,12 +28,18 @@ export interface ChatTransportOptions {
   pageSize?: number;
   /** Returns the values of your own columns for a user's message. */
   columns?: (message: UIMessage) => Row | Promise<Row>;
-  /** The time after which `error` reports a request that no worker has started. Defaults to 30,000. With 0, it never does. */
+  /** The time after which `error` reports a request that no worker or route has started. Defaults to 30,000. With 0, it never does. */
   claimTimeoutMs?: number;
+  /** The URL of a route that calls {@link answerRequest}. Without it, a worker must answer. */
+  api?: string;
+  /** The function that posts to `api`, for example to add headers. Defaults to the global `fetch`. */
+  fetch?: typeof fetch;
+  /** The time without a write to an unfinished answer after which it is posted again. Defaults to 15,000. Keep it above the route's `leaseMs`. */
+  repostMs?: number;
 }
 
 /**
- * A `ChatTransport` that stores messages for {@link answerChats}. Pass it to both `useChat` and `useSyncedChat`. With a
+ * A `ChatTransport` that stores messages for {@link answerChats} or {@link answerRequest}. Pass it to both `useChat` and `useSyncedChat`. With a
  * client from `kalam-link/offline`, it sends through the outbox.
  *
  * @example
@@ -60,8 +67,8 @@ export class KalamChatTransport implements ChatTransport<UIMessage> {
     const conversation = this.#open.get(chatId);
     if (conversation?.owns(options)) return conversation.send(options);
     // The AI SDK calls the transport asynchronously, so a page can unmount between a question and its request.
-    const steps = this.#mounted.has(chatId) && questionOf(options);
-    if (!steps)
+    const intent = this.#mounted.has(chatId) && questionOf(options);
+    if (!intent)
       throw invalid(`chat \`${chatId}\` has no mounted \`useSyncedChat\``);
     const files = new ChatFiles(this.#client, chatId);
     const writes = new ChatWrites(
@@ -70,8 +77,9 @@ export class KalamChatTransport implements ChatTransport<UIMessage> {
       files,
       this.#options.columns,
     );
-    const failure = await writes.commit(steps, true);
+    const failure = await writes.commit(intent.steps, true);
     if (failure) throw failure.error;
+    this.#routeOf(chatId)?.submit(intent.key);
     return new ReadableStream({ start: (controller) => controller.close() });
   }
 
@@ -91,6 +99,7 @@ export class KalamChatTransport implements ChatTransport<UIMessage> {
       pageSize,
       claimTimeoutMs,
       columns,
+      route: this.#routeOf(chat.id),
     });
     const subscribe = (listener: () => void) => {
       // A request names only the id, so it could not be assigned to one of two hooks.
@@ -111,5 +120,12 @@ export class KalamChatTransport implements ChatTransport<UIMessage> {
       };
     };
     return { subscribe, state: conversation.snapshot };
+  }
+
+  #routeOf(id: string): RouteRequests | undefined {
+    const { api } = this.#options;
+    return api === undefined
+      ? undefined
+      : new RouteRequests(this.#client, id, { ...this.#options, api });
   }
 }

@@ -1,24 +1,17 @@
 // The model test of `kalam-link/ai`. A seed drives three devices of two users, and an oracle in memory predicts the rows,
 // the prompts and the screens. `KALAMDB_CHAT_SEEDS=7..20` selects other seeds.
 import { Auth, createClient, type KalamClient } from "kalam-link";
-import {
-  answerChats,
-  type ChatHandler,
-  type ChatTransportOptions,
-} from "kalam-link/ai";
 import { afterAll, beforeAll, describe, test } from "vitest";
 import { PASSWORD, startChatServer } from "../support/ai-chat.js";
-import { generate } from "../support/ai-model.js";
 import {
   BASIC_ACTIONS,
   OPTIONAL_ACTIONS,
 } from "../support/chat-simulation/actions.js";
+import { Backend } from "../support/chat-simulation/backend.js";
 import { Device } from "../support/chat-simulation/device.js";
 import { FORBIDDEN } from "../support/chat-simulation/oracle.js";
-import {
-  type Prompts,
-  Simulation,
-} from "../support/chat-simulation/simulation.js";
+import { startRoute, startWorker } from "../support/chat-simulation/runners.js";
+import { Simulation } from "../support/chat-simulation/simulation.js";
 import { byForm } from "../support/form.js";
 import { Random } from "../support/random.js";
 import type { TestServer } from "../support/server.js";
@@ -28,33 +21,13 @@ const [first = 0, end = byForm(4, 100, 1_000)] =
   process.env.KALAMDB_CHAT_SEEDS?.split("..").map(Number) ?? [];
 const SEEDS = Array.from({ length: end - first }, (_, index) => first + index);
 
-/** A way to run the handler. `run` resolves after `signal` is aborted. */
-interface Runner {
-  name: string;
-  transport: ChatTransportOptions;
-  run(
-    service: KalamClient,
-    handler: ChatHandler,
-    signal: AbortSignal,
-  ): Promise<void>;
-}
-
-const RUNNERS: Runner[] = [
-  {
-    name: "a worker",
-    // The whole branch stays on the screen and in the prompt.
-    transport: { pageSize: 100 },
-    run: (service, handler, signal) =>
-      answerChats(service, { signal, onError: () => {} }, handler),
-  },
-];
-
-describe.each(RUNNERS)("with $name", (runner) => {
-  const prompts: Prompts = new Map();
-  const stopping = new AbortController();
+describe.each([
+  { name: "a worker", start: startWorker },
+  { name: "a route", start: startRoute },
+])("with $name", ({ start }) => {
   let server: TestServer;
   let service: KalamClient;
-  let running: Promise<void>;
+  let backend: Backend;
 
   beforeAll(async () => {
     server = await startChatServer();
@@ -64,17 +37,11 @@ describe.each(RUNNERS)("with $name", (runner) => {
     );
     const auth = Auth.basic("worker", PASSWORD);
     service = createClient({ url: server.url, auth });
-    const handler: ChatHandler = ({ row, messages }) => {
-      prompts.set(row.id, messages);
-      return generate(messages);
-    };
-    running = runner.run(service, handler, stopping.signal);
+    backend = new Backend((handler) => start(server.url, handler));
   });
 
   afterAll(async () => {
-    stopping.abort();
-    // A failed seed can leave an endless answer, which ends only with the connection.
-    await Promise.allSettled([service.disconnect(), running]);
+    await Promise.all([service.disconnect(), backend.runner.stop()]);
     await server.dispose();
   });
 
@@ -83,12 +50,14 @@ describe.each(RUNNERS)("with $name", (runner) => {
     const devices = await Promise.all(
       ["laptop", "phone", "tablet"].map((name) =>
         Device.start(name, id, server.url, {
-          ...runner.transport,
+          // The whole branch stays on the screen and in the prompt.
+          pageSize: 100,
+          route: backend.runner.route,
           hasOutbox: name === "laptop",
         }),
       ),
     );
-    const simulation = new Simulation(id, devices, service, prompts);
+    const simulation = new Simulation(id, devices, service, backend);
     const trace: string[] = [];
     await play(simulation, new Random(seed), trace).catch((error) => {
       error.message += `\nAfter: ${trace.join(", ")}`;

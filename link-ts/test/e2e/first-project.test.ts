@@ -317,7 +317,7 @@ const MARKUP = `return <>
 
 test.runIf(isLong)("a Next.js app follows the guide to `useChat`", async () => {
   const guide = (language: string) =>
-    blocksOf("docs/guides/ai-sdk.md", language).join("");
+    blocksOf("docs/guides/ai-sdk.md", language)[0] ?? "";
   const model = await startMockModel();
   vi.stubEnv("OPENAI_BASE_URL", model.url).stubEnv("OPENAI_API_KEY", "test");
   onTestFinished(() => void vi.unstubAllEnvs());

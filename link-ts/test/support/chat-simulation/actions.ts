@@ -240,6 +240,25 @@ export const OPTIONAL_ACTIONS: Record<string, Action> = {
     });
   },
 
+  askAndKillRunner(step) {
+    const { simulation, device, random, label } = step;
+    if (device.network !== "online" || simulation.draftsOf(device)[0])
+      return false;
+    const kill = simulation.backend.hold();
+    const topic = random.pick(["hello", "weather"]);
+    return ask(step, { topic }).then(async () => {
+      const end = () =>
+        device.chat.messages
+          .slice(-2)
+          .map((message) => contentOf(message).at(-1));
+      await eventually(end, "the answer streams").toEqual([
+        label,
+        `About ${topic}`,
+      ]);
+      await kill();
+    });
+  },
+
   askAndLeave(step) {
     const { simulation, device, label } = step;
     if (device.network !== "online" || simulation.draftsOf(device)[0])

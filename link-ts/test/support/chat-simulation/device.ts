@@ -20,6 +20,14 @@ export type User = (typeof USERS)[number];
 /** A `stale` device can send requests, but its WebSocket is down. */
 export type Network = "online" | "stale" | "offline";
 
+/** A route whose session belongs to `user`. */
+export type Route = (request: Request, user: User) => Promise<Response>;
+
+type DeviceOptions = ChatTransportOptions & {
+  hasOutbox: boolean;
+  route?: Route | undefined;
+};
+
 export class Device {
   readonly name: string;
   user: User = "ada";
@@ -48,7 +56,7 @@ export class Device {
     name: string,
     id: string,
     url: string,
-    { hasOutbox, ...options }: ChatTransportOptions & { hasOutbox: boolean },
+    { hasOutbox, route, ...options }: DeviceOptions,
   ): Promise<Device> {
     const proxy = new FaultyProxy(url);
     await proxy.start();
@@ -57,7 +65,11 @@ export class Device {
     for (const user of USERS) {
       const client = await device.#connect(url, user, hasOutbox);
       device.#clients.set(user, client);
-      device.#transports.set(user, new KalamChatTransport(client, options));
+      const routing = route && device.#routing(route, user);
+      device.#transports.set(
+        user,
+        new KalamChatTransport(client, { ...options, ...routing }),
+      );
     }
     device.reload([]);
     return device;
@@ -115,6 +127,18 @@ export class Device {
 
   #transport(): KalamChatTransport {
     return this.#transports.get(this.user) as KalamChatTransport;
+  }
+
+  #routing(route: Route, user: User): ChatTransportOptions {
+    return {
+      api: "http://app.invalid/api/chat",
+      // This is shorter than a heartbeat's interval, so running answers are also posted again.
+      repostMs: 100,
+      fetch: async (url, init) => {
+        if (this.network === "offline") throw new TypeError("fetch failed");
+        return route(new Request(url, init), user);
+      },
+    };
   }
 
   async #connect(url: string, user: User, hasOutbox: boolean) {

@@ -4,6 +4,7 @@ import type { KalamClient } from "kalam-link";
 import { expect } from "vitest";
 import { isUnfinished, toMessage } from "../../../src/ai/rows.js";
 import { eventually, storedRows } from "../ai-chat.js";
+import type { Backend } from "./backend.js";
 import { type Device, USERS, type User } from "./device.js";
 import {
   assume,
@@ -13,9 +14,6 @@ import {
   type Entry,
   type Intent,
 } from "./oracle.js";
-
-/** The messages that the handler has last received for each answer, by the answer's id. */
-export type Prompts = Map<string, UIMessage[]>;
 
 /** A chat that has all rows is idle after this many tasks, even if it must interrupt and replay an answer. */
 const SETTLING_TASKS = 4;
@@ -41,9 +39,9 @@ interface DeviceModel {
 
 export class Simulation {
   readonly devices: Device[];
+  readonly backend: Backend;
   readonly #id: string;
   readonly #service: KalamClient;
-  readonly #prompts: Prompts;
   readonly #models = new Map<Device, DeviceModel>();
   /** Each user's branches since the last check. The last one is current. */
   readonly #branches: Record<User, Branch[]> = { ada: [[]], ben: [[]] };
@@ -55,12 +53,12 @@ export class Simulation {
     id: string,
     devices: Device[],
     service: KalamClient,
-    prompts: Prompts,
+    backend: Backend,
   ) {
     this.#id = id;
     this.devices = devices;
     this.#service = service;
-    this.#prompts = prompts;
+    this.backend = backend;
     for (const device of devices)
       this.#models.set(device, {
         queued: [],
@@ -141,6 +139,10 @@ export class Simulation {
   /** Waits until all answers have ended, and compares the rows, the prompts and the screens with the oracle. */
   async check(): Promise<void> {
     await Promise.all(USERS.map((user) => this.#checkRows(user)));
+    expect(
+      this.backend.repeated.splice(0),
+      "no tool with a logged result runs again",
+    ).toEqual([]);
     // Equal screens do not prove that a device has the last rows, because a regenerated answer has the same text.
     const online = this.devices.filter(({ network }) => network === "online");
     await Promise.all(online.map(({ client }) => client.sync()));
@@ -199,7 +201,7 @@ export class Simulation {
 
   /** The worker may have read the history between two writes of an outbox, so each of the `branches` is right. */
   #checkPrompt(id: string, key: string, branches: Branch[]): void {
-    const prompt = this.#prompts.get(id)?.filter((one) => one.id !== id);
+    const prompt = this.backend.prompts.get(id)?.filter((one) => one.id !== id);
     const histories = branches.flatMap((branch) => {
       const end = branch.findIndex((entry) => entry.key === key);
       if (end < 0) return [];

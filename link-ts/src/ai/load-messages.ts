@@ -1,0 +1,67 @@
+// Reads the newest messages of a conversation once, for a server-rendered page or for a prompt.
+import type { UIMessage } from "ai";
+import type { Queries } from "kalam-link";
+import { ChatFiles, mapFiles } from "./files.js";
+import { CONTENT_BYTES, fetchContent, unlessLarge } from "./large-rows.js";
+import { MESSAGES, type MessageRow, PAGE_SIZE, toMessage } from "./rows.js";
+
+/** The content that is loaded at most, without files. It is the default limit of a query's result. */
+const BYTES_MAX = 64 * 2 ** 20;
+const POSITION_MAX = 2n ** 63n - 1n;
+
+/**
+ * Returns the messages among a conversation's newest `limit` rows, oldest first, as initial `messages` for `useChat`. Stored
+ * files have signed links. The output of a running attempt is left out. `limit` defaults to 50, like the transport's `pageSize`.
+ *
+ * @example
+ * ```ts
+ * const messages = await loadMessages(client.as("ada"), "first");
+ * ```
+ */
+export async function loadMessages(
+  db: Queries,
+  id: string,
+  { limit = PAGE_SIZE }: { limit?: number } = {},
+): Promise<UIMessage[]> {
+  const { rows } = await loadRows(
+    db,
+    { conversation_id: id, position: POSITION_MAX },
+    limit,
+  );
+  const files = new ChatFiles(db, id);
+  return Promise.all(
+    rows
+      .map(toMessage)
+      .filter(({ parts }) => parts.length > 0)
+      .map((message) =>
+        mapFiles(message, async (part) => files.known(await files.link(part))),
+      ),
+  );
+}
+
+/** Returns up to `limit` rows that end with `last`, or fewer if they are too large. With `isPartial`, there may be older rows. */
+export async function loadRows(
+  db: Queries,
+  last: Pick<MessageRow, "conversation_id" | "position">,
+  limit: number,
+  options = {},
+) {
+  const result = await db.query(
+    `SELECT id, role, ${unlessLarge(limit, ["parts", "metadata"])}, ${CONTENT_BYTES} AS bytes FROM ${MESSAGES}
+     WHERE conversation_id = $1 AND position <= $2 ORDER BY position DESC LIMIT $3`,
+    [last.conversation_id, last.position, limit],
+    options,
+  );
+  const rows: MessageRow[] = [];
+  let bytes = 0;
+  for (const one of result.rows<MessageRow>()) {
+    bytes += Number(one.bytes);
+    if (bytes > BYTES_MAX) return { rows, isPartial: true };
+    const content =
+      one.parts === null
+        ? await fetchContent(db, last.conversation_id, one.id, options)
+        : one;
+    if (content) rows.unshift({ ...one, ...content });
+  }
+  return { rows, isPartial: rows.length >= limit };
+}
