@@ -141,6 +141,8 @@ export function chunkEncoder(): (chunk: UIMessageChunk) => string {
   let previous = "";
   const drafts = new Map<string, unknown>();
   return (chunk) => {
+    // This chunk of AI SDK 7 removes parts. A draft's next version creates its part again, so a reader must not skip it.
+    if (String(chunk.type) === "reset-step") drafts.clear();
     const of = draftKey(chunk);
     if (of) {
       previous = "";

@@ -11,6 +11,7 @@ import {
   withoutIds,
 } from "../support/ai-chat.js";
 import { generate } from "../support/ai-model.js";
+import { isAiSdk7 } from "../support/ai-sdk.js";
 import { contentOf } from "../support/chat-simulation/oracle.js";
 import type { TestServer } from "../support/server.js";
 
@@ -156,3 +157,47 @@ test.each([
   expect((await storedMessages(db, id)).map(contentOf)[0]).toEqual(content);
   expect((await storedRows(db, id))[0]?.chunks).toBe("");
 });
+
+test.runIf(isAiSdk7)(
+  "`reset-step` discards a step's drafts and tool results, also before a retry",
+  async () => {
+    const draft = (end: string) => ({
+      type: "data-draft",
+      id: "a",
+      data: "word ".repeat(99) + end,
+    });
+    const discarded = [
+      { type: "start-step" },
+      draft("1"),
+      ...LOG,
+      { type: "reset-step" },
+    ];
+    const source = {
+      type: "source-url",
+      sourceId: "a",
+      url: "https://example.invalid/",
+    };
+    work(
+      ({ attempt }) => {
+        const rest =
+          attempt === 1
+            ? []
+            : [draft("2"), source, draft("3"), { type: "finish" }];
+        return simulateReadableStream({
+          chunks: [...discarded, ...rest] as UIMessageChunk[],
+        });
+      },
+      { onError: () => {} },
+    );
+    const { chat, client, statuses } = await open("reset");
+    void chat.sendMessage({ text: "hello" });
+    await eventually(statuses).toBe("done,done");
+    const stored = await storedMessages(client, "reset");
+    expect(stored[1]?.parts).toEqual([
+      { type: "step-start" },
+      draft("3"),
+      source,
+    ]);
+    await eventually(() => chat.messages).toEqual(stored);
+  },
+);
