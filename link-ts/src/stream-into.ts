@@ -27,12 +27,15 @@ import { toCheckedParams } from "./values.js";
  */
 export interface PiecesOptions
   extends Omit<QueryOptions, "requestId" | "ordered" | "sync"> {
-  /** The pause between writes, in milliseconds. Defaults to 50. A client's streams with the same pause share their requests. */
+  /** The pause between writes, in milliseconds. Defaults to 50, and is multiplied by the number of whole megabytes written, if that is larger than 1. A client's streams with the same pause share their requests. */
   pauseMs?: number;
 }
 
 /** The default pause. Twenty updates per second look smooth. */
 const PAUSE_MS = 50;
+
+/** The length of text per pause. The server copies a whole row for each append, so a longer text is written less often. */
+const LENGTH_PER_PAUSE = 1_000_000;
 
 /** How long a stream retries temporary failures. */
 const RETRY_MS_MAX = 60_000;
@@ -168,9 +171,10 @@ export async function writePieces(
   };
   const catchUp = async () => {
     while (unsent && !isDone) {
+      const pauses = Math.max(Math.floor(written.length / LENGTH_PER_PAUSE), 1);
       const tick = new Promise<void>((resolve) => {
         endPause = resolve;
-        batches.onTick(Math.min(pauseMs, TIMEOUT_MAX_MS), resolve);
+        batches.onTick(Math.min(pauseMs * pauses, TIMEOUT_MAX_MS), resolve);
       });
       if (written) await tick;
       if (!isDone) written = await write(take);

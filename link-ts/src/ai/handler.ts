@@ -65,6 +65,8 @@ export type ChatOutput =
 export interface AttemptOptions {
   /** The number of recent messages that the handler receives at most. Defaults to 100. Older ones beyond 64 MB are left out. */
   historyMessages?: number;
+  /** The pause between the writes of an answer, in milliseconds, as in `streamInto`. Defaults to 50. */
+  pauseMs?: number;
   /** The number of attempts before an answer fails. Defaults to 3. In a worker, keep it below the topic's `MAX_ATTEMPTS`. */
   attemptsMax?: number;
   /**

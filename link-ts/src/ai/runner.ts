@@ -39,6 +39,7 @@ export async function runAttempt(
   {
     attemptsMax = ATTEMPTS_MAX,
     historyMessages = HISTORY_MESSAGES,
+    pauseMs,
     onFailure,
     prepare,
   }: RunOptions,
@@ -71,6 +72,7 @@ export async function runAttempt(
     await store(
       request,
       chunksOf(output, signal, () => cause),
+      pauseMs,
     );
   } catch (error) {
     failed.abort();
@@ -94,6 +96,7 @@ export async function runAttempt(
 async function store(
   { db, row, signal }: ChatRequest,
   chunks: AsyncIterable<UIMessageChunk>,
+  pauseMs: number | undefined,
 ): Promise<void> {
   const files = new ChatFiles(db, row.conversation_id);
   async function* lines() {
@@ -105,6 +108,7 @@ async function store(
   }
   const log = await db.streamInto(MESSAGES, claimOf(row), "chunks", lines(), {
     signal,
+    ...(pauseMs !== undefined && { pauseMs }),
   });
   await db.update(
     MESSAGES,

@@ -169,6 +169,24 @@ test("an answer continues after its response is cancelled", async () => {
   expect(await statusesOf("cancelled")).toBe("done,done");
 });
 
+test("`pauseMs` limits the requests of an answer", async () => {
+  let writes = 0;
+  const service = connect({
+    auth: Auth.basic("worker", PASSWORD),
+    fetch: (url, init) => {
+      if (String(init?.body).includes("chunks")) writes += 1;
+      return fetch(url, init);
+    },
+  });
+  await addRequest("paused", "long");
+  await (
+    await startRoute({ service, pauseMs: NEVER_MS }).post("paused")
+  ).text();
+  expect(await statusesOf("paused")).toBe("done,done");
+  // The claim, the first and the last append, and the compaction.
+  expect(writes).toBe(4);
+});
+
 test("heartbeats extend the lease of a silent answer, and Stop on another device aborts it", async () => {
   const { transport, attempts, works, errors, post } = startRoute();
   const [one, two] = [

@@ -51,3 +51,42 @@ test("a stream that starts during an outage retries, once the server has been re
   expect([await stream(), await stream()]).toEqual(["a", "a"]);
   expect(reachable).toEqual([]);
 });
+
+test.each([
+  [1, 20],
+  [4_000_000, 5],
+])(
+  "a stream of %i characters has %i ticks per second",
+  async (length, ticks) => {
+    let writes = 0;
+    const client = createClient({
+      url: "http://127.0.0.1",
+      auth: Auth.none(),
+      fetch: async () => {
+        writes += 1;
+        const body = { status: "success", results: [{ row_count: 1 }] };
+        return {
+          status: 200,
+          text: async () => JSON.stringify(body),
+        } as Response;
+      },
+    });
+    await client.query("SELECT 1");
+    vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+    onTestFinished(() => void vi.useRealTimers());
+    async function* tokens() {
+      yield "x".repeat(length);
+      for (let count = 0; count < 300; count += 1)
+        yield await new Promise<string>((resolve) =>
+          setTimeout(resolve, 10, "x"),
+        );
+    }
+    const stream = client.streamInto("notes", { id: 1 }, "body", tokens());
+    await vi.advanceTimersByTimeAsync(1_005);
+    writes = 0;
+    await vi.advanceTimersByTimeAsync(1_000);
+    expect(writes).toBe(ticks);
+    await vi.advanceTimersByTimeAsync(1_000);
+    await stream;
+  },
+);
