@@ -7,11 +7,13 @@ import {
   type UIMessageChunk,
 } from "ai";
 import type { KalamClient } from "kalam-link";
+import { invalid } from "../build-statements.js";
 import { AnswerStream } from "./answer-stream.js";
+import { BranchList, type Version } from "./branch-list.js";
 import { ChatErrors } from "./chat-errors.js";
 import { ChatFiles, mapFiles } from "./files.js";
 import { History } from "./history.js";
-import { intentOf, type Step } from "./intents.js";
+import { deletionOf, intentOf, type Step, selectionOf } from "./intents.js";
 import { applyPatches, type MessagePatch, patchesOf } from "./patches.js";
 import type { RouteRequests } from "./route-requests.js";
 import {
@@ -23,16 +25,15 @@ import {
 } from "./rows.js";
 import type { ChatHelpers, ChatSnapshot } from "./store.js";
 import { ChatView, isSameVersion } from "./view.js";
-import { ChatWrites, type Columns } from "./writes.js";
+import { ChatWrites, type WriteOptions } from "./writes.js";
 
 export type SendOptions = Parameters<
   ChatTransport<UIMessage>["sendMessages"]
 >[0];
 
-export interface ConversationOptions {
+export interface ConversationOptions extends WriteOptions {
   pageSize: number;
   claimTimeoutMs: number;
-  columns: Columns | undefined;
   route: RouteRequests | undefined;
 }
 
@@ -76,9 +77,12 @@ export class Conversation {
   readonly #view: ChatView;
   readonly #writes: ChatWrites;
   readonly #errors: ChatErrors;
+  readonly #branches: BranchList | undefined;
   readonly #route: RouteRequests | undefined;
   /** The patches of each intent that the live query may not reflect yet, oldest first. */
   readonly #pending = new Set<MessagePatch[]>();
+  /** The selection of a branch that the rows may not reflect yet. */
+  #selecting: Promise<void> | undefined;
   #state: State = { name: "closed" };
   #snapshot: ChatSnapshot<MessageRow>;
   #listener = () => {};
@@ -86,7 +90,7 @@ export class Conversation {
   constructor(
     client: KalamClient,
     chat: ChatHelpers,
-    { pageSize, claimTimeoutMs, columns, route }: ConversationOptions,
+    { pageSize, claimTimeoutMs, route, ...options }: ConversationOptions,
   ) {
     this.#client = client;
     this.#chat = chat;
@@ -101,7 +105,10 @@ export class Conversation {
       this.#sync();
     });
     this.#view = new ChatView(chat, this.#files, this.#linkFiles);
-    this.#writes = new ChatWrites(client, chat.id, this.#files, columns);
+    this.#writes = new ChatWrites(client, chat.id, this.#files, options);
+    this.#branches = options.branches
+      ? new BranchList(client, chat.id, () => this.#sync())
+      : undefined;
     this.#errors = new ChatErrors(client, chat, claimTimeoutMs, () =>
       this.#sync(),
     );
@@ -118,6 +125,7 @@ export class Conversation {
     this.#state = { name: "idle", due: this.#due() };
     this.#view.open();
     this.#history.open();
+    this.#branches?.open();
     const renewLinks = () => this.#view.messages.forEach(this.#linkFiles);
     const removeListener = this.#client.onConnect(renewLinks);
     const timer = setInterval(renewLinks, LINK_CHECK_MS);
@@ -128,6 +136,7 @@ export class Conversation {
       removeListener();
       clearInterval(timer);
       this.#history.close();
+      this.#branches?.close();
       this.#errors.close();
       this.#route?.watch([]);
       this.#view.close();
@@ -173,6 +182,50 @@ export class Conversation {
     await this.#chat.stop();
   };
 
+  readonly #selectBranch = async (id: string, index: number): Promise<void> => {
+    // A second click still refers to the previous rows, so it would only fail.
+    if (this.#selecting) return this.#selecting;
+    const rows = this.#tailFrom(id);
+    const version = this.#versionsOf(id)[index];
+    if (!version) throw invalid(`message \`${id}\` has no version ${index}`);
+    if (!version.branch) return;
+    if (rows.some(isUnfinished)) void this.#stop();
+    this.#history.reserve(Number(version.length) - rows.length);
+    this.#selecting = this.#change(selectionOf(rows, id, version.branch));
+    await this.#selecting;
+    this.#selecting = undefined;
+  };
+
+  readonly #deleteFrom = async (id: string): Promise<void> =>
+    this.#change(deletionOf(this.#tailFrom(id)));
+
+  /** Commits an intent that requests no answer. */
+  #change(steps: Step[]): Promise<void> {
+    const committed = this.#commit(steps, steps.flatMap(patchesOf));
+    this.#clearError();
+    return committed;
+  }
+
+  #tailFrom(id: string): MessageRow[] {
+    const { rows } = this.#view;
+    const index = rows.findIndex((row) => row.id === id);
+    if (index < 0)
+      throw invalid(`message \`${id}\` is not stored or not loaded`);
+    return rows.slice(index);
+  }
+
+  #versionsOf(id: string): Version[] {
+    const { rows } = this.#view;
+    const index = rows.findIndex((row) => row.id === id);
+    const row = rows[index];
+    // The predecessor of the oldest loaded row is unknown.
+    const parent =
+      rows[index - 1]?.position ?? (this.#history.hasMore ? undefined : 0);
+    return (
+      (row && this.#branches?.versionsOf(row, parent)) ?? [{ position: 0n }]
+    );
+  }
+
   readonly #loadMore = (): void => this.#history.loadMore();
 
   readonly #clearError = (): void => {
@@ -184,7 +237,7 @@ export class Conversation {
 
   /** Commits the intent of the application's request, and streams its answer. */
   #submit(options: SendOptions): AnswerStream {
-    const { key, steps } = intentOf(options, this.#view);
+    const { key, steps } = intentOf(options, this.#view, !!this.#branches);
     const patches = steps.flatMap(patchesOf);
     const answer = this.#stream(key);
     this.#errors.dismiss();
@@ -380,10 +433,24 @@ export class Conversation {
       rows,
       isLoading,
       hasMore,
-      error: own ?? this.#route?.error ?? this.#errors.stored,
+      error:
+        own ??
+        this.#branches?.error ??
+        this.#route?.error ??
+        this.#errors.stored,
       idleStatus: own ? "error" : "ready",
       loadMore: this.#loadMore,
       stop: this.#stop,
+      // A new function for each snapshot makes memoized components call it again.
+      branchesOf: (id) => {
+        const versions = this.#versionsOf(id);
+        return {
+          index: versions.findIndex(({ branch }) => !branch),
+          count: versions.length,
+        };
+      },
+      selectBranch: this.#selectBranch,
+      deleteFrom: this.#deleteFrom,
       clearError: this.#clearError,
     };
   }

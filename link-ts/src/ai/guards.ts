@@ -66,13 +66,14 @@ function hasFinalSeq(row: MessageRow): boolean {
 }
 
 /** Returns an assertion about the rows that match `filter`. It fails by an invalid cast, which every server rejects. */
-function guard(
+export function guard(
   condition: string,
   filter: string,
   params: unknown[],
+  table = MESSAGES,
 ): TransactionStatement {
   return [
-    `SELECT CAST(CASE WHEN ${condition} THEN '0' ELSE '${MARK}: ${REASON}' END AS INT) FROM ${MESSAGES} WHERE ${filter}`,
+    `SELECT CAST(CASE WHEN ${condition} THEN '0' ELSE '${MARK}: ${REASON}' END AS INT) FROM ${table} WHERE ${filter}`,
     params,
   ];
 }

@@ -68,6 +68,12 @@ export class History {
     if (this.hasMore) this.#grow(this.rows.length + this.#pageSize);
   }
 
+  /** Enlarges the page, so that the loaded rows stay when `count` rows are added in one commit. */
+  reserve(count: number): void {
+    const limit = this.rows.length + count;
+    if (this.#page && limit > this.#page.limit) this.#grow(limit);
+  }
+
   /** Waits until the rows reflect all earlier commits, or the client has given up. `includesOlder` also rereads the older rows. */
   async catchUp(includesOlder: boolean): Promise<void> {
     // A query reports its own failure.

@@ -18,6 +18,10 @@ export type Step =
   | { type: "expectUnchanged"; rows: readonly MessageRow[] }
   /** With `isAll`, it also deletes the rows that are not loaded. */
   | { type: "delete"; rows: readonly MessageRow[]; isAll: boolean }
+  /** Copies the row `id` and its successors to a branch. With `isEdited`, that row becomes a new version. */
+  | { type: "archive"; id: string; isEdited: boolean }
+  /** Replaces the last `rows` with a branch. It has no patches, because the device lacks the branch's messages. */
+  | { type: "select"; rows: readonly MessageRow[]; branch: string }
   /** Without `isEdited`, it writes only the application's own columns. */
   | { type: "update"; message: UIMessage; isEdited: boolean }
   /** Stores the results of the tool calls at `indexes`, unless they already have one. */
@@ -54,7 +58,11 @@ const OPEN_STATES = [
 ];
 
 /** Returns the intent of a request. Its *target* is the question to answer, or the answer to continue. */
-export function intentOf(request: Request, view: ChatView): Intent {
+export function intentOf(
+  request: Request,
+  view: ChatView,
+  hasBranches: boolean,
+): Intent {
   const { trigger, messageId, body } = request;
   // Only the worker may choose a system prompt.
   const messages = request.messages.filter(({ role }) => role !== "system");
@@ -90,11 +98,21 @@ export function intentOf(request: Request, view: ChatView): Intent {
     steps.push({ type: "expectTail", rows: asked ? [asked, ...tail] : tail });
   if (inner[0] || edited[0])
     steps.push({ type: "expectUnchanged", rows: [...inner, ...edited] });
-  if (inner[0] || tail[0]) {
-    // Regenerating the oldest loaded message also leaves an empty list.
-    const isAll = tail.length === rows.length && (isSubmit || !!target);
-    steps.push({ type: "delete", rows: [...inner, ...tail], isAll });
+  // Regenerating the oldest loaded message also leaves an empty list.
+  const isAll = tail.length === rows.length && (isSubmit || !!target);
+  // An edit or a regeneration keeps what it replaces. What the application has removed is deleted.
+  const isEdited = isSubmit && !!asked && edited.includes(asked);
+  const replaced = isEdited
+    ? asked
+    : (asked || !(isSubmit || target)) && tail[0];
+  if (hasBranches && replaced) {
+    // The branch must not get a parent that is about to be deleted.
+    if (inner[0])
+      steps.push({ type: "delete", rows: inner.splice(0), isAll: false });
+    steps.push({ type: "archive", id: replaced.id, isEdited });
   }
+  if (inner[0] || tail[0])
+    steps.push({ type: "delete", rows: [...inner, ...tail], isAll });
   steps.push(
     ...changes,
     ...inserts("seed", "initial"),
@@ -132,6 +150,27 @@ export function questionOf({
     { type: "request", key, body },
   ];
   return { key, steps };
+}
+
+/** Returns the steps that delete the last rows. */
+export function deletionOf(rows: readonly MessageRow[]): Step[] {
+  return [
+    { type: "expectTail", rows },
+    { type: "delete", rows, isAll: false },
+  ];
+}
+
+/** Returns the steps that exchange the last rows, of which `id` is the first, with a branch. */
+export function selectionOf(
+  rows: readonly MessageRow[],
+  id: string,
+  branch: string,
+): Step[] {
+  return [
+    { type: "expectTail", rows },
+    { type: "archive", id, isEdited: false },
+    { type: "select", rows, branch },
+  ];
 }
 
 /** Returns the rows whose messages the application has removed. `tail` has those after the last remaining row. */

@@ -31,6 +31,8 @@ export function patchesOf(step: Step): MessagePatch[] {
   switch (step.type) {
     case "expectTail":
     case "expectUnchanged":
+    case "archive":
+    case "select":
       return [];
     case "delete":
       return step.rows.map(({ id }) => ({ op: "delete", id }));

@@ -4,6 +4,7 @@ import { newRequestId } from "../request-id.js";
 import { applyEdits, draftKey, editsOf, type Splice } from "./splices.js";
 
 export const MESSAGES = "ai.messages";
+export const BRANCH_MESSAGES = "ai.branch_messages";
 export const BY_KEY = "conversation_id = $1 AND id = $2";
 export const PAGE_SIZE = 50;
 

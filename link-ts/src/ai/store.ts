@@ -35,6 +35,12 @@ export interface StoredChat<R> {
   loadMore: () => void;
   /** Stops the conversation's answers on all devices, and keeps what this device shows. */
   stop: () => Promise<void>;
+  /** Returns the number of a message's versions, and the index of the current one, oldest first. Without `branches`, there is one. */
+  branchesOf: (messageId: string) => { index: number; count: number };
+  /** Shows another version of a message on all devices, with the messages that follow that version. Stops running answers. */
+  selectBranch: (messageId: string, index: number) => Promise<void>;
+  /** Permanently deletes a message, the later messages, and the branches that continue them. */
+  deleteFrom: (messageId: string) => Promise<void>;
   /** The error of a request or of the live query, or the reason why the last answer has failed. */
   error: Error | undefined;
   clearError: () => void;

@@ -30,6 +30,8 @@ export interface ChatTransportOptions {
   columns?: (message: UIMessage) => Row | Promise<Row>;
   /** The time after which `error` reports a request that no worker or route has started. Defaults to 30,000. With 0, it never does. */
   claimTimeoutMs?: number;
+  /** Whether an edit or a regeneration keeps the replaced messages as a branch. Requires `kalam-link/ai/branches.sql`. */
+  branches?: boolean;
   /** The URL of a route that calls {@link answerRequest}. Without it, a worker must answer. */
   api?: string;
   /** The function that posts to `api`, for example to add headers. Defaults to the global `fetch`. */
@@ -71,12 +73,7 @@ export class KalamChatTransport implements ChatTransport<UIMessage> {
     if (!intent)
       throw invalid(`chat \`${chatId}\` has no mounted \`useSyncedChat\``);
     const files = new ChatFiles(this.#client, chatId);
-    const writes = new ChatWrites(
-      this.#client,
-      chatId,
-      files,
-      this.#options.columns,
-    );
+    const writes = new ChatWrites(this.#client, chatId, files, this.#options);
     const failure = await writes.commit(intent.steps, true);
     if (failure) throw failure.error;
     this.#routeOf(chatId)?.submit(intent.key);
@@ -94,11 +91,13 @@ export class KalamChatTransport implements ChatTransport<UIMessage> {
       pageSize = PAGE_SIZE,
       claimTimeoutMs = CLAIM_TIMEOUT_MS,
       columns,
+      branches,
     } = this.#options;
     const conversation = new Conversation(this.#client, chat, {
       pageSize,
       claimTimeoutMs,
       columns,
+      branches,
       route: this.#routeOf(chat.id),
     });
     const subscribe = (listener: () => void) => {

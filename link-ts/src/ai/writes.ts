@@ -4,6 +4,7 @@ import type { KalamClient, Row, TransactionStatement } from "kalam-link";
 import { quoted, updateSet } from "../build-statements.js";
 import type { OfflineClient, Patch } from "../offline/types.js";
 import { newRequestId } from "../request-id.js";
+import { archive, prune, restore } from "./branch-moves.js";
 import { type ChatFiles, mapFiles } from "./files.js";
 import {
   asConflict,
@@ -28,7 +29,12 @@ const UNFINISHED = "(status IN ('waiting', 'running'))";
 /** The steps whose effect depends on rows that they do not write. */
 const READING = ["expectTail", "expectUnchanged", "seed"];
 
-export type Columns = (message: UIMessage) => Row | Promise<Row>;
+type Columns = (message: UIMessage) => Row | Promise<Row>;
+
+export interface WriteOptions {
+  columns?: Columns | undefined;
+  branches?: boolean | undefined;
+}
 
 export interface WriteFailure {
   error: Error;
@@ -40,7 +46,7 @@ export class ChatWrites {
   readonly #client: KalamClient & Partial<Pick<OfflineClient, "outbox">>;
   readonly #id: string;
   readonly #files: ChatFiles;
-  readonly #columns: Columns | undefined;
+  readonly #options: WriteOptions;
   /** Keeps a write behind an earlier one that is still uploading. */
   #queue: Promise<unknown> = Promise.resolve();
 
@@ -48,12 +54,12 @@ export class ChatWrites {
     client: KalamClient,
     id: string,
     files: ChatFiles,
-    columns: Columns | undefined,
+    options: WriteOptions,
   ) {
     this.#client = client;
     this.#id = id;
     this.#files = files;
-    this.#columns = columns;
+    this.#options = options;
   }
 
   /** Commits the steps, and returns their failure, if any. With `mayBeNew`, it creates a missing conversation. */
@@ -141,12 +147,15 @@ export class ChatWrites {
         return [expectTail(this.#id, step.rows)];
       case "expectUnchanged":
         return expectUnchanged(this.#id, step.rows);
-      case "delete": {
-        const sql = `DELETE FROM ${MESSAGES} WHERE conversation_id = $1`;
-        if (step.isAll) return [[sql, [this.#id]]];
-        const ids = step.rows.map(({ id }) => id);
-        return [[`${sql} AND id = ANY($2)`, [this.#id, ids]]];
-      }
+      case "delete":
+        return this.#delete(step.rows, step.isAll);
+      case "archive":
+        return archive(this.#id, step.id, step.isEdited);
+      case "select":
+        return [
+          ...this.#delete(step.rows, false),
+          ...restore(this.#id, step.branch),
+        ];
       case "update": {
         if (Object.values(values).every((one) => one === undefined)) return [];
         const key = { conversation_id: this.#id, id: step.message.id };
@@ -199,7 +208,7 @@ export class ChatWrites {
 
   #ownColumns(step: Step): Row | Promise<Row> | undefined {
     return "message" in step && step.message?.role === "user"
-      ? this.#columns?.(step.message)
+      ? this.#options.columns?.(step.message)
       : undefined;
   }
 
@@ -218,6 +227,16 @@ export class ChatWrites {
       ],
       { table: CONVERSATIONS, op: "insert", key, values: { title } },
     ];
+  }
+
+  #delete(rows: readonly MessageRow[], isAll: boolean): TransactionStatement[] {
+    const sql = `DELETE FROM ${MESSAGES} WHERE conversation_id = $1`;
+    const statement: TransactionStatement = isAll
+      ? [sql, [this.#id]]
+      : [`${sql} AND id = ANY($2)`, [this.#id, rows.map(({ id }) => id)]];
+    return this.#options.branches
+      ? [statement, prune(this.#id, isAll)]
+      : [statement];
   }
 
   #insert(id: string, values: Row): TransactionStatement {
