@@ -22,8 +22,8 @@ x-node: &node
     - no-new-privileges:true
   restart: unless-stopped
 
+# Set KALAMDB_CLUSTER_SECRET or KALAMDB_JWT_SECRET to a random string of at least 32 bytes. If neither is set, the nodes exit.
 x-environment: &environment
-  # Set one of these two variables to a random string of at least 32 bytes. If neither is set, the nodes exit.
   KALAMDB_CLUSTER_SECRET: ${KALAMDB_CLUSTER_SECRET:-${KALAMDB_JWT_SECRET:-}}
   KALAMDB_CLUSTER_PEERS: ${KALAMDB_CLUSTER_PEERS:-kalamdb-1:9188,kalamdb-2:9188,kalamdb-3:9188}
   KALAMDB_CLUSTER_LISTEN: 0.0.0.0:9188
