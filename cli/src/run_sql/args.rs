@@ -13,7 +13,7 @@ use crate::shell::OnError;
 #[command(next_help_heading = "Statements")]
 pub struct SqlArgs {
     /// Run SQL or a \command and exit; can be repeated
-    #[arg(long, short = 'c', value_name = "SQL")]
+    #[arg(long, short = 'c', value_name = "SQL", allow_hyphen_values = true)]
     pub command: Vec<String>,
     /// Run a file (`-` for standard input) and exit; can be repeated
     #[arg(long, short = 'f', value_name = "FILE")]

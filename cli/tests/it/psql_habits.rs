@@ -20,6 +20,12 @@ fn with_tables() -> Server {
 }
 
 #[test]
+fn a_command_can_start_with_a_comment() {
+    let output = Server::start().out(&["-F", "csv", "-c", "-- a comment\nSELECT 1 AS one"]);
+    assert_eq!(Vec::from_iter(output.lines()), ["one", "1"]);
+}
+
+#[test]
 #[ignore = "slow"]
 fn tables_are_listed_by_pattern_and_described() {
     let server = with_tables();
