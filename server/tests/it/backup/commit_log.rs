@@ -8,7 +8,7 @@ use tempfile::tempdir;
 
 use super::point_in_time::{CONTINUOUS, logs, now, shipped, start, wait_for_backups};
 use super::s3_server::{S3Server, SOURCE};
-use super::{COUNT, NOTES, back_up, metric, quoted, restore, restored, rows, verify};
+use super::{COUNT, NOTES, back_up, files, metric, quoted, restore, restored, rows, verify};
 use crate::harness::{ClusterProcess, ServerProcess, Session, TestCluster, eventually};
 use crate::wrong_clocks::shifted_clock::ShiftedClock;
 
@@ -93,6 +93,40 @@ async fn a_lost_log_file_is_reported_and_a_new_backup_follows() {
     wait_for_backups(&session, 3).await;
     shipped(&session, &insert(2)).await;
     assert_restores(&[dir.path().to_str().unwrap()], 2).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_lost_file_of_the_newest_backup_is_reported_and_a_new_backup_follows() {
+    let dir = tempdir().unwrap();
+    let server = start(dir.path(), &[]).await;
+    shipped(&server.session(), &format!("{NOTES}; {}", insert(1))).await;
+    let mut parts = files(&dir.path().join("files")).into_iter();
+    let lost = parts.find(|path| path.to_str().unwrap().contains("MANIFEST"));
+    fs::remove_file(lost.unwrap()).unwrap();
+    eventually("the gap", async || {
+        (metric(&server, GAP).await > 0.0).then_some(())
+    })
+    .await;
+    assert_restores(&[dir.path().to_str().unwrap()], 1).await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_broken_log_names_the_options_for_its_last_state() {
+    let (dir, target) = (tempdir().unwrap(), tempdir().unwrap());
+    let (mut server, source) = (start(dir.path(), &[]).await, dir.path().to_str().unwrap());
+    shipped(&server.session(), &format!("{NOTES}; {}", insert(1))).await;
+    let earlier = logs(dir.path()).len();
+    shipped(&server.session(), &insert(2)).await;
+    shipped(&server.session(), &insert(3)).await;
+    server.kill();
+    fs::remove_file(&logs(dir.path())[earlier]).unwrap();
+    let message = restore(&[source], &target.path().join("data"), &Vec::new())
+        .await
+        .unwrap_err();
+    let options = message.split_once(", use ").unwrap().1.split_whitespace();
+    assert_restores(&Vec::from_iter([source].into_iter().chain(options)), 1).await;
 }
 
 #[tokio::test]

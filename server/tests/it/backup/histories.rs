@@ -1,5 +1,6 @@
 //! Restored and copied databases, which fork the history.
 
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 
@@ -209,6 +210,66 @@ async fn the_backups_of_another_history_expire_only_once_it_has_stopped() {
         .await;
     let replacement = copy.start_again().await;
     assert_eq!(completed(&replacement).await, json!(["complete"]));
+}
+
+/// Starts a server on a copy of a data directory, with a schedule that keeps one backup in `destination`.
+async fn start_copy_of(data: &Path, destination: &str) -> ServerProcess {
+    let copied = tempdir().unwrap();
+    let copying = Command::new("cp")
+        .arg("-R")
+        .args([data, copied.path()])
+        .status();
+    assert!(copying.unwrap().success());
+    let settings = [
+        ("KALAMDB_BACKUP_DIRECTORY", destination),
+        ("KALAMDB_BACKUP_KEEP", "1"),
+    ];
+    let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let copy = ServerProcess::start_on(copied).await;
+    let copy = copy.start_again_with_settings(settings.into()).await;
+    eventually("the first scheduled backup", async || {
+        let sql = "SELECT 1 FROM system.jobs WHERE job_type = 'backup' AND status = 'completed'";
+        (rows(&copy.session(), sql).await != json!([])).then_some(())
+    })
+    .await;
+    copy
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn a_restore_that_is_undone_or_only_tried_on_a_copy_replaces_nothing() {
+    for is_installed in [true, false] {
+        let (dir, target) = (tempdir().unwrap(), tempdir().unwrap());
+        let source = dir.path().to_str().unwrap();
+        let mut server = ServerProcess::start(&[("KALAMDB_BACKUP_DIRECTORY", source)]).await;
+        wait_for_backups(&server.session(), 1).await;
+        let first = rows(&server.session(), "SHOW BACKUPS").await[0].take();
+        let sql = format!("{ADA}; RESTORE DATABASE FROM '{source}'");
+        server.sql_ok(&sql).await;
+        let abandoned = target.path().join("data");
+        if is_installed {
+            server = server.start_again_with_settings(Vec::new()).await;
+            server.kill();
+            fs::rename(server.data(), &abandoned).unwrap();
+            let mut entries = fs::read_dir(&abandoned).unwrap().flatten();
+            let replaced =
+                entries.find(|one| one.file_name().to_str().unwrap().starts_with("replaced-"));
+            fs::rename(replaced.unwrap().path(), server.data()).unwrap();
+            server = server.start_again().await;
+            back_up(&server.session(), &quoted(dir.path())).await;
+            start_copy_of(&abandoned, source).await;
+        } else {
+            back_up(&server.session(), &quoted(dir.path())).await;
+            server.kill();
+            start_copy_of(&server.data(), source).await;
+        }
+
+        let own = first[13].as_str().unwrap();
+        let message = restore(&[source], &target.path().join("restored"), &Vec::new()).await;
+        assert!(message.unwrap_err().contains(&format!("history {own}")));
+        let copy = restored(&[source, "--history", own], &Vec::new()).await;
+        assert_eq!(rows(&copy.session(), ROWS).await, json!([[1, 5]]));
+    }
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 //!
 //! A successful write proves little: the directory may have been replaced, or someone may have deleted files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use kalam_model::BackupLocation;
@@ -11,13 +11,16 @@ use kalam_store::worker::Signal;
 use crate::error::Error;
 use crate::jobs::Backups;
 use crate::log_index::LogIndex;
-use crate::manifest::{self, BackupInfo};
-use crate::repository::Repository;
+use crate::manifest::{self, BackupInfo, Manifest};
+use crate::repository::{FILES, Repository};
 use crate::shipping_status::{BackupGap, ShippedLog};
 
 /// The time between two checks. A bucket charges for each listing.
 const DIRECTORY_INTERVAL: Duration = Duration::from_secs(3);
 const BUCKET_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The number of files in one page of a bucket's listing. The checks of the backups' files list one page per interval on average.
+const FILES_PER_INTERVAL: usize = 1_000;
 
 /// The time for which a missing directory counts as an outage, as of an unmounted disk. Afterwards it is created again.
 const ABSENCE_MAX: Duration = Duration::from_secs(30);
@@ -28,9 +31,13 @@ const RESTART_MS_MAX: u64 = 60_000;
 /// The state that is kept between checks.
 #[derive(Default)]
 struct Checker {
-    /// The manifests that were read, by id. They never change.
+    /// The manifests that were read, by id, except those of `damaged`. They never change.
     backups: BTreeMap<String, BackupInfo>,
-    /// The deleted backups whose timelines have no other one. The periods that they covered are gaps.
+    /// The ids of the backups that lack a file.
+    damaged: BTreeSet<String>,
+    /// The number of checks before the next one that lists the backups' files.
+    checks_until_listing: usize,
+    /// The deleted and damaged backups whose timelines have no other one. The periods that they covered are gaps.
     lost: Vec<BackupInfo>,
     absent_since: Option<Instant>,
 }
@@ -75,6 +82,10 @@ impl Checker {
         let index = LogIndex::read(repository)?;
         self.read_manifests(repository)?;
         let (base, status) = (&shipped.backup, &backups.shipping);
+        match self.checks_until_listing.checked_sub(1) {
+            Some(remaining) => self.checks_until_listing = remaining,
+            None => self.find_damaged(repository, base)?,
+        }
         let chain = index.chain(base, None)?;
         if !self.backups.contains_key(&base.id) {
             if status.record_broken(&base.id, base.created_at) {
@@ -98,8 +109,9 @@ impl Checker {
     fn read_manifests(&mut self, repository: &Repository) -> Result<(), Error> {
         let ids = repository.ids()?.with_manifest;
         self.backups.retain(|id, _| ids.contains(id));
+        self.damaged.retain(|id| ids.contains(id));
         for id in ids {
-            if self.backups.contains_key(&id) {
+            if self.backups.contains_key(&id) || self.damaged.contains(&id) {
                 continue;
             }
             match repository.read_manifest(&id) {
@@ -107,6 +119,30 @@ impl Checker {
                 Ok(None) | Err(Error::Damaged { .. } | Error::NewerVersion { .. }) => {}
                 Err(error) => return Err(error),
             }
+        }
+        Ok(())
+    }
+
+    /// Treats the newest backup as lost if it lacks a file, and then also the earlier ones that do, because backups share files.
+    fn find_damaged(&mut self, repository: &Repository, base: &BackupInfo) -> Result<(), Error> {
+        let present = BTreeSet::from_iter(repository.list(FILES)?);
+        self.checks_until_listing = present.len() / FILES_PER_INTERVAL;
+        let is_damaged = |id: &str| {
+            // The backup may have expired since the listing, or its directory may have been away.
+            let checked = repository.read_manifest(id).and_then(|manifest| {
+                let parts = manifest.iter().flat_map(Manifest::parts);
+                let mut missing = parts.filter(|part| !present.contains(&part.file));
+                missing.try_for_each(|part| repository.read_part(part).map(drop))
+            });
+            matches!(checked, Err(Error::Damaged { .. }))
+        };
+        if !self.backups.contains_key(&base.id) || !is_damaged(&base.id) {
+            return Ok(());
+        }
+        for (id, info) in self.backups.extract_if(.., |id, _| is_damaged(id)) {
+            tracing::warn!(backup = id, "a backup has lost a file");
+            self.lost.extend((id != base.id).then_some(info));
+            self.damaged.insert(id);
         }
         Ok(())
     }

@@ -30,20 +30,20 @@ pub enum Error {
     #[error("backup not found: `{id}` in {repository}")]
     BackupNotFound { id: String, repository: String },
     #[error(
-        "{repository} contains backups of several databases: choose one by its id, with --backup ID or BACKUP 'id'; it has {histories}"
+        "{repository} contains backups of several databases: choose one by its id, with --backup ID or BACKUP 'id'; it has:{histories}"
     )]
     SeveralDatabases {
         repository: String,
         histories: String,
     },
     #[error(
-        "{repository} contains backups of several histories, because a restored or copied database has written to it: choose one with --history ID, --backup ID or BACKUP 'id'; it has {histories}"
+        "{repository} contains backups of several histories, because a restored or copied database has written to it: choose one with --history ID, --backup ID or BACKUP 'id'; it has:{histories}"
     )]
     SeveralHistories {
         repository: String,
         histories: String,
     },
-    #[error("history not found: `{id}` in {repository}, which has {histories}")]
+    #[error("history not found: `{id}` in {repository}, which has:{histories}")]
     HistoryNotFound {
         id: String,
         repository: String,
@@ -57,6 +57,10 @@ pub enum Error {
         until: String,
         option: String,
     },
+    #[error(
+        "the backup is damaged: {log} lacks a log file; to restore the last state before it, use {option}"
+    )]
+    BrokenLog { log: String, option: String },
     #[error("a new file was deleted before it was copied")]
     SourceDeleted,
     #[error("cannot restore the state at {time}: {repository} covers {covered}")]
@@ -112,9 +116,10 @@ impl Error {
             Self::Storage(error) => error.code(),
             Self::Store(error) => error.code(),
             Self::Engine(error) => error.code(),
-            Self::Damaged { .. } | Self::Incomplete { .. } | Self::LogWithoutBackup { .. } => {
-                ErrorCode::DataCorrupt
-            }
+            Self::Damaged { .. }
+            | Self::Incomplete { .. }
+            | Self::LogWithoutBackup { .. }
+            | Self::BrokenLog { .. } => ErrorCode::DataCorrupt,
             Self::NoDirectory { .. }
             | Self::HistoryNotFound { .. }
             | Self::NoBackup { .. }

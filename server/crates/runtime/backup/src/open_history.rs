@@ -25,28 +25,33 @@ pub fn open_history(store: &Store, data: &Path) -> Result<(), Error> {
         (None, Some(record)) => (History::first(record.id.clone()), Some(record.directory)),
         (None, None) => (History::first(history::new_id()?), None),
     };
-    match directory {
-        Some(directory) if !directory.matches(DirectoryId::of(store)?) => {
-            let last_change = LastSeqs::read(&snapshot)?.highest().unix_ms();
-            let last_backup = record.and_then(|record| record.last_success);
-            let at = Timestamp::from_unix_ms(last_change).max(last_backup.unwrap_or_default());
-            stored.fork(store, at, None)?;
-            open_history(store, data)
+    let current = DirectoryId::of(store)?;
+    let is_copy = directory.is_some_and(|directory| !directory.matches(current));
+    let has_begun = directory.is_some() && stored.began_at != Timestamp::default();
+    if stored.parent().is_some() && !has_begun {
+        // The restored directory may have been copied before its first start, so the id is drawn here.
+        let mut begun = History {
+            id: history::new_id()?,
+            began_at: Timestamp::now(),
+            ..stored
+        };
+        // A copy of a staged restore replaces nothing.
+        for predecessor in &mut begun.predecessors {
+            predecessor.is_replaced &= !is_copy;
         }
-        None if stored.parent().is_some() => {
-            // The restored directory may have been copied before its first start, so the id is drawn here.
-            let begun = History {
-                id: history::new_id()?,
-                began_at: Timestamp::now(),
-                ..stored
-            };
-            tracing::info!(
-                history = begun.id,
-                "this database is restored or copied, and starts a new history"
-            );
-            Ok(begun.write(store)?)
-        }
-        _ if history::directory(&snapshot)?.is_none() => Ok(stored.write(store)?),
-        _ => Ok(()),
+        tracing::info!(
+            history = begun.id,
+            "this database is restored or copied, and starts a new history"
+        );
+        begun.write(store)?;
+    } else if is_copy {
+        let last_change = LastSeqs::read(&snapshot)?.highest().unix_ms();
+        let last_backup = record.and_then(|record| record.last_success);
+        let at = Timestamp::from_unix_ms(last_change).max(last_backup.unwrap_or_default());
+        stored.fork(store, at, None)?;
+        open_history(store, data)?;
+    } else if history::directory(&snapshot)?.is_none() {
+        stored.write(store)?;
     }
+    Ok(())
 }

@@ -97,14 +97,14 @@ pub(crate) fn expire(
 ) -> Result<(), Error> {
     let (mut all, now) = (repository.complete_backups()?, Timestamp::now());
     all.retain(|info| info.database_id == newest.database_id);
-    let is_own = |id: &str| {
-        id == newest.history_id() || newest.history.as_ref().is_some_and(|own| own.replaces(id))
-    };
+    let is_own = |id: &str| id == newest.history_id();
     if !all.iter().all(|info| is_own(info.history_id())) {
         LogIndex::read(repository)?.add_log_ends(all.iter_mut())?;
     }
     let mut expiring = select_history::by_history(&all);
-    expiring.retain(|id, backups| is_own(id) || backups.has_lapsed(now));
+    expiring.retain(|id, backups| {
+        is_own(id) || backups.is_replaced_by(newest) || backups.has_lapsed(now)
+    });
     let backups =
         (all.iter()).filter(|info| info.is_scheduled && expiring.contains_key(info.history_id()));
     let is_old =

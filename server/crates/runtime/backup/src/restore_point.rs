@@ -84,9 +84,9 @@ impl Repository {
             return Ok(chain);
         }
         let timeline = self.describe(LOG, backup.timeline.as_deref().unwrap_or_default());
-        Err(Error::Damaged {
-            file: format!("{timeline} after {}", iso_8601(chain.end)),
-            problem: "lacks a log file",
+        Err(Error::BrokenLog {
+            log: format!("{timeline} after {}", iso_8601(chain.end)),
+            option: restore_options(backup, &chain),
         })
     }
 
@@ -125,12 +125,7 @@ impl Repository {
                     return Err(Error::LogWithoutBackup {
                         log: self.describe(LOG, timeline),
                         until: iso_8601(last.name.until),
-                        option: match backup.timeline {
-                            Some(_) => {
-                                format!("--backup {} --time {}", backup.id, iso_8601(chain.end))
-                            }
-                            None => format!("--backup {}", backup.id),
-                        },
+                        option: restore_options(backup, &chain),
                     });
                 }
             }
@@ -204,6 +199,14 @@ impl Repository {
     fn has_backup_of(&self, timeline: &String) -> Result<bool, Error> {
         let backups = self.complete_backups()?;
         Ok((backups.iter()).any(|info| info.timeline.as_ref() == Some(timeline)))
+    }
+}
+
+/// Returns the options of the restore command for the end of a chain.
+fn restore_options(backup: &BackupInfo, chain: &LogChain) -> String {
+    match backup.timeline {
+        Some(_) => format!("--backup {} --time {}", backup.id, iso_8601(chain.end)),
+        None => format!("--backup {}", backup.id),
     }
 }
 

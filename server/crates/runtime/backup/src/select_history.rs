@@ -94,6 +94,13 @@ impl HistoryBackups<'_> {
         })
     }
 
+    /// Returns whether a restore has replaced this history with `successor`, and has not been undone.
+    pub fn is_replaced_by(&self, successor: &BackupInfo) -> bool {
+        let id = self.newest().history_id();
+        let replaced_at = (successor.history.as_ref()).and_then(|own| replaced_at(own, id));
+        replaced_at.is_some_and(|time| self.0.iter().all(|info| info.last_time() <= time))
+    }
+
     fn newest(&self) -> &BackupInfo {
         self.0[0]
     }
@@ -103,11 +110,15 @@ impl HistoryBackups<'_> {
         history.is_some_and(|history| history.began_at <= time)
             || self.0.iter().any(|info| info.created_at <= time)
     }
+}
 
-    fn replaces(&self, other: &Self) -> bool {
-        let history = self.newest().history.as_ref();
-        history.is_some_and(|history| history.replaces(other.newest().history_id()))
-    }
+/// Returns the time at which a restore replaced the predecessor `id`, which is the beginning of the next history.
+fn replaced_at(own: &History, id: &str) -> Option<Timestamp> {
+    let replaced = (own.predecessors.iter()).find(|one| one.is_replaced && one.id == id)?;
+    let beginnings = own.predecessors.iter().map(|one| one.began_at);
+    (beginnings.chain([own.began_at]))
+        .filter(|time| *time > replaced.began_at)
+        .min()
 }
 
 /// Returns the history that the server's data had at a time. For a period that a restore has discarded, that is the history which
@@ -144,7 +155,7 @@ fn running_at<'a>(
     let newest = begun.iter().map(|one| one.newest().last_time()).max();
     let time = time.or(newest).unwrap_or_default();
     let is_running = |one: &&HistoryBackups<'_>| {
-        !one.has_lapsed(time) && !begun.iter().any(|other| other.replaces(one))
+        !one.has_lapsed(time) && !begun.iter().any(|other| one.is_replaced_by(other.newest()))
     };
     begun.iter().copied().filter(is_running).collect()
 }
@@ -157,12 +168,12 @@ fn describe<'a>(histories: impl Iterator<Item = &'a HistoryBackups<'a>>) -> Stri
             None => "original".to_owned(),
         };
         format!(
-            "history {} ({origin}; newest backup {} of {} bytes; last state at {})",
+            "\n  history {} ({origin}; newest backup {} of {} bytes; last state at {})",
             newest.history_id(),
             newest.id,
             newest.bytes,
             iso_8601(newest.last_time()),
         )
     };
-    Vec::from_iter(histories.map(describe)).join(", ")
+    histories.map(describe).collect()
 }

@@ -172,7 +172,7 @@ fn verify_logs(repository: &Repository, manifest: &Manifest) -> Result<(), Error
 fn problem_of(error: Error) -> Result<String, Error> {
     match error {
         Error::Damaged { file, problem } => Ok(format!("{file} {problem}")),
-        Error::LogWithoutBackup { .. } => Ok(error.to_string()),
+        Error::LogWithoutBackup { .. } | Error::BrokenLog { .. } => Ok(error.to_string()),
         other => Err(other),
     }
 }

@@ -15,7 +15,7 @@ use crate::system_records::{EmptyKey, Space, TABLES};
 use crate::write_batch::Sync;
 
 const HISTORY: Space<EmptyKey, History> = Space::new(190, "history");
-/// The data directory in which the history runs. It is missing between a fork and the next start.
+/// The data directory in which the history runs. Between a fork and the next start, it is missing unless the history replaces another.
 pub(crate) const HISTORY_DIRECTORY: Space<EmptyKey, DirectoryId> =
     Space::new(191, "directory of the history");
 /// The USER tables at each fork, by fork and table.
@@ -42,7 +42,7 @@ pub struct Predecessor {
     pub began_at: Timestamp,
     /// The time of the last state that is inherited from it. `None` unless it is an ancestor.
     pub forked_at: Option<Timestamp>,
-    /// Whether it is known to have stopped for good. Otherwise it may still run on another server.
+    /// Whether a restore has taken over its data directory. Otherwise it may still run on another server.
     pub is_replaced: bool,
 }
 
@@ -76,12 +76,6 @@ impl History {
         self.predecessors.first()
     }
 
-    /// Returns whether a restore has replaced the history `id` with this one.
-    #[must_use]
-    pub fn replaces(&self, id: &str) -> bool {
-        (self.predecessors.iter()).any(|other| other.is_replaced && other.id == id)
-    }
-
     /// Starts a new history in a database that has the state of this history at the time `at`. `replaced` is the history whose data
     /// directory it will take over.
     pub fn fork(&self, store: &Store, at: Timestamp, replaced: Option<&Self>) -> Result<(), Error> {
@@ -104,7 +98,10 @@ impl History {
             }
         }
         HISTORY.put(&mut batch, &EmptyKey, &child);
-        HISTORY_DIRECTORY.delete(&mut batch, &EmptyKey);
+        match replaced {
+            Some(_) => HISTORY_DIRECTORY.put(&mut batch, &EmptyKey, &DirectoryId::of(store)?),
+            None => HISTORY_DIRECTORY.delete(&mut batch, &EmptyKey),
+        }
         batch.commit(Sync::Yes)
     }
 
@@ -137,7 +134,7 @@ impl History {
     }
 }
 
-/// Returns the data directory in which the database's history runs, or `None` if the history has not started yet.
+/// Returns the data directory in which the database's history runs or will run, if that is known.
 pub fn directory(reader: &impl Reader) -> Result<Option<DirectoryId>, Error> {
     HISTORY_DIRECTORY.get(reader, &EmptyKey)
 }
