@@ -12,7 +12,7 @@ import re
 import secrets
 import signal
 import time
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from email.utils import parsedate_to_datetime
 from typing import Any
 
@@ -23,8 +23,17 @@ from kalam_link import AsyncClient, Event, KalamError, PermanentError, RetryErro
 load_dotenv(".env")
 MODEL = os.environ.get("OPENAI_MODEL", "")
 EMBEDDING_MODEL = os.environ.get("OPENAI_EMBEDDING_MODEL", "")
-PROMPT_CHARACTERS = int(os.environ.get("PROMPT_CHARACTERS") or 48_000)
+PROMPT_CHARACTERS = int(os.environ.get("PROMPT_CHARACTERS") or 400_000)
 PROMPT_CHARACTERS_MIN = 1_000
+# The size of a question with its inline files and tool calls, which a user can write freely.
+TURN_CHARACTERS_MAX = 200_000
+HISTORY_MESSAGES = 1_000
+HISTORY_BYTES_MAX = 32_000_000
+# The shortest that a text or a tool result of the history becomes.
+PART_CHARACTERS_MIN = 100
+# The procedure `ai.attach` splits a file in this way.
+PASSAGE_CHARACTERS = 1_000
+PASSAGE_OVERLAP = 200
 STEPS_MAX = 5
 ATTEMPTS_MAX = 3
 # The longest `Retry-After` that a request waits for. Its conversation is blocked meanwhile, even after Stop.
@@ -38,6 +47,16 @@ SEARCH: Any = {
     "description": "Searches the user's other conversations for keywords.",
     "parameters": {"type": "object", "properties": {"query": {"type": "string"}}, "required": ["query"]},
 }
+TOO_LONG = "This question is too long for the model."
+INSTRUCTIONS = "You are a helpful assistant."
+UNFINISHED = "[This answer was not finished.]"
+DENIED = "The user has denied this call."
+GAP = "\n[…]\n"
+
+# The AI SDK's UIMessage and its parts. A turn is a question and its answer.
+Message = dict[str, Any]
+Part = dict[str, Any]
+Turn = list[Message]
 
 service = AsyncClient(os.environ["KALAM_URL"].split(","), token=os.environ["KALAM_TOKEN"], namespace="ai")
 # The topic retries a request, so the library must not.
@@ -46,24 +65,241 @@ llm = openai.AsyncOpenAI(
 )
 
 
+def to_json(value: object) -> str:
+    return json.dumps(value, separators=(",", ":"), ensure_ascii=False)
+
+
 def line(value: object) -> str:
-    return json.dumps(value, separators=(",", ":"), ensure_ascii=False) + "\n"
+    return to_json(value) + "\n"
+
+
+def text_part(text: str) -> Part:
+    return {"type": "text", "text": text}
+
+
+def text_of(parts: list[Part]) -> str:
+    return "\n\n".join(part["text"] for part in parts if part["type"] == "text")
+
+
+def size_of(*turns: Turn) -> int:
+    return len(to_json([message["parts"] for turn in turns for message in turn]))
+
+
+async def load_turns(db: AsyncClient, conversation: str, position: int) -> list[Turn]:
+    """Returns the latest turns up to the answer at `position`, without empty answers."""
+    found = await db.query(
+        """SELECT id, role, parts FROM (
+            SELECT *, sum(octet_length(parts::TEXT)) OVER (ORDER BY position DESC) AS bytes FROM (
+                SELECT id, role, parts, position FROM messages
+                WHERE conversation_id = $1 AND position <= $2 ORDER BY position DESC LIMIT $3
+            ) latest
+        ) sized WHERE bytes <= $4 ORDER BY position""",
+        [conversation, position, HISTORY_MESSAGES, HISTORY_BYTES_MAX],
+    )
+    turns: list[Turn] = []
+    for message in found.rows:
+        if message["role"] == "user":
+            turns.append([message])
+        elif turns and message["parts"]:
+            turns[-1].append(message)
+    return turns
+
+
+def replay(turn: Turn) -> Turn:
+    """Returns an earlier turn in a form that every model accepts. Many require an answer that ends with text."""
+    question, *answers = ([new for part in message["parts"] if (new := replay_part(part))] for message in turn)
+    answer = [part for parts in answers for part in parts]
+    if [part["type"] for part in answer if part["type"] != "step-start"][-1:] != ["text"]:
+        answer += [{"type": "step-start"}, text_part(UNFINISHED)]
+    return [{"id": "", "role": "user", "parts": question}, {"id": "", "role": "assistant", "parts": answer}]
+
+
+def replay_part(part: Part) -> Part | None:
+    """Drops reasoning and provider metadata, which only the model and the prompt that produced them can use."""
+    if part["type"] == "step-start":
+        return part
+    if part["type"] == "text":
+        return text_part(part["text"]) if part["text"].strip() else None
+    if not part["type"].startswith("tool-") or not part["state"].startswith("output-"):
+        return None
+    call = {"type": part["type"], "toolCallId": part["toolCallId"], "input": part.get("input") or {}}
+    if part["state"] == "output-available":
+        return {**call, "state": "output-available", "output": part.get("output")}
+    return {**call, "state": "output-error", "errorText": part.get("errorText", DENIED)}
+
+
+def fit_history(history: list[Turn], room: int) -> list[Turn]:
+    """Returns the latest turns that fit. If not all do, a turn gets at most half of the room."""
+    if size_of(*history) <= room:
+        return history
+    kept: list[Turn] = []
+    left = room
+    for whole in reversed(history):
+        turn = shorten_turn(whole, min(left, room // 2))
+        left -= size_of(turn)
+        if left < 0:
+            break
+        kept.insert(0, turn)
+    return kept
+
+
+def shorten_turn(whole: Turn, room: int) -> Turn:
+    """Shortens the longest texts and tool results of a turn, until it fits."""
+    turn, length = whole, room
+    while size_of(turn) > room and length >= PART_CHARACTERS_MIN:
+        turn = [{**one, "parts": [shorten_part(part, length) for part in one["parts"]]} for one in whole]
+        length = length * 4 // 5
+    return turn
+
+
+def shorten_part(part: Part, length: int) -> Part:
+    if part["type"] == "text":
+        return text_part(shorten(part["text"], length))
+    output = to_json(part.get("output"))
+    return {**part, "output": shorten(output, length)} if len(output) > length else part
+
+
+def shorten(text: str, length: int) -> str:
+    """Omits the middle, because a request such as "Continue" needs the end."""
+    if len(text) <= length:
+        return text
+    half = length // 2
+    return f"{text[:half]}\n[{len(text) - 2 * half} characters are omitted.]\n{text[-half:]}"
+
+
+def join_passages(passages: list[Row], size: int) -> str:
+    """Joins the passages of a file without their overlaps, and marks the gaps."""
+    text, end = "", 0
+    for passage in sorted(passages, key=lambda passage: passage["number"]):
+        start = passage["number"] * (PASSAGE_CHARACTERS - PASSAGE_OVERLAP)
+        text += GAP + passage["body"] if start > end else passage["body"][end - start :]
+        end = start + PASSAGE_CHARACTERS
+    return text + GAP if end < size else text
+
+
+class Context:
+    """The instructions, attachments and history that precede a question in the prompt."""
+
+    def __init__(self, db: AsyncClient, conversation: str, position: int, turns: list[Turn]) -> None:
+        self.db, self.conversation, self.position = db, conversation, position
+        self.history = [replay(turn) for turn in turns[:-1]]
+        self.question_id, self.question = turns[-1][0]["id"], text_of(turns[-1][0]["parts"])
+        self.meaning: list[float] | None = None
+        self.budget = PROMPT_CHARACTERS
+        self.messages: list[Message] = []
+
+    async def build(self) -> None:
+        """Selects about `budget` characters. Attachments get at least half if they need it."""
+        sources = await self.read_attachments(max(self.budget // 2, self.budget - size_of(*self.history)))
+        kept = fit_history(self.history, self.budget - sum(map(len, sources)))
+        # The history can lack the oldest messages too.
+        asked = await self.db.query(
+            "SELECT count(*) AS count FROM messages WHERE conversation_id = $1 AND position < $2 AND role = 'user'",
+            [self.conversation, self.position],
+        )
+        omitted = asked.rows[0]["count"] - 1 - len(kept)
+        note = f"[The first {omitted} questions of this conversation and their answers are omitted.]"
+        text = "\n\n".join([INSTRUCTIONS, *([note] if omitted > 0 else []), *sources])
+        self.messages = [{"id": "", "role": "system", "parts": [text_part(text)]}]
+        self.messages += [message for turn in kept for message in turn]
+
+    async def halve(self) -> bool:
+        """Returns false if the context cannot become smaller."""
+        self.budget = min(self.budget, size_of(self.messages)) // 2
+        if self.budget < PROMPT_CHARACTERS_MIN:
+            return False
+        await self.build()
+        return True
+
+    async def read_attachments(self, room: int) -> list[str]:
+        """Returns sections of the prompt. The newest files are whole, and those that do not fit have passages."""
+        found = await self.db.query(
+            """SELECT a.id, a.message_id, a.file ->> 'name' AS name, length(a.content) AS size
+            FROM attachments a JOIN messages m ON m.conversation_id = $1 AND m.id = a.message_id
+            WHERE a.conversation_id = $1 AND m.position < $2 ORDER BY a.id DESC LIMIT 100""",
+            [self.conversation, self.position],
+        )
+        reserved = room // 4 if sum(file["size"] for file in found.rows) > room else 0
+        large, passages, sections = [], [], []
+        for file in found.rows:
+            if file["size"] <= room - reserved:
+                room -= file["size"]
+            else:
+                large.append(file["id"])
+        if large:
+            wanted = max(room // PASSAGE_CHARACTERS, 1)
+            arguments = [self.conversation, large, self.question, self.meaning, EMBEDDING_MODEL, wanted]
+            passages = (await self.db.query("CALL best_passages($1, $2, $3, $4, $5, $6)", arguments)).rows
+        for file in reversed(found.rows):
+            name, size = file["name"], file["size"]
+            if file["id"] in large:
+                text = join_passages([one for one in passages if one["attachment_id"] == file["id"]], size)
+                heading = f"Excerpts from the file {name}, whose {size} characters do not fit. […] marks an omission"
+                sections.append(f"{heading}:\n{text}")
+            elif whole := await self.db.query_one(
+                "SELECT content FROM attachments WHERE conversation_id = $1 AND id = $2",
+                [self.conversation, file["id"]],
+            ):
+                sections.append(f"The file {name}:\n{whole['content']}")
+        if latest := [file["name"] for file in reversed(found.rows) if file["message_id"] == self.question_id]:
+            sections.append(f"Attached to the latest question: {', '.join(latest)}")
+        return sections
+
+    async def embed_question(self) -> None:
+        """Embeds the conversation's new passages, and the question if a search can use its embedding."""
+        passages = "FROM passages WHERE conversation_id = $1"
+        if not EMBEDDING_MODEL or not (await self.db.query(f"SELECT 1 {passages} LIMIT 1", [self.conversation])).rows:
+            return
+        missing = await self.db.query(
+            f"""SELECT attachment_id, number, body {passages} AND embedding_model <> $2
+            ORDER BY attachment_id DESC LIMIT 1000""",
+            [self.conversation, EMBEDDING_MODEL],
+        )
+        for start in range(0, len(missing.rows), EMBEDDING_BATCH):
+            batch = missing.rows[start : start + EMBEDDING_BATCH]
+            for row, embedding in zip(batch, await embed([row["body"] for row in batch]), strict=True):
+                await self.db.query(
+                    """UPDATE passages SET embedding = $4, embedding_model = $5
+                    WHERE conversation_id = $1 AND attachment_id = $2 AND number = $3""",
+                    [self.conversation, row["attachment_id"], row["number"], embedding, EMBEDDING_MODEL],
+                )
+        [self.meaning] = await embed([self.question[:1_000]])
+
+
+def to_chat_messages(messages: list[Message]) -> Iterator[dict[str, Any]]:
+    for message in messages:
+        steps: list[list[Part]] = [[]]
+        for part in message["parts"]:
+            if part["type"] == "step-start":
+                steps.append([])
+            else:
+                steps[-1].append(part)
+        for step in filter(None, steps):
+            calls = [part for part in step if "toolCallId" in part]
+            chat = {"role": message["role"], "content": text_of(step)}
+            for call in calls:
+                function = {"name": call["type"].removeprefix("tool-"), "arguments": to_json(call["input"])}
+                chat.setdefault("tool_calls", []).append(
+                    {"id": call["toolCallId"], "type": "function", "function": function}
+                )
+            yield chat
+            for call in calls:
+                result = to_json(call.get("output", call.get("errorText")))
+                yield {"role": "tool", "tool_call_id": call["toolCallId"], "content": result}
 
 
 class Answer:
     """Generates the lines of the column `chunks`, and collects the parts that they describe."""
 
-    def __init__(self, db: AsyncClient, question: Row) -> None:
-        self.db, self.question, self.conversation = db, question, question["conversation_id"]
-        self.parts: list[dict[str, Any]] = []
+    def __init__(self, context: Context) -> None:
+        self.db, self.conversation, self.context = context.db, context.conversation, context
+        self.parts: list[Part] = []
         self.finish_reason: str | None = None
-        self.budget = PROMPT_CHARACTERS
-        self.meaning: list[float] | None = None
         # The question, and the tool calls and results that follow it.
-        self.turn: list[Any] = [{"role": "user", "content": question["text"]}]
+        self.turn: list[Any] = [{"role": "user", "content": context.question}]
 
     def text(self) -> str:
-        return "\n\n".join(part["text"] for part in self.parts if part["type"] == "text")
+        return text_of(self.parts)
 
     def metadata(self) -> Row:
         return {"finishReason": str(self.finish_reason).replace("_", "-")}
@@ -93,12 +329,13 @@ class Answer:
 
     async def echo(self) -> AsyncGenerator[str, None]:
         yield self.append("text", "[Echo model: set OPENAI_MODEL for real answers.]")
-        for word in self.question["text"].split(" "):
+        for word in self.context.question.split(" "):
             yield await asyncio.sleep(0.05, self.append("text", f" {word}"))
         self.finish_reason = "stop"
 
     async def generate(self) -> AsyncGenerator[str, None]:
-        await self.embed_question()
+        await self.context.embed_question()
+        await self.context.build()
         for step in range(STEPS_MAX):
             calls: dict[int, dict[str, Any]] = {}
             said, self.finish_reason = "", None
@@ -133,8 +370,7 @@ class Answer:
     async def call_model(self, may_use_tools: bool) -> "openai.AsyncStream[openai.types.chat.ChatCompletionChunk]":
         """Puts the instructions, attachments and history before the question, and halves them until they fit."""
         while True:
-            arguments = [self.conversation, self.question["id"], self.budget, self.meaning, EMBEDDING_MODEL]
-            context: list[Any] = (await self.db.query("CALL context($1, $2, $3, $4, $5)", arguments)).rows
+            context: list[Any] = list(to_chat_messages(self.context.messages))
             try:
                 return await llm.chat.completions.create(
                     model=MODEL,
@@ -144,8 +380,7 @@ class Answer:
                     stream=True,
                 )
             except openai.APIStatusError as error:
-                self.budget //= 2
-                if not is_too_long(error) or self.budget < PROMPT_CHARACTERS_MIN:
+                if not is_too_long(error) or not await self.context.halve():
                     raise
 
     async def run_tool(self, id: str, name: str, arguments: str) -> str:
@@ -164,26 +399,6 @@ class Answer:
         called = line({"type": "tool-input-available", "toolCallId": id, "toolName": name, "input": given})
         return called + line({"type": f"tool-{state}", "toolCallId": id, **result})
 
-    async def embed_question(self) -> None:
-        """Embeds the conversation's new passages, and the question if a search can use its embedding."""
-        passages = "FROM passages WHERE conversation_id = $1"
-        if not EMBEDDING_MODEL or not (await self.db.query(f"SELECT 1 {passages} LIMIT 1", [self.conversation])).rows:
-            return
-        missing = await self.db.query(
-            f"""SELECT attachment_id, number, body {passages} AND embedding_model <> $2
-            ORDER BY attachment_id DESC LIMIT 1000""",
-            [self.conversation, EMBEDDING_MODEL],
-        )
-        for start in range(0, len(missing.rows), EMBEDDING_BATCH):
-            batch = missing.rows[start : start + EMBEDDING_BATCH]
-            for row, embedding in zip(batch, await embed([row["body"] for row in batch]), strict=True):
-                await self.db.query(
-                    """UPDATE passages SET embedding = $4, embedding_model = $5
-                    WHERE conversation_id = $1 AND attachment_id = $2 AND number = $3""",
-                    [self.conversation, row["attachment_id"], row["number"], embedding, EMBEDDING_MODEL],
-                )
-        [self.meaning] = await embed([self.question["text"][:1_000]])
-
 
 async def embed(texts: list[str]) -> list[list[float]]:
     response = await llm.embeddings.create(model=EMBEDDING_MODEL, input=texts, encoding_format="float")
@@ -192,16 +407,14 @@ async def embed(texts: list[str]) -> list[list[float]]:
 
 async def write_answer(db: AsyncClient, key: Row, position: int, charge_id: int) -> None:
     """Every step is idempotent, because a request is redelivered if its worker crashes."""
-    questions = await db.query(
-        """SELECT conversation_id, id, text FROM messages
-        WHERE conversation_id = $1 AND position < $2 AND role = 'user' ORDER BY position DESC LIMIT 1""",
-        [key["conversation_id"], position],
-    )
-    if not questions.rows:
+    turns = await load_turns(db, key["conversation_id"], position)
+    if not turns:
         raise PermanentError("There is no question.")
+    if size_of(turns[-1]) > TURN_CHARACTERS_MAX:
+        raise PermanentError(TOO_LONG)
     if not (await db.query("CALL charge($1)", [charge_id])).rows[0]["charge"]:
         raise PermanentError("You have no credits left.")
-    answer = Answer(db, questions.rows[0])
+    answer = Answer(Context(db, key["conversation_id"], position, turns))
     await db.stream_into("messages", {**key, "status": "running"}, "chunks", answer.lines())
     await db.query(
         f"UPDATE messages SET status = 'done', parts = $4, metadata = $5, text = $6, chunks = '' WHERE {ATTEMPT}",
@@ -243,7 +456,7 @@ def explain(error: Exception) -> str:
     if not isinstance(error, openai.APIStatusError):
         return "The answer was interrupted."
     if is_too_long(error):
-        return "This question is too long for the model."
+        return TOO_LONG
     return "The model is busy." if error.status_code == 429 else f"The model responded with status {error.status_code}."
 
 

@@ -7,6 +7,8 @@ import {
   convertToModelMessages,
   embed,
   embedMany,
+  getToolName,
+  isToolUIPart,
   type LanguageModelMiddleware,
   simulateReadableStream,
   stepCountIs,
@@ -16,6 +18,7 @@ import {
   type UIMessageChunk,
   wrapLanguageModel,
 } from "ai";
+import { convertToLanguageModelPrompt } from "ai/internal";
 import { Auth, createClient, KalamError, PermanentError } from "kalam-link";
 import { answerChats, type ChatRequest } from "kalam-link/ai";
 import { z } from "zod";
@@ -27,14 +30,30 @@ const {
   OPENAI_MODEL,
   OPENAI_EMBEDDING_MODEL = "",
 } = process.env;
-const PROMPT_CHARACTERS = Number(process.env.PROMPT_CHARACTERS || 48_000);
+const PROMPT_CHARACTERS = Number(process.env.PROMPT_CHARACTERS || 400_000);
 const PROMPT_CHARACTERS_MIN = 1_000;
 /** The size of a question with its inline files and tool calls, which a user can write freely. */
 const TURN_CHARACTERS_MAX = 200_000;
+const HISTORY_MESSAGES = 1_000;
+/** The shortest that a text or a tool result of the history becomes. */
+const PART_CHARACTERS_MIN = 100;
+// The procedure `ai.attach` splits a file in this way.
+const PASSAGE_CHARACTERS = 1_000;
+const PASSAGE_OVERLAP = 200;
 const STEPS_MAX = 5;
 const SILENCE_MS_MAX = 300_000;
 const EMBEDDING_BATCH = 32;
 const TOO_LONG = "This question is too long for the model.";
+
+const INSTRUCTIONS = "You are a helpful assistant.";
+const UNFINISHED = "[This answer was not finished.]";
+const DENIED = "The user has denied this call.";
+const GAP = "\n[…]\n";
+
+type Request = ChatRequest & { messages: UIMessage[] };
+type Part = UIMessage["parts"][number];
+/** A question and its answer. */
+type Turn = UIMessage[];
 
 const service = createClient({
   url: KALAM_URL.split(","),
@@ -48,15 +67,13 @@ const provider = createOpenAICompatible({
 });
 
 /** Returns the answer's stream. Every step is idempotent, because a request is redelivered if its worker crashes. */
-async function answer(request: ChatRequest & { messages: UIMessage[] }) {
+async function answer(request: Request) {
   const { db, row, seq, signal, messages } = request;
-  const turn = messages.slice(
-    messages.findLastIndex(({ role }) => role === "user"),
-  );
+  const history = turnsOf(messages);
+  const turn = history.pop() ?? [];
   const [question] = turn;
   if (!question) throw new PermanentError("There is no question.");
-  if (JSON.stringify(turn).length > TURN_CHARACTERS_MAX)
-    throw new PermanentError(TOO_LONG);
+  if (sizeOf(turn) > TURN_CHARACTERS_MAX) throw new PermanentError(TOO_LONG);
   const [paid] = await db.call("charge", [seq], { signal });
   if (!paid?.charge) throw new PermanentError("You have no credits left.");
   const text = question.parts
@@ -68,11 +85,11 @@ async function answer(request: ChatRequest & { messages: UIMessage[] }) {
   const result = streamText({
     model: wrapLanguageModel({
       model: provider(OPENAI_MODEL),
-      middleware: addContext(
-        request,
-        question.id,
-        await embedQuestion(request, text),
-      ),
+      middleware: addContext(request, history.map(replay), {
+        id: question.id,
+        text,
+        meaning: await embedQuestion(request, text),
+      }),
     }),
     messages: await convertToModelMessages(turn, {
       ignoreIncompleteToolCalls: true,
@@ -102,48 +119,246 @@ async function answer(request: ChatRequest & { messages: UIMessage[] }) {
   return result.toUIMessageStream().pipeThrough(checkAnswer(() => failure));
 }
 
+interface Question {
+  id: string;
+  text: string;
+  meaning: number[] | null;
+}
+
 /** Puts the instructions, attachments and history before the question, and halves them until the model accepts them. */
 function addContext(
-  { db, row, signal }: ChatRequest,
-  question: string,
-  meaning: number[] | null,
+  request: ChatRequest,
+  history: Turn[],
+  question: Question,
 ): LanguageModelMiddleware {
+  const build = (budget: number) =>
+    buildContext(request, history, question, budget);
+  let context: UIMessage[] | undefined;
   let budget = PROMPT_CHARACTERS;
   return {
     specificationVersion: "v3",
     async wrapStream({ model, params }) {
-      for (;;) {
-        const rows = await db.call<{
-          role: UIMessage["role"];
-          content: string;
-        }>(
-          "context",
-          [
-            row.conversation_id,
-            question,
-            budget,
-            meaning,
-            OPENAI_EMBEDDING_MODEL,
-          ],
-          { signal },
-        );
-        const context = rows.map(({ role, content }) =>
-          role === "system"
-            ? { role, content }
-            : { role, content: [{ type: "text" as const, text: content }] },
-        );
+      for (context ??= await build(budget); ; context = await build(budget)) {
+        const prompt = await convertToLanguageModelPrompt({
+          prompt: { messages: await convertToModelMessages(context) },
+          supportedUrls: {},
+          download: undefined,
+        });
         try {
           return await model.doStream({
             ...params,
-            prompt: [...context, ...params.prompt],
+            prompt: [...prompt, ...params.prompt],
           });
         } catch (error) {
-          budget = Math.floor(budget / 2);
+          budget = Math.floor(Math.min(budget, sizeOf(context)) / 2);
           if (!isTooLong(error) || budget < PROMPT_CHARACTERS_MIN) throw error;
         }
       }
     },
   };
+}
+
+/** Returns the messages that precede the question, with about `budget` characters. Attachments get at least half if they need it. */
+async function buildContext(
+  request: ChatRequest,
+  history: Turn[],
+  question: Question,
+  budget: number,
+): Promise<UIMessage[]> {
+  const { db, row, signal } = request;
+  const room = Math.max(budget / 2, budget - sizeOf(history.flat()));
+  const sources = await readAttachments(request, question, room);
+  const kept = fitHistory(history, budget - sources.join("").length);
+  // The handler's messages can lack the oldest ones too.
+  const asked = await db.queryOne(
+    "SELECT count(*) AS count FROM messages WHERE conversation_id = $1 AND position < $2 AND role = 'user'",
+    [row.conversation_id, row.position],
+    { signal },
+  );
+  const omitted = Number(asked?.count) - 1 - kept.length;
+  const note = `[The first ${omitted} questions of this conversation and their answers are omitted.]`;
+  const text = [INSTRUCTIONS, ...(omitted > 0 ? [note] : []), ...sources];
+  return [
+    { id: "", role: "system", parts: [textPart(text.join("\n\n"))] },
+    ...kept.flat(),
+  ];
+}
+
+const textPart = (text: string): Part => ({ type: "text", text });
+
+const sizeOf = (messages: UIMessage[]) =>
+  JSON.stringify(messages.map(({ parts }) => parts)).length;
+
+function turnsOf(messages: UIMessage[]): Turn[] {
+  const turns: Turn[] = [];
+  for (const message of messages)
+    if (message.role === "user") turns.push([message]);
+    else turns.at(-1)?.push(message);
+  return turns;
+}
+
+/** Returns an earlier turn in a form that every model accepts. Many require each question to have an answer that ends with text. */
+function replay(turn: Turn): Turn {
+  const [question = [], ...answers] = turn.map(({ parts }) =>
+    parts.flatMap(replayPart),
+  );
+  const answer = answers.flat();
+  if (answer.findLast(({ type }) => type !== "step-start")?.type !== "text")
+    answer.push({ type: "step-start" }, textPart(UNFINISHED));
+  return [
+    { id: "", role: "user", parts: question },
+    { id: "", role: "assistant", parts: answer },
+  ];
+}
+
+/** Drops reasoning and provider metadata, which only the model and the prompt that produced them can use. */
+function replayPart(part: Part): Part[] {
+  if (part.type === "step-start") return [part];
+  if (part.type === "text")
+    return part.text.trim() ? [textPart(part.text)] : [];
+  if (!isToolUIPart(part) || !part.state.startsWith("output-")) return [];
+  const { toolCallId, input = {}, output = null, errorText } = part;
+  const call = {
+    type: `tool-${getToolName(part)}`,
+    toolCallId,
+    input,
+  } as const;
+  return [
+    part.state === "output-available"
+      ? { ...call, state: "output-available", output }
+      : { ...call, state: "output-error", errorText: errorText ?? DENIED },
+  ];
+}
+
+/** Returns the latest turns that fit. If not all do, a turn gets at most half of the room, so that it cannot displace all others. */
+function fitHistory(history: Turn[], room: number): Turn[] {
+  if (sizeOf(history.flat()) <= room) return history;
+  const kept: Turn[] = [];
+  let left = room;
+  for (const whole of [...history].reverse()) {
+    const turn = shortenTurn(whole, Math.min(left, room / 2));
+    left -= sizeOf(turn);
+    if (left < 0) break;
+    kept.unshift(turn);
+  }
+  return kept;
+}
+
+/** Shortens the longest texts and tool results of a turn, until it fits. */
+function shortenTurn(whole: Turn, room: number): Turn {
+  let turn = whole;
+  for (
+    let length = room;
+    sizeOf(turn) > room && length >= PART_CHARACTERS_MIN;
+    length *= 0.8
+  )
+    turn = whole.map((message) => ({
+      ...message,
+      parts: message.parts.map((part) => shortenPart(part, length)),
+    }));
+  return turn;
+}
+
+function shortenPart(part: Part, length: number): Part {
+  if (part.type === "text") return textPart(shorten(part.text, length));
+  if (!isToolUIPart(part) || part.state !== "output-available") return part;
+  const json = JSON.stringify(part.output);
+  return json.length > length
+    ? { ...part, output: shorten(json, length) }
+    : part;
+}
+
+/** Omits the middle, because a request such as "Continue" needs the end. */
+function shorten(text: string, length: number): string {
+  if (text.length <= length) return text;
+  const half = Math.floor(length / 2);
+  const note = `\n[${text.length - 2 * half} characters are omitted.]\n`;
+  // Providers reject half of a surrogate pair.
+  return (text.slice(0, half) + note + text.slice(-half)).replace(
+    /\p{Surrogate}/gu,
+    "",
+  );
+}
+
+/** Returns the attachments as sections of the prompt. The newest are whole, and those that do not fit have their best passages. */
+async function readAttachments(
+  { db, row, signal }: ChatRequest,
+  question: Question,
+  room: number,
+): Promise<string[]> {
+  const found = await db.query(
+    `SELECT a.id, a.message_id, a.file ->> 'name' AS name, length(a.content) AS size
+     FROM attachments a JOIN messages m ON m.conversation_id = $1 AND m.id = a.message_id
+     WHERE a.conversation_id = $1 AND m.position < $2 ORDER BY a.id DESC LIMIT 100`,
+    [row.conversation_id, row.position],
+    { signal },
+  );
+  const files = found.rows<{
+    id: bigint;
+    message_id: string;
+    name: string;
+    size: number;
+  }>();
+  const total = files.reduce((sum, { size }) => sum + Number(size), 0);
+  const reserved = total > room ? room / 4 : 0;
+  const large: bigint[] = [];
+  let left = room;
+  for (const { id, size } of files)
+    if (Number(size) <= left - reserved) left -= Number(size);
+    else large.push(id);
+  const wanted = Math.max(Math.floor(left / PASSAGE_CHARACTERS), 1);
+  const passages = large.length
+    ? await db.call<Passage>(
+        "best_passages",
+        [
+          row.conversation_id,
+          large,
+          question.text,
+          question.meaning,
+          OPENAI_EMBEDDING_MODEL,
+          wanted,
+        ],
+        { signal },
+      )
+    : [];
+  const sections: string[] = [];
+  for (const { id, name, size } of files.reverse())
+    if (large.includes(id)) {
+      const own = passages.filter(({ attachment_id }) => attachment_id === id);
+      sections.push(
+        `Excerpts from the file ${name}, whose ${size} characters do not fit. […] marks an omission:\n${joinPassages(own, Number(size))}`,
+      );
+    } else {
+      const file = await db.queryOne(
+        "SELECT content FROM attachments WHERE conversation_id = $1 AND id = $2",
+        [row.conversation_id, id],
+        { signal },
+      );
+      if (file) sections.push(`The file ${name}:\n${file.content}`);
+    }
+  const latest = files.filter(({ message_id }) => message_id === question.id);
+  if (latest.length > 0)
+    sections.push(
+      `Attached to the latest question: ${latest.map(({ name }) => name).join(", ")}`,
+    );
+  return sections;
+}
+
+interface Passage {
+  attachment_id: bigint;
+  number: number;
+  body: string;
+}
+
+/** Joins the passages of a file without their overlaps, and marks the gaps. */
+function joinPassages(passages: Passage[], size: number): string {
+  let [text, end] = ["", 0];
+  for (const { number, body } of passages.sort((a, b) => a.number - b.number)) {
+    const start = number * (PASSAGE_CHARACTERS - PASSAGE_OVERLAP);
+    text += start > end ? GAP + body : [...body].slice(end - start).join("");
+    end = start + PASSAGE_CHARACTERS;
+  }
+  return end < size ? text + GAP : text;
 }
 
 /** Embeds the conversation's new passages, and returns the question's embedding if a search can use it. */
@@ -267,8 +482,7 @@ const working = answerChats(
   service,
   {
     concurrency: 64,
-    // The function `ai.context` supplies the earlier messages.
-    historyMessages: 2,
+    historyMessages: HISTORY_MESSAGES,
     signal: stopping.signal,
     onFailure,
     // The fields of a model's error contain the prompt, which must stay out of the log.

@@ -120,7 +120,7 @@ test.each(CASES.slice(0, byForm(2, 4)))(
       await openTab(),
     ];
 
-    // Two conversations stream at once, and only one of them gets the attachment's best passages.
+    // Two conversations stream at once, and only one of them gets the attachment.
     await attach(
       page,
       "notes.txt",

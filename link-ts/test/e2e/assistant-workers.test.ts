@@ -3,7 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { expect, test, vi } from "vitest";
 import { type Language, rowsOf, startBackend } from "../support/assistant.js";
-import { startMockModel } from "../support/mock-model.js";
+import { type ModelCall, startMockModel } from "../support/mock-model.js";
 import { until } from "../support/server.js";
 
 vi.setConfig({ testTimeout: 600_000 });
@@ -154,41 +154,179 @@ async function checkAbandoned({ ada, ask, check }: Setup) {
   ).toEqual({ status: "stopped" });
 }
 
-async function checkContextLimit({ model, ask, check }: Setup) {
-  (await ask("Essay", "long")).send("word ".repeat(4_000)).end();
-  let call = await ask("More", "long");
-  expect(JSON.stringify(call.prompt).length).toBeGreaterThan(10_000);
-  for (const index of [1, 2]) {
-    call.fail(400, "This model's maximum context length is 1024 tokens.");
-    call = await model.call("More", index);
-  }
-  expect(JSON.stringify(call.prompt).length).toBeLessThan(4_000);
-  expect(call.prompt).toHaveLength(4);
-  call.send("Fits").end();
-  await check("More", { text: "Fits" });
+const TOO_LONG = "This model's maximum context length is 1024 tokens.";
+
+const contentsOf = ({ prompt }: ModelCall) =>
+  prompt.slice(1).map(({ content }) => content);
+
+/** Stores finished turns. An answer is a string or its parts. */
+async function seed(
+  { ada }: Setup,
+  conversation_id: string,
+  turns: [string, string | object[]][],
+) {
+  await ada.insert("conversations", { id: conversation_id, title: "" });
+  await ada.insert(
+    "messages",
+    turns.flat().map((content, position) => ({
+      conversation_id,
+      id: `m${position}`,
+      position,
+      role: position % 2 ? "assistant" : "user",
+      parts: JSON.stringify(
+        typeof content === "string"
+          ? [{ type: "text", text: content }]
+          : content,
+      ),
+    })),
+  );
 }
 
-async function checkRetrieval({ ask }: Setup) {
-  const sourcesOf = async (...args: Parameters<typeof ask>) => {
+const numbered = (count: number) =>
+  Array.from({ length: count }, (_, n): [string, string] => [`Q${n}`, `A${n}`]);
+
+const search = (fields: object) => ({
+  type: "tool-search_conversations",
+  toolCallId: "earlier",
+  input: { query: "code" },
+  ...fields,
+});
+
+async function checkHistory(setup: Setup) {
+  const { ask, check } = setup;
+  const promptOf = async (...args: Parameters<typeof ask>) => {
     const call = await ask(...args);
+    call.send("Noted").end();
+    return call;
+  };
+  (await ask("Translate this", "failed")).fail(401, "wrong key");
+  await check("Translate this", {
+    error: "The model responded with status 401.",
+  });
+  expect(contentsOf(await promptOf("Please try again", "failed"))).toEqual([
+    "Translate this",
+    "[This answer was not finished.]",
+    "Please try again",
+  ]);
+
+  await seed(setup, "tools", [
+    [
+      "Find it",
+      [
+        search({ state: "output-available", output: ["4711"] }),
+        { type: "step-start" },
+        { type: "text", text: "Found" },
+      ],
+    ],
+    [
+      "Stopped",
+      [{ type: "reasoning", text: "Hm" }, search({ state: "input-available" })],
+    ],
+    ...numbered(100),
+  ]);
+  const whole = await promptOf("Which code?", "tools");
+  expect(whole.prompt[0]?.content).not.toContain("omitted");
+  expect(whole.prompt.slice(1, 7)).toMatchObject([
+    { role: "user", content: "Find it" },
+    { role: "assistant", tool_calls: [{ id: "earlier" }] },
+    { role: "tool", tool_call_id: "earlier", content: '["4711"]' },
+    { role: "assistant", content: "Found" },
+    { role: "user", content: "Stopped" },
+    { role: "assistant", content: "[This answer was not finished.]" },
+  ]);
+  expect(whole.prompt).toHaveLength(208);
+
+  // One large result does not displace the messages before it.
+  const output = `Start ${"😀".repeat(500_000)} end`;
+  await seed(setup, "result", [
+    ["First", "One"],
+    ["Fetch", [search({ state: "output-available", output })]],
+  ]);
+  const shortened = contentsOf(await promptOf("And then?", "result"));
+  expect(shortened[0]).toBe("First");
+  expect(shortened[4]).toMatch(/Start 😀.*characters are omitted.*😀 end/su);
+  expect(shortened[4]).not.toMatch(/\p{Surrogate}/u);
+
+  await seed(setup, "endless", numbered(600));
+  const latest = await promptOf("Still there?", "endless");
+  expect(latest.prompt[0]?.content).toContain("The first 101 questions");
+  expect(contentsOf(latest)).toEqual([
+    ...numbered(600).slice(101).flat(),
+    "Still there?",
+  ]);
+}
+
+async function checkContextLimit(setup: Setup) {
+  const { model, ask, check } = setup;
+  const essay = `Once ${"word ".repeat(4_000)}and then`;
+  await seed(setup, "long", [...numbered(100), ["Essay", essay]]);
+  let call = await ask("Continue", "long");
+  expect(contentsOf(call).at(-2)).toBe(essay);
+  for (const index of [1, 2, 3]) {
+    call.fail(400, TOO_LONG);
+    call = await model.call("Continue", index);
+  }
+  expect(JSON.stringify(call.prompt).length).toBeLessThan(4_000);
+  expect(contentsOf(call).at(-2)).toMatch(
+    /^Once .*\n\[\d+ characters are omitted\.\]\n.* and then$/,
+  );
+  const [, omitted] =
+    /The first (\d+) questions/.exec(String(call.prompt[0]?.content)) ?? [];
+  expect(call.prompt[1]).toMatchObject({
+    role: "user",
+    content: `Q${omitted}`,
+  });
+  call.send("Fits").end();
+  await check("Continue", { text: "Fits" });
+
+  (await ask("Tiny model")).fail(400, TOO_LONG);
+  await check("Tiny model", {
+    error: "This question is too long for the model.",
+  });
+}
+
+async function checkRetrieval({ model, ask }: Setup) {
+  /** Returns the system prompt that a model with room for `length` characters accepts. */
+  const sourcesOf = async (length: number, ...args: Parameters<typeof ask>) => {
+    let call = await ask(...args);
+    for (
+      let index = 1;
+      JSON.stringify(call.prompt).length > length;
+      index += 1
+    ) {
+      call.fail(400, TOO_LONG);
+      call = await model.call(args[0], index);
+    }
     call.send("Read").end();
     return call.prompt[0]?.content;
   };
   const contract = `${"Now this one is binding. ".repeat(800)}The cat sleeps. ${"So is this one. ".repeat(100)}`;
-  expect(
-    await sourcesOf("Any feline?", "files", { "contract.txt": contract }),
-  ).toContain("The cat sleeps.");
+  const excerpts = await sourcesOf(8_000, "Any feline?", "files", {
+    "contract.txt": contract,
+  });
+  expect(excerpts).toContain("The cat sleeps.");
+  const [heading, text = ""] = String(excerpts).split(/:\n|\n\nAttached/);
+  expect(heading).toContain(
+    `contract.txt, whose ${contract.length} characters do not fit`,
+  );
+  // Adjacent passages are joined without their overlap.
+  const pieces = text.split("\n[…]\n");
+  expect(pieces.length).toBeGreaterThan(1);
+  expect(pieces[0]?.length).toBeGreaterThan(1_000);
+  for (const piece of pieces) expect(contract).toContain(piece);
+
   const invoice = `Invoice 4711. ${"An item. ".repeat(2_000)}`;
   expect(
-    await sourcesOf("Now summarise this one", "files", {
+    await sourcesOf(8_000, "Now summarise this one", "files", {
       "invoice.txt": invoice,
     }),
   ).toMatch(/Invoice 4711.*latest question: invoice.txt$/s);
-  const small = "A line. ".repeat(1_000);
+  const book = "A line. ".repeat(25_000);
   expect(
-    await sourcesOf("And that?", "small", { "small.txt": small }),
-  ).toContain(small);
+    await sourcesOf(Infinity, "And that?", "book", { "book.txt": book }),
+  ).toContain(`The file book.txt:\n${book}`);
   await sourcesOf(
+    8_000,
     `${"2026年1月2日と3月4日と".repeat(10)}の支払期限は?`,
     "files",
   );
@@ -204,6 +342,7 @@ test.each(["TypeScript", "Python"] as const)(
         checkRetries,
         checkReplies,
         checkAbandoned,
+        checkHistory,
         checkContextLimit,
         checkRetrieval,
       ].map((run) => run(setup)),
@@ -220,9 +359,9 @@ test.each(["TypeScript", "Python"] as const)(
     // Only finished answers cost a credit.
     await isIdle();
     expect(await rowsOf(ada, "SELECT credits FROM balance")).toEqual([
-      { credits: 87n },
+      { credits: 84n },
     ]);
-    await ada.insert("credit_entries", { amount: -87 });
+    await ada.insert("credit_entries", { amount: -84 });
     await submit("Unpaid");
     await check("Unpaid", { error: "You have no credits left." });
     expect(model.questions()).not.toContain("Unpaid");

@@ -1,4 +1,4 @@
--- Retrieval. The prompt has small attachments whole, and the best passages of large ones.
+-- Retrieval. The worker sends attachments whole if they fit into the prompt, and otherwise their best passages.
 CREATE USER TABLE ai.attachments (
   conversation_id TEXT REFERENCES ai.conversations ON DELETE CASCADE,
   id BIGINT DEFAULT SNOWFLAKE_ID(),
@@ -47,7 +47,8 @@ END
 $$;
 
 -- Returns the best passages of some attachments, by reciprocal rank fusion. The third ranking is the start of the
--- newest attachment, because a question such as "Summarise this" matches nothing useful.
+-- newest attachment, because a question such as "Summarise this" matches nothing useful. `meaning` is the question's
+-- embedding, or NULL.
 CREATE FUNCTION ai.best_passages(conversation TEXT, ids BIGINT[], question TEXT, meaning VECTOR, model TEXT, wanted INT)
 RETURNS TABLE (attachment_id BIGINT, number INT, body TEXT) LANGUAGE sql STABLE AS $$
   SELECT attachment_id, number, body FROM (
@@ -63,68 +64,6 @@ RETURNS TABLE (attachment_id BIGINT, number INT, body TEXT) LANGUAGE sql STABLE 
   ) places GROUP BY attachment_id, number, body ORDER BY sum(1e0 / place) DESC, attachment_id DESC, number LIMIT wanted
 $$;
 
--- Returns the messages that precede a question in the prompt, with about `budget` characters. Whole attachments and
--- passages get up to a third each, and the latest messages get the rest. `meaning` is the question's embedding, or NULL.
-CREATE FUNCTION ai.context(conversation TEXT, question TEXT, budget INT, meaning VECTOR, model TEXT)
-RETURNS TABLE (role TEXT, content TEXT) LANGUAGE plpgsql STABLE AS $$
-DECLARE
-  asked RECORD;
-  item RECORD;
-  large BIGINT[] := '{}';
-  sources TEXT := '';
-  oldest BIGINT;
-  room INT;
-BEGIN
-  SELECT position, text INTO asked FROM messages WHERE conversation_id = conversation AND id = question;
-  FOR item IN SELECT a.id, a.message_id, a.file ->> 'name' AS name, left(a.content, budget) AS body
-    FROM attachments a JOIN messages m ON m.conversation_id = conversation AND m.id = a.message_id
-    WHERE a.conversation_id = conversation AND m.position <= asked.position ORDER BY a.id DESC LIMIT 100
-  LOOP
-    IF length(sources) + length(item.body) <= budget / 3 THEN
-      sources := E'\n\nThe file ' || item.name || E':\n' || item.body || sources;
-    ELSE
-      large := array_append(large, item.id);
-    END IF;
-    IF item.message_id = question THEN
-      content := coalesce(content || ', ', E'\n\nAttached to the latest question: ') || item.name;
-    END IF;
-  END LOOP;
-  IF cardinality(large) > 0 THEN
-    FOR item IN SELECT a.file ->> 'name' AS name, p.body
-      FROM best_passages(conversation, large, asked.text, meaning, model, greatest(budget / 3000, 1)) p
-      JOIN attachments a ON a.conversation_id = conversation AND a.id = p.attachment_id ORDER BY a.id, p.number
-    LOOP
-      sources := sources || E'\n\nFrom the file ' || item.name || E':\n' || item.body;
-    END LOOP;
-  END IF;
-  role := 'system';
-  content := 'You are a helpful assistant.' || sources || coalesce(content, '');
-  RETURN NEXT;
-
-  -- Many models require the history to start with a question.
-  room := budget - length(content);
-  FOR item IN SELECT m.position, m.role, least(length(m.text), budget / 4) AS size FROM messages m
-    WHERE conversation_id = conversation AND position < asked.position ORDER BY position DESC LIMIT 40
-  LOOP
-    room := room - item.size;
-    EXIT WHEN room < 0;
-    IF item.role = 'user' THEN
-      oldest := item.position;
-    END IF;
-  END LOOP;
-  -- They also require alternating roles, so a question without an answer is left out.
-  content := NULL;
-  FOR item IN SELECT m.role, left(m.text, budget / 4) AS body FROM messages m
-    WHERE conversation_id = conversation AND position >= oldest AND position < asked.position ORDER BY position LIMIT 40
-  LOOP
-    IF item.role = 'assistant' AND item.body <> '' AND content IS NOT NULL THEN
-      RETURN QUERY VALUES ('user', content), ('assistant', item.body);
-    END IF;
-    content := CASE WHEN item.role = 'user' THEN item.body END;
-  END LOOP;
-END
-$$;
-
 -- The model's tool. It runs on behalf of the user, so it cannot find anyone else's messages.
 CREATE FUNCTION ai.search_conversations(conversation TEXT, question TEXT) RETURNS TABLE (title TEXT, excerpt TEXT)
 LANGUAGE sql STABLE AS $$
@@ -134,5 +73,4 @@ $$;
 
 GRANT EXECUTE ON PROCEDURE ai.attach TO user;
 GRANT EXECUTE ON FUNCTION ai.best_passages TO user;
-GRANT EXECUTE ON FUNCTION ai.context TO user;
 GRANT EXECUTE ON FUNCTION ai.search_conversations TO user;

@@ -344,21 +344,6 @@ export interface Database {
       },
     ];
   };
-  "ai.context()": {
-    Args:
-      | readonly [string | null, string | null, number | null, number[] | Float32Array | string | null, string | null]
-      | {
-          conversation: string | null;
-          question: string | null;
-          budget: number | null;
-          meaning: number[] | Float32Array | string | null;
-          model: string | null;
-        };
-    Returns: {
-      role: string | null;
-      content: string | null;
-    }[];
-  };
   "ai.open_share()": {
     Args:
       | readonly [string | null]
