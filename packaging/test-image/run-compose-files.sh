@@ -5,7 +5,7 @@ set -Eeuo pipefail
 work=$1 clone=$PWD
 shift
 export DOCKER_HOST=unix://$work/socket DOCKER_CONFIG=$work/docker no_proxy='*'
-unset "${!KALAM@}" "${!COMPOSE_@}" "${!OPENAI_@}"
+unset "${!KALAM@}" "${!COMPOSE_@}" "${!MODEL@}" "${!OPENAI_@}"
 
 start_podman() {
     ip link set lo up

@@ -49,6 +49,9 @@ services:
     user: "10001"
     environment:
       - KALAM_URL=http://kalamdb:8080
+      - MODEL
+      - MODEL_API_KEY
+      - MODEL_BASE_URL
       - OPENAI_API_KEY
       - OPENAI_BASE_URL
       - OPENAI_MODEL

@@ -1,6 +1,6 @@
 """Answers the questions of all users. `kalam dev` starts it, with KALAM_URL and KALAM_TOKEN.
 
-In .env, OPENAI_MODEL selects a model, and OPENAI_BASE_URL and OPENAI_API_KEY any OpenAI-compatible endpoint.
+In .env, MODEL selects a model, such as `anthropic:claude-sonnet-4-6`, and MODEL_API_KEY is its key.
 The rows have the format of `kalam-link/ai`: the AI SDK's chunks while an answer streams, and its parts afterwards.
 """
 
@@ -11,17 +11,48 @@ import os
 import re
 import secrets
 import signal
-import time
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator
-from email.utils import parsedate_to_datetime
-from typing import Any
+from collections.abc import AsyncGenerator, AsyncIterator
+from dataclasses import replace
+from typing import Any, NoReturn
 
-import openai
+import pydantic_ai
 from dotenv import load_dotenv
 from kalam_link import AsyncClient, Event, KalamError, PermanentError, RetryError, Row
+from pydantic import ValidationError
+from pydantic_ai import (
+    Agent,
+    ModelMessage,
+    ModelResponse,
+    ModelSettings,
+    PartEndEvent,
+    PartStartEvent,
+    RetryModelRequest,
+    RunContext,
+    TextPart,
+    UsageLimits,
+)
+from pydantic_ai.capabilities import AbstractCapability
+from pydantic_ai.embeddings.openai import OpenAIEmbeddingModel
+from pydantic_ai.exceptions import ModelAPIError, ModelHTTPError, UnexpectedModelBehavior
+from pydantic_ai.models import Model, ModelRequestContext, infer_model
+from pydantic_ai.models.function import AgentInfo, FunctionModel
+from pydantic_ai.models.openai import OpenAIChatModel, OpenAIResponsesModelSettings
+from pydantic_ai.providers import infer_provider_class
+from pydantic_ai.providers.openai import OpenAIProvider
+from pydantic_ai.ui import NativeEvent
+from pydantic_ai.ui.vercel_ai import VercelAIAdapter
+from pydantic_ai.ui.vercel_ai.request_types import SubmitMessage, UIMessage
+from pydantic_ai.ui.vercel_ai.response_types import DoneChunk, MessageMetadataChunk, StartChunk
 
 load_dotenv(".env")
-MODEL = os.environ.get("OPENAI_MODEL", "")
+pydantic_ai.BANNER_ENABLED = False
+OPENAI_URL = "https://api.openai.com/v1"
+OPENAI_BASE_URL = os.environ.get("OPENAI_BASE_URL") or OPENAI_URL
+# OPENAI_MODEL names a model of the OpenAI-compatible endpoint, which is OpenAI itself by default.
+OPENAI_MODEL = os.environ.get("OPENAI_MODEL", "")
+MODEL = os.environ.get("MODEL") or (
+    OPENAI_MODEL and f"{'openai' if OPENAI_BASE_URL.startswith(OPENAI_URL) else 'compatible'}:{OPENAI_MODEL}"
+)
 EMBEDDING_MODEL = os.environ.get("OPENAI_EMBEDDING_MODEL", "")
 PROMPT_CHARACTERS = int(os.environ.get("PROMPT_CHARACTERS") or 400_000)
 PROMPT_CHARACTERS_MIN = 1_000
@@ -42,35 +73,55 @@ SILENCE_SECONDS_MAX = 300
 EMBEDDING_BATCH = 32
 MESSAGE = "conversation_id = $1 AND id = $2"
 ATTEMPT = f"{MESSAGE} AND attempt_id = $3 AND status = 'running'"
-SEARCH: Any = {
-    "name": "search_conversations",
-    "description": "Searches the user's other conversations for keywords.",
-    "parameters": {"type": "object", "properties": {"query": {"type": "string"}}, "required": ["query"]},
-}
+NO_ANSWER = "The model returned no answer."
 TOO_LONG = "This question is too long for the model."
 INSTRUCTIONS = "You are a helpful assistant."
 UNFINISHED = "[This answer was not finished.]"
 DENIED = "The user has denied this call."
 GAP = "\n[…]\n"
+# The state of a tool call after a chunk, where their names differ.
+CALL_STATES = {
+    "input-start": "input-streaming",
+    "input-delta": "input-streaming",
+    "input-error": "output-error",
+    "approval-request": "approval-requested",
+}
 
-# The AI SDK's UIMessage and its parts. A turn is a question and its answer.
+# The AI SDK's UIMessage, its parts and its chunks. A turn is a question and its answer.
 Message = dict[str, Any]
 Part = dict[str, Any]
+Chunk = dict[str, Any]
 Turn = list[Message]
 
 service = AsyncClient(os.environ["KALAM_URL"].split(","), token=os.environ["KALAM_TOKEN"], namespace="ai")
+compatible = OpenAIProvider(OPENAI_BASE_URL, os.environ.get("OPENAI_API_KEY") or "unused")
 # The topic retries a request, so the library must not.
-llm = openai.AsyncOpenAI(
-    api_key=os.environ.get("OPENAI_API_KEY") or "unused", max_retries=0, timeout=SILENCE_SECONDS_MAX
-)
+compatible.client.max_retries = 0
+
+
+def load_model() -> Model:
+    """Uses the vendor's own client, which Pydantic AI adapts to its rules for reasoning and tool calls."""
+    provider, _, name = MODEL.partition(":")
+    if not MODEL:
+        return FunctionModel(stream_function=echo)
+    if provider == "compatible":
+        return OpenAIChatModel(name, provider=compatible)
+    url = os.environ.get("MODEL_BASE_URL") or (OPENAI_BASE_URL if provider == "openai" else "")
+    # These clients add the version that the AI SDK's base URL includes.
+    if provider in ("anthropic", "google", "mistral"):
+        url = re.sub("/v1(beta)?/?$", "", url)
+    settings = {"api_key": os.environ.get("MODEL_API_KEY"), "base_url": url}
+    return infer_model(MODEL, lambda name: infer_provider_class(name)(**{k: v for k, v in settings.items() if v}))
+
+
+async def echo(messages: list[ModelMessage], _: AgentInfo) -> AsyncIterator[str]:
+    yield "[Echo model: set MODEL for real answers.]"
+    for word in str(getattr(messages[-1].parts[-1], "content", "")).split(" "):
+        yield await asyncio.sleep(0.05, f" {word}")
 
 
 def to_json(value: object) -> str:
     return json.dumps(value, separators=(",", ":"), ensure_ascii=False)
-
-
-def line(value: object) -> str:
-    return to_json(value) + "\n"
 
 
 def text_part(text: str) -> Part:
@@ -118,6 +169,9 @@ def replay_part(part: Part) -> Part | None:
     """Drops reasoning and provider metadata, which only the model and the prompt that produced them can use."""
     if part["type"] == "step-start":
         return part
+    # DeepSeek requires the reasoning of every earlier tool call.
+    if part["type"] == "reasoning" and MODEL.startswith("deepseek:"):
+        return {"type": "reasoning", "text": part["text"]}
     if part["type"] == "text":
         return text_part(part["text"]) if part["text"].strip() else None
     if not part["type"].startswith("tool-") or not part["state"].startswith("output-"):
@@ -266,143 +320,148 @@ class Context:
         [self.meaning] = await embed([self.question[:1_000]])
 
 
-def to_chat_messages(messages: list[Message]) -> Iterator[dict[str, Any]]:
-    for message in messages:
-        steps: list[list[Part]] = [[]]
-        for part in message["parts"]:
-            if part["type"] == "step-start":
-                steps.append([])
-            else:
-                steps[-1].append(part)
-        for step in filter(None, steps):
-            calls = [part for part in step if "toolCallId" in part]
-            chat = {"role": message["role"], "content": text_of(step)}
-            for call in calls:
-                function = {"name": call["type"].removeprefix("tool-"), "arguments": to_json(call["input"])}
-                chat.setdefault("tool_calls", []).append(
-                    {"id": call["toolCallId"], "type": "function", "function": function}
-                )
-            yield chat
-            for call in calls:
-                result = to_json(call.get("output", call.get("errorText")))
-                yield {"role": "tool", "tool_call_id": call["toolCallId"], "content": result}
+async def embed(texts: list[str]) -> list[list[float]]:
+    result = await OpenAIEmbeddingModel(EMBEDDING_MODEL, provider=compatible).embed(texts, input_type="document")
+    return [list(embedding) for embedding in result.embeddings]
+
+
+class AddContext(AbstractCapability[Context]):
+    """Puts the context before the question, and halves it until the model accepts it."""
+
+    async def prepare_model_request(
+        self, ctx: RunContext[Context], request_context: ModelRequestContext
+    ) -> ModelRequestContext:
+        context = VercelAIAdapter.load_messages([UIMessage.model_validate(one) for one in ctx.deps.messages])
+        return replace(request_context, messages=[*context, *request_context.messages])
+
+    async def on_model_request_error(
+        self, ctx: RunContext[Context], *, request_context: ModelRequestContext, error: Exception
+    ) -> NoReturn:
+        if is_too_long(error) and await ctx.deps.halve():
+            raise RetryModelRequest
+        raise error
+
+
+class Refusal(Exception):
+    """The text with which a model declines. Pydantic AI does not stream it."""
+
+
+class CheckResponse(AbstractCapability[Context]):
+    async def after_model_request(
+        self, ctx: RunContext[Context], *, request_context: ModelRequestContext, response: ModelResponse
+    ) -> ModelResponse:
+        details = response.provider_details or {}
+        if details.get("refusal"):
+            raise Refusal(details["refusal"])
+        if MODEL and not details.get("finish_reason"):
+            raise ConnectionError("the model's stream ended without a finish reason")
+        return response
+
+
+def settings_of(ctx: RunContext[Context]) -> ModelSettings:
+    settings = OpenAIResponsesModelSettings(max_retries=0, timeout=SILENCE_SECONDS_MAX)
+    settings["tool_choice"] = "auto" if ctx.run_step < STEPS_MAX else "none"
+    if MODEL.startswith("openai:"):
+        # The database has the conversation, so OpenAI need not store it.
+        settings["openai_store"] = False
+    return settings
+
+
+agent = Agent(
+    load_model(),
+    deps_type=Context,
+    model_settings=settings_of,
+    capabilities=[AddContext(), CheckResponse()],
+    retries={"tools": STEPS_MAX, "output": 0},
+)
+
+
+@agent.tool
+async def search_conversations(ctx: RunContext[Context], query: str) -> list[Row]:
+    """Searches the user's other conversations for keywords."""
+    return (await ctx.deps.db.query("CALL search_conversations($1, $2)", [ctx.deps.conversation, query])).rows
+
+
+async def generate(context: Context, turn: Turn) -> AsyncGenerator[Chunk, None]:
+    """Yields the AI SDK's chunks. Raises the model's error, of which an error chunk would have only the text."""
+    await context.embed_question()
+    await context.build()
+    request = SubmitMessage.model_validate({"id": context.conversation, "messages": turn})
+    adapter = VercelAIAdapter(agent, request, sdk_version=6)
+    failures: list[Exception] = []
+
+    async def events() -> AsyncIterator[NativeEvent]:
+        try:
+            async for event in adapter.run_stream_native(
+                deps=context, usage_limits=UsageLimits(request_limit=STEPS_MAX)
+            ):
+                yield event
+        except Refusal as refusal:
+            part = TextPart(str(refusal))
+            yield PartStartEvent(index=0, part=part)
+            yield PartEndEvent(index=0, part=part)
+        except Exception as error:
+            failures.append(error)
+
+    async for encoded in adapter.transform_stream(events()):
+        if failures:
+            raise failures[0]
+        if not isinstance(encoded, StartChunk | MessageMetadataChunk | DoneChunk):
+            yield json.loads(encoded.encode(6))
 
 
 class Answer:
-    """Generates the lines of the column `chunks`, and collects the parts that they describe."""
+    """Encodes chunks as the lines of the column `chunks`, and collects their parts as the AI SDK does."""
 
-    def __init__(self, context: Context) -> None:
-        self.db, self.conversation, self.context = context.db, context.conversation, context
-        self.parts: list[Part] = []
-        self.finish_reason: str | None = None
-        # The question, and the tool calls and results that follow it.
-        self.turn: list[Any] = [{"role": "user", "content": context.question}]
+    def __init__(self, parts: list[Part]) -> None:
+        self.parts = parts
+        self.metadata: Row = {}
+        self.streaming: dict[str, Part] = {}
 
-    def text(self) -> str:
-        return text_of(self.parts)
+    async def lines(self, chunks: AsyncGenerator[Chunk, None]) -> AsyncIterator[str]:
+        previous, is_blank = None, True
+        async with contextlib.aclosing(chunks):
+            async for chunk in chunks:
+                is_blank &= not (chunk["type"] == "text-delta" and chunk["delta"].strip())
+                if chunk["type"] == "finish":
+                    if is_blank:
+                        raise PermanentError(NO_ANSWER)
+                    self.metadata = chunk["messageMetadata"] = {"finishReason": chunk.get("finishReason", "stop")}
+                self.apply(chunk)
+                # A chunk that differs only in its delta is just that string.
+                rest = {**chunk, "delta": None}
+                yield to_json(chunk.get("delta", chunk) if rest == previous else chunk) + "\n"
+                previous = rest
 
-    def metadata(self) -> Row:
-        return {"finishReason": str(self.finish_reason).replace("_", "-")}
+    def apply(self, chunk: Chunk) -> None:
+        kind, _, event = chunk["type"].partition("-")
+        if chunk["type"] == "start-step":
+            self.parts.append({"type": "step-start"})
+        elif kind in ("text", "reasoning"):
+            if event == "start":
+                self.streaming[chunk["id"]] = {"type": kind, "text": "", "state": "done"}
+                self.parts.append(self.streaming[chunk["id"]])
+            part = self.streaming[chunk["id"]]
+            part["text"] += chunk.get("delta", "")
+            part.update(pick(chunk, "providerMetadata"))
+        elif kind == "tool":
+            self.apply_to_call(event, chunk)
+        elif kind in ("source", "file", "data"):
+            self.parts.append(chunk)
 
-    def end_part(self) -> str:
-        if not self.parts or self.parts[-1].get("state") != "streaming":
-            return ""
-        self.parts[-1]["state"] = "done"
-        return line({"type": f"{self.parts[-1]['type']}-end", "id": "0"})
-
-    def append(self, kind: str, delta: str) -> str:
-        """Continues or starts a part of the type `text` or `reasoning`."""
-        if self.parts and self.parts[-1]["type"] == kind:
-            self.parts[-1]["text"] += delta
-            return line(delta)
-        start = self.end_part() + line({"type": f"{kind}-start", "id": "0"})
-        self.parts.append({"type": kind, "text": delta, "state": "streaming"})
-        return start + line({"type": f"{kind}-delta", "id": "0", "delta": delta})
-
-    async def lines(self) -> AsyncIterator[str]:
-        async with contextlib.aclosing(self.generate() if MODEL else self.echo()) as lines:
-            async for text in lines:
-                yield text
-        if not self.text().strip():
-            raise PermanentError("The model returned no answer.")
-        yield self.end_part() + line({"type": "finish", "messageMetadata": self.metadata()})
-
-    async def echo(self) -> AsyncGenerator[str, None]:
-        yield self.append("text", "[Echo model: set OPENAI_MODEL for real answers.]")
-        for word in self.context.question.split(" "):
-            yield await asyncio.sleep(0.05, self.append("text", f" {word}"))
-        self.finish_reason = "stop"
-
-    async def generate(self) -> AsyncGenerator[str, None]:
-        await self.context.embed_question()
-        await self.context.build()
-        for step in range(STEPS_MAX):
-            calls: dict[int, dict[str, Any]] = {}
-            said, self.finish_reason = "", None
-            async with await self.call_model(may_use_tools=step < STEPS_MAX - 1) as stream:
-                self.parts.append({"type": "step-start"})
-                yield line({"type": "start-step"})
-                async for chunk in stream:
-                    choice = chunk.choices[0].model_dump(warnings=False) if chunk.choices else {}
-                    self.finish_reason = choice.get("finish_reason") or self.finish_reason
-                    delta = choice.get("delta") or {}
-                    if reasoning := delta.get("reasoning_content") or delta.get("reasoning"):
-                        yield self.append("reasoning", reasoning)
-                    if text := delta.get("content") or delta.get("refusal"):
-                        said += text
-                        yield self.append("text", text)
-                    for piece in delta.get("tool_calls") or []:
-                        new = {"id": piece["id"], "type": "function", "function": {"name": "", "arguments": ""}}
-                        function = calls.setdefault(len(calls) if piece["index"] is None else piece["index"], new)[
-                            "function"
-                        ]
-                        for field in function:
-                            function[field] += (piece["function"] or {}).get(field) or ""
-            if not self.finish_reason:
-                raise ConnectionError("the model's stream ended without a finish reason")
-            yield self.end_part()
-            if not calls:
-                return
-            self.turn.append({"role": "assistant", "content": said, "tool_calls": list(calls.values())})
-            for call in calls.values():
-                yield await self.run_tool(call["id"], **call["function"])
-
-    async def call_model(self, may_use_tools: bool) -> "openai.AsyncStream[openai.types.chat.ChatCompletionChunk]":
-        """Puts the instructions, attachments and history before the question, and halves them until they fit."""
-        while True:
-            context: list[Any] = list(to_chat_messages(self.context.messages))
-            try:
-                return await llm.chat.completions.create(
-                    model=MODEL,
-                    messages=context + self.turn,
-                    tools=[{"type": "function", "function": SEARCH}],
-                    tool_choice="auto" if may_use_tools else "none",
-                    stream=True,
-                )
-            except openai.APIStatusError as error:
-                if not is_too_long(error) or not await self.context.halve():
-                    raise
-
-    async def run_tool(self, id: str, name: str, arguments: str) -> str:
-        """Runs a tool call. The model is told of an invalid call, so that it can correct it."""
-        given = None
-        with contextlib.suppress(ValueError):
-            given = json.loads(arguments)
-        result: dict[str, Any]
-        if name == SEARCH["name"] and isinstance(given, dict) and isinstance(given.get("query"), str):
-            found = await self.db.query("CALL search_conversations($1, $2)", [self.conversation, given["query"]])
-            state, result = "output-available", {"output": found.rows}
-        else:
-            state, result = "output-error", {"errorText": "The tool or its input is invalid."}
-        self.turn.append({"role": "tool", "tool_call_id": id, "content": line(result)})
-        self.parts.append({"type": f"tool-{name}", "toolCallId": id, "state": state, "input": given, **result})
-        called = line({"type": "tool-input-available", "toolCallId": id, "toolName": name, "input": given})
-        return called + line({"type": f"tool-{state}", "toolCallId": id, **result})
+    def apply_to_call(self, event: str, chunk: Chunk) -> None:
+        if event == "input-start":
+            self.parts.append({"type": f"tool-{chunk['toolName']}", "toolCallId": chunk["toolCallId"]})
+        part = next(part for part in reversed(self.parts) if part.get("toolCallId") == chunk["toolCallId"])
+        part.update(pick(chunk, "input", "output", "errorText"), state=CALL_STATES.get(event, event))
+        if "providerMetadata" in chunk:
+            part["callProviderMetadata"] = chunk["providerMetadata"]
+        if "approvalId" in chunk:
+            part["approval"] = {"id": chunk["approvalId"]}
 
 
-async def embed(texts: list[str]) -> list[list[float]]:
-    response = await llm.embeddings.create(model=EMBEDDING_MODEL, input=texts, encoding_format="float")
-    return [item.embedding for item in response.data]
+def pick(chunk: Chunk, *names: str) -> Part:
+    return {name: chunk[name] for name in names if name in chunk}
 
 
 async def write_answer(db: AsyncClient, key: Row, position: int, charge_id: int) -> None:
@@ -414,11 +473,13 @@ async def write_answer(db: AsyncClient, key: Row, position: int, charge_id: int)
         raise PermanentError(TOO_LONG)
     if not (await db.query("CALL charge($1)", [charge_id])).rows[0]["charge"]:
         raise PermanentError("You have no credits left.")
-    answer = Answer(Context(db, key["conversation_id"], position, turns))
-    await db.stream_into("messages", {**key, "status": "running"}, "chunks", answer.lines())
+    # After an approval, the answer continues.
+    answer = Answer([dict(part) for one in turns[-1] if one["id"] == key["id"] for part in one["parts"]])
+    chunks = generate(Context(db, key["conversation_id"], position, turns), turns[-1])
+    await db.stream_into("messages", {**key, "status": "running"}, "chunks", answer.lines(chunks))
     await db.query(
         f"UPDATE messages SET status = 'done', parts = $4, metadata = $5, text = $6, chunks = '' WHERE {ATTEMPT}",
-        [*key.values(), answer.parts, answer.metadata(), answer.text()],
+        [*key.values(), answer.parts, answer.metadata, text_of(answer.parts)],
     )
 
 
@@ -426,24 +487,15 @@ def is_permanent(error: Exception) -> bool:
     """Returns whether another attempt would fail too, such as with a full quota or a wrong API key."""
     if isinstance(error, KalamError):
         return not error.retryable
-    if isinstance(error, openai.APIStatusError):
+    if isinstance(error, ModelHTTPError):
         return error.status_code < 500 and error.status_code not in (408, 409, 429)
-    return isinstance(error, PermanentError)
+    return isinstance(error, PermanentError | ValidationError | UnexpectedModelBehavior)
 
 
-def is_too_long(error: openai.APIStatusError) -> bool:
+def is_too_long(error: Exception) -> bool:
     """Providers share no error code for a prompt that exceeds the context."""
-    return is_permanent(error) and bool(re.search("(?i)context|too (long|large)|number of tokens", error.message))
-
-
-def retry_delay(error: openai.APIStatusError) -> float | None:
-    """Returns the seconds of `Retry-After`, which can also be a date."""
-    header = error.response.headers.get("retry-after", "")
-    with contextlib.suppress(ValueError):
-        return float(header)
-    with contextlib.suppress(ValueError):
-        return parsedate_to_datetime(header).timestamp() - time.time()
-    return None
+    pattern = "(?i)context|too (long|large)|number of tokens"
+    return isinstance(error, ModelHTTPError) and is_permanent(error) and bool(re.search(pattern, str(error.body)))
 
 
 def explain(error: Exception) -> str:
@@ -453,7 +505,9 @@ def explain(error: Exception) -> str:
     if isinstance(error, KalamError):
         is_full = error.code == "QUOTA_EXCEEDED"
         return "Your storage is full. Delete a conversation." if is_full else "The database reported an error."
-    if not isinstance(error, openai.APIStatusError):
+    if isinstance(error, UnexpectedModelBehavior):
+        return NO_ANSWER
+    if not isinstance(error, ModelHTTPError):
         return "The answer was interrupted."
     if is_too_long(error):
         return TOO_LONG
@@ -495,7 +549,7 @@ async def handle(event: Event) -> None:
     except Exception as error:
         if not (await db.query(f"SELECT 1 FROM messages WHERE {ATTEMPT}", list(key.values()))).rows:
             return  # The user has just stopped or deleted the answer, which has caused the error.
-        delay = retry_delay(error) if isinstance(error, openai.APIStatusError) else None
+        delay = error.retry_after if isinstance(error, ModelAPIError) else None
         if is_permanent(error) or event.attempt >= ATTEMPTS_MAX or (delay or 0) > RETRY_SECONDS_MAX:
             await store_failure(db, key, charge_id, explain(error))
             raise PermanentError(str(error)) from error
@@ -510,7 +564,7 @@ async def main() -> None:
     consumer = service.consume("requests", "assistant", handle, concurrency=64, run_while=is_wanted)
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, consumer.stop)
-    print(f"The worker uses {MODEL or 'the echo model, because OPENAI_MODEL is not set'}.", flush=True)
+    print(f"The worker uses {MODEL or 'the echo model, because MODEL is not set'}.", flush=True)
     async with service:
         await consumer.run()
 

@@ -1,5 +1,5 @@
 // Answers the questions of all users. `kalam dev` starts it, with KALAM_URL and KALAM_TOKEN.
-// In .env, OPENAI_MODEL selects a model, and OPENAI_BASE_URL and OPENAI_API_KEY any OpenAI-compatible endpoint.
+// In .env, MODEL selects a model, such as `anthropic:claude-sonnet-4-6`, and MODEL_API_KEY is its key.
 import { existsSync } from "node:fs";
 import { createOpenAICompatible } from "@ai-sdk/openai-compatible";
 import {
@@ -30,6 +30,13 @@ const {
   OPENAI_MODEL,
   OPENAI_EMBEDDING_MODEL = "",
 } = process.env;
+const OPENAI_URL = "https://api.openai.com/v1";
+const OPENAI_BASE_URL = process.env.OPENAI_BASE_URL || OPENAI_URL;
+/** `OPENAI_MODEL` names a model of the OpenAI-compatible endpoint, which is OpenAI itself by default. */
+const MODEL =
+  process.env.MODEL ||
+  (OPENAI_MODEL &&
+    `${OPENAI_BASE_URL.startsWith(OPENAI_URL) ? "openai" : "compatible"}:${OPENAI_MODEL}`);
 const PROMPT_CHARACTERS = Number(process.env.PROMPT_CHARACTERS || 400_000);
 const PROMPT_CHARACTERS_MIN = 1_000;
 /** The size of a question with its inline files and tool calls, which a user can write freely. */
@@ -60,14 +67,49 @@ const service = createClient({
   auth: Auth.jwt(KALAM_TOKEN),
   namespace: "ai",
 });
-const provider = createOpenAICompatible({
-  name: "openai",
-  baseURL: process.env.OPENAI_BASE_URL || "https://api.openai.com/v1",
+const compatible = createOpenAICompatible({
+  name: "compatible",
+  baseURL: OPENAI_BASE_URL,
   apiKey: process.env.OPENAI_API_KEY,
 });
 
+/** Uses the vendor's own package, which knows its rules for reasoning and tool calls. */
+async function loadModel(id: string) {
+  const [, provider, name = ""] = /^(\w+):(.+)$/.exec(id) ?? [];
+  const settings = {
+    apiKey: process.env.MODEL_API_KEY || undefined,
+    baseURL: process.env.MODEL_BASE_URL || undefined,
+  };
+  switch (provider) {
+    case "openai":
+      return (await import("@ai-sdk/openai")).createOpenAI({
+        ...settings,
+        baseURL: settings.baseURL ?? OPENAI_BASE_URL,
+      })(name);
+    case "anthropic":
+      return (await import("@ai-sdk/anthropic")).createAnthropic(settings)(
+        name,
+      );
+    case "google":
+      return (await import("@ai-sdk/google")).createGoogleGenerativeAI(
+        settings,
+      )(name);
+    case "deepseek":
+      return (await import("@ai-sdk/deepseek")).createDeepSeek(settings)(name);
+    case "mistral":
+      return (await import("@ai-sdk/mistral")).createMistral(settings)(name);
+    case "compatible":
+      return compatible(name);
+    default:
+      throw new Error(
+        `MODEL must start with openai:, anthropic:, google:, deepseek: or mistral:, but it is ${id}`,
+      );
+  }
+}
+type Model = Awaited<ReturnType<typeof loadModel>>;
+
 /** Returns the answer's stream. Every step is idempotent, because a request is redelivered if its worker crashes. */
-async function answer(request: Request) {
+async function answer(request: Request, model: Model | undefined) {
   const { db, row, seq, signal, messages } = request;
   const history = turnsOf(messages);
   const turn = history.pop() ?? [];
@@ -79,12 +121,12 @@ async function answer(request: Request) {
   const text = question.parts
     .map((part) => (part.type === "text" ? part.text : ""))
     .join("");
-  if (!OPENAI_MODEL) return echo(text);
+  if (!model) return echo(text);
 
   let failure: unknown;
   const result = streamText({
     model: wrapLanguageModel({
-      model: provider(OPENAI_MODEL),
+      model,
       middleware: addContext(request, history.map(replay), {
         id: question.id,
         text,
@@ -108,12 +150,20 @@ async function answer(request: Request) {
     prepareStep: ({ stepNumber }) => ({
       toolChoice: stepNumber < STEPS_MAX - 1 ? "auto" : "none",
     }),
+    // The database has the conversation, so OpenAI need not store it.
+    providerOptions: { openai: { store: false } },
     abortSignal: signal,
     timeout: { chunkMs: SILENCE_MS_MAX },
     // The topic retries a request, so the library must not.
     maxRetries: 0,
     onError: ({ error }) => {
       failure ??= error;
+    },
+    onStepFinish: ({ finishReason, rawFinishReason }) => {
+      if (finishReason === "other" && !rawFinishReason)
+        failure ??= new Error(
+          "the model's stream ended without a finish reason",
+        );
     },
   });
   return result.toUIMessageStream().pipeThrough(checkAnswer(() => failure));
@@ -214,6 +264,9 @@ function replay(turn: Turn): Turn {
 /** Drops reasoning and provider metadata, which only the model and the prompt that produced them can use. */
 function replayPart(part: Part): Part[] {
   if (part.type === "step-start") return [part];
+  // DeepSeek requires the reasoning of every earlier tool call.
+  if (part.type === "reasoning" && MODEL?.startsWith("deepseek:"))
+    return [{ type: "reasoning", text: part.text }];
   if (part.type === "text")
     return part.text.trim() ? [textPart(part.text)] : [];
   if (!isToolUIPart(part) || !part.state.startsWith("output-")) return [];
@@ -372,7 +425,7 @@ async function embedQuestion({ db, row, signal }: ChatRequest, text: string) {
   )
     return null;
   const options = {
-    model: provider.embeddingModel(OPENAI_EMBEDDING_MODEL),
+    model: compatible.embeddingModel(OPENAI_EMBEDDING_MODEL),
     abortSignal: signal,
     maxRetries: 0,
   };
@@ -404,7 +457,7 @@ async function embedQuestion({ db, row, signal }: ChatRequest, text: string) {
   ).embedding;
 }
 
-/** Fails a blank answer, and records why the model has finished. An error chunk has only text, so `failure` returns the error. */
+/** Fails a blank or incomplete answer, and records why the model has finished. An error chunk has only text, so `failure` returns the error. */
 function checkAnswer(failure: () => unknown) {
   let isBlank = true;
   return new TransformStream<UIMessageChunk, UIMessageChunk>({
@@ -416,6 +469,7 @@ function checkAnswer(failure: () => unknown) {
       )
         isBlank = false;
       if (chunk.type !== "finish") return output.enqueue(chunk);
+      if (failure()) throw failure();
       if (isBlank) throw new PermanentError("The model returned no answer.");
       output.enqueue({
         ...chunk,
@@ -428,7 +482,7 @@ function checkAnswer(failure: () => unknown) {
 function echo(question: string) {
   const id = "echo";
   const words = [
-    "[Echo model: set OPENAI_MODEL for real answers.]",
+    "[Echo model: set MODEL for real answers.]",
     ...` ${question}`.split(/(?= )/),
   ];
   return simulateReadableStream<UIMessageChunk>({
@@ -471,24 +525,28 @@ async function onFailure(error: unknown, { db, seq, signal }: ChatRequest) {
   return explain(error);
 }
 
-const stopping = new AbortController();
-for (const name of ["SIGINT", "SIGTERM"])
-  process.once(name, () => stopping.abort());
+async function main() {
+  const stopping = new AbortController();
+  for (const name of ["SIGINT", "SIGTERM"])
+    process.once(name, () => stopping.abort());
+  const model = MODEL ? await loadModel(MODEL) : undefined;
+  console.log(
+    `The worker uses ${MODEL || "the echo model, because MODEL is not set"}.`,
+  );
+  await answerChats(
+    service,
+    {
+      concurrency: 64,
+      historyMessages: HISTORY_MESSAGES,
+      signal: stopping.signal,
+      onFailure,
+      // The fields of a model's error contain the prompt, which must stay out of the log.
+      onError: (error) => console.error(String(error)),
+    },
+    (request) => answer(request, model),
+  );
+  await service.disconnect();
+}
 
-console.log(
-  `The worker uses ${OPENAI_MODEL || "the echo model, because OPENAI_MODEL is not set"}.`,
-);
-const working = answerChats(
-  service,
-  {
-    concurrency: 64,
-    historyMessages: HISTORY_MESSAGES,
-    signal: stopping.signal,
-    onFailure,
-    // The fields of a model's error contain the prompt, which must stay out of the log.
-    onError: (error) => console.error(String(error)),
-  },
-  answer,
-);
 // A top-level `await` would fail in a CommonJS package, such as a Next.js app.
-void working.then(() => service.disconnect());
+void main();

@@ -4,6 +4,12 @@ import { randomUUID } from "node:crypto";
 import { expect, test, vi } from "vitest";
 import { type Language, rowsOf, startBackend } from "../support/assistant.js";
 import { type ModelCall, startMockModel } from "../support/mock-model.js";
+import {
+  ANSWER,
+  PROVIDERS,
+  REASONING,
+  startMockProvider,
+} from "../support/mock-providers.js";
 import { until } from "../support/server.js";
 
 vi.setConfig({ testTimeout: 600_000 });
@@ -11,7 +17,7 @@ vi.setConfig({ testTimeout: 600_000 });
 async function start(language: Language) {
   const model = await startMockModel();
   const backend = await startBackend(language, false, model.url, "test");
-  const [ada, killWorker] = [backend.root.as("ada"), backend.startWorker()];
+  const ada = backend.root.as("ada");
 
   const answerIds = new Map<string, string>();
 
@@ -71,7 +77,7 @@ async function start(language: Language) {
       ...expected,
     });
   }
-  return { ...backend, model, ada, killWorker, submit, ask, check };
+  return { ...backend, model, ada, submit, ask, check };
 }
 type Setup = Awaited<ReturnType<typeof start>>;
 
@@ -337,6 +343,7 @@ test.each(["TypeScript", "Python"] as const)(
   async (language) => {
     const setup = await start(language);
     const { root, ada, model, ask, submit, check, isIdle } = setup;
+    const killWorker = setup.startWorker();
     await Promise.all(
       [
         checkRetries,
@@ -352,7 +359,7 @@ test.each(["TypeScript", "Python"] as const)(
     (await ask("Crash")).fail(503, "down", { "retry-after": "0" });
     (await model.call("Crash", 1)).fail(503, "down", { "retry-after": "0" });
     await model.call("Crash", 2);
-    await setup.killWorker();
+    await killWorker();
     setup.startWorker();
     await check("Crash", { error: "The answer was interrupted." });
 
@@ -376,5 +383,49 @@ test.each(["TypeScript", "Python"] as const)(
       "conversation_id",
       "id",
     ]);
+  },
+);
+
+async function checkProvider(setup: Setup, name: keyof typeof PROVIDERS) {
+  const { submit, check, isIdle } = setup;
+  const { settings, calls, cutOffs, requests, violations } =
+    await startMockProvider(name);
+  const killWorker = setup.startWorker(settings);
+  const inputs = [{ query: "ferry" }, { query: "bus" }];
+  calls.push(
+    ...inputs.map((input) => ({ name: "search_conversations", input })),
+  );
+  // The second prompt has the calls of the first answer.
+  for (const question of [`Ask ${name}`, `Ask ${name} again`]) {
+    await submit(question, name);
+    await isIdle();
+    expect(violations).toEqual([]);
+    await check(question, {
+      parts: [
+        { type: "step-start" },
+        { type: "reasoning", text: REASONING },
+        ...inputs.map((input) => ({ state: "output-available", input })),
+        { type: "step-start" },
+        { type: "text", text: ANSWER },
+      ],
+    });
+  }
+  expect(requests).toHaveLength(4);
+  for (const text of ["You are a helpful assistant.", "ferry", ANSWER])
+    expect(requests[2]).toContain(text);
+
+  cutOffs.count = 1;
+  await submit(`Cut ${name} off`, name);
+  await check(`Cut ${name} off`, { metadata: { finishReason: "stop" } });
+  expect(requests.length, name).toBe(8);
+  await killWorker();
+}
+
+test.each(["TypeScript", "Python"] as const)(
+  "the %s worker follows the rules of each provider",
+  async (language) => {
+    const setup = await start(language);
+    for (const name of Object.keys(PROVIDERS))
+      await checkProvider(setup, name as keyof typeof PROVIDERS);
   },
 );

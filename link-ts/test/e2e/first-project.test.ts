@@ -11,7 +11,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
-import { attach } from "../support/assistant.js";
+import { attach, PYTHON } from "../support/assistant.js";
 import {
   checkAccessibility,
   createRoom,
@@ -198,7 +198,7 @@ test("the dashboard charts each device live, and shows an alert", async () => {
   await alert.waitFor({ state: "detached" });
 });
 
-const ECHO = "[Echo model: set OPENAI_MODEL for real answers.]";
+const ECHO = "[Echo model: set MODEL for real answers.]";
 
 /** The assistant's npm packages, which the short form installs only once. */
 const packages = join(tmpdir(), `kalam-packages-${crypto.randomUUID()}`);
@@ -249,9 +249,16 @@ test("`--python` runs the Python worker with the client of this build", async ()
       renameSync(packages, join(project.directory, "node_modules"));
     // Without a registry, only the client of this build can satisfy the requirement.
     project.write("requirements.txt", "--no-index\nkalam-link\n");
-    // The worker calls no model, so a stub saves the installation.
-    project.write("openai/__init__.py", "AsyncOpenAI = APIStatusError = dict");
-    project.write("dotenv.py", "load_dotenv = str");
+    // The tests' own environment has the other packages, which saves their installation.
+    const site = project.run(
+      PYTHON,
+      "-c",
+      "import site; print(site.getsitepackages()[0])",
+    );
+    project.write(
+      "worker.py",
+      `import site; site.addsitedir("${site}")\n${project.read("worker.py")}`,
+    );
   }
   await project.start();
   project.run(".kalam/venv/bin/python", "-c", "import kalam_link");

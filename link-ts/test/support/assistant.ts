@@ -13,6 +13,7 @@ import { binary, TestServer, until } from "./server.js";
 export const REPOSITORY = join(import.meta.dirname, "../../..");
 export const EXAMPLE = join(REPOSITORY, "docs/examples/assistant");
 export const PASSWORD = "Analytical-1843";
+export const PYTHON = join(homedir(), ".cache/kalamdb/python/bin/python");
 const WORKERS = {
   TypeScript: [
     process.execPath,
@@ -20,11 +21,7 @@ const WORKERS = {
     join(REPOSITORY, "node_modules/tsx/dist/loader.mjs"),
     join(EXAMPLE, "worker.ts"),
   ],
-  Python: [
-    join(homedir(), ".cache/kalamdb/python/bin/python"),
-    "-B",
-    join(EXAMPLE, "worker.py"),
-  ],
+  Python: [PYTHON, "-B", join(EXAMPLE, "worker.py")],
 } as const;
 export type Language = keyof typeof WORKERS;
 
@@ -66,10 +63,13 @@ export async function startBackend(
   });
   await root.query(`CREATE USER ada WITH PASSWORD '${PASSWORD}'`);
 
-  /** Starts the worker, and returns a function that kills it. */
-  function startWorker() {
+  /** Starts the worker, and returns a function that kills it. `variables` take precedence over its file. */
+  function startWorker(variables: Record<string, string> = {}) {
     const [program, ...args] = WORKERS[language];
-    const env = { PYTHONPATH: join(REPOSITORY, "link-core/python") };
+    const env = {
+      ...variables,
+      PYTHONPATH: join(REPOSITORY, "link-core/python"),
+    };
     const worker = spawn(program, args, {
       cwd: server.folder,
       env,

@@ -35,6 +35,7 @@ export class Project {
       XDG_CACHE_HOME: join(this.#home, "cache"),
       NO_COLOR: "1",
       NEXT_TELEMETRY_DISABLED: "1",
+      MODEL: "",
       OPENAI_MODEL: "",
       npm_config_prefer_offline: "true",
     },
