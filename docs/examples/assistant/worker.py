@@ -5,6 +5,7 @@ The rows have the format of `kalam-link/ai`: the AI SDK's chunks while an answer
 """
 
 import asyncio
+import base64
 import contextlib
 import json
 import os
@@ -13,14 +14,15 @@ import secrets
 import signal
 from collections.abc import AsyncGenerator, AsyncIterator
 from dataclasses import replace
-from typing import Any, NoReturn
+from typing import Annotated, Any, NoReturn
 
 import pydantic_ai
 from dotenv import load_dotenv
 from kalam_link import AsyncClient, Event, KalamError, PermanentError, RetryError, Row
-from pydantic import ValidationError
+from pydantic import Field, ValidationError
 from pydantic_ai import (
     Agent,
+    DeferredToolRequests,
     ModelMessage,
     ModelResponse,
     ModelSettings,
@@ -56,7 +58,7 @@ MODEL = os.environ.get("MODEL") or (
 EMBEDDING_MODEL = os.environ.get("OPENAI_EMBEDDING_MODEL", "")
 PROMPT_CHARACTERS = int(os.environ.get("PROMPT_CHARACTERS") or 400_000)
 PROMPT_CHARACTERS_MIN = 1_000
-# The size of a question with its inline files and tool calls, which a user can write freely.
+# The size of a question with its images and tool calls, which a user can write freely.
 TURN_CHARACTERS_MAX = 200_000
 HISTORY_MESSAGES = 1_000
 HISTORY_BYTES_MAX = 32_000_000
@@ -65,6 +67,10 @@ PART_CHARACTERS_MIN = 100
 # The procedure `ai.attach` splits a file in this way.
 PASSAGE_CHARACTERS = 1_000
 PASSAGE_OVERLAP = 200
+# The text that has about as many tokens as an image.
+IMAGE_CHARACTERS = 6_000
+IMAGE_URL_LENGTH_MAX = 5_000_000
+IMAGE = re.compile("data:(image/(?:png|jpeg|webp));base64,")
 STEPS_MAX = 5
 ATTEMPTS_MAX = 3
 # The longest `Retry-After` that a request waits for. Its conversation is blocked meanwhile, even after Stop.
@@ -133,7 +139,28 @@ def text_of(parts: list[Part]) -> str:
 
 
 def size_of(*turns: Turn) -> int:
-    return len(to_json([message["parts"] for turn in turns for message in turn]))
+    parts = [part for turn in turns for message in turn for part in message["parts"]]
+    others = [part for part in parts if part["type"] != "file"]
+    return len(to_json(others)) + (len(parts) - len(others)) * IMAGE_CHARACTERS
+
+
+async def load_images(db: AsyncClient, messages: list[Message]) -> list[Message]:
+    return [{**message, "parts": [await load_image(db, part) for part in message["parts"]]} for message in messages]
+
+
+async def load_image(db: AsyncClient, part: Part) -> Part:
+    """Keeps only inline and stored images. A user can write any URL, which the worker or the provider would fetch."""
+    if part["type"] != "file":
+        return part
+    url = part["url"]
+    if url.startswith("kalam-file:"):
+        row = await db.query_one("SELECT file FROM files WHERE id = $1 LIMIT 1", [url.removeprefix("kalam-file:")])
+        if row and row["file"]["size"] <= IMAGE_URL_LENGTH_MAX:
+            data = base64.b64encode(await db.download_file("files", row["file"])).decode()
+            url = f"data:{part['mediaType']};base64,{data}"
+    if (image := IMAGE.match(url)) and len(url) <= IMAGE_URL_LENGTH_MAX:
+        return {"type": "file", "mediaType": image[1], "url": url}
+    return text_part("[A file is omitted.]")
 
 
 async def load_turns(db: AsyncClient, conversation: str, position: int) -> list[Turn]:
@@ -167,7 +194,7 @@ def replay(turn: Turn) -> Turn:
 
 def replay_part(part: Part) -> Part | None:
     """Drops reasoning and provider metadata, which only the model and the prompt that produced them can use."""
-    if part["type"] == "step-start":
+    if part["type"] in ("step-start", "file"):
         return part
     # DeepSeek requires the reasoning of every earlier tool call.
     if part["type"] == "reasoning" and MODEL.startswith("deepseek:"):
@@ -255,7 +282,7 @@ class Context:
         note = f"[The first {omitted} questions of this conversation and their answers are omitted.]"
         text = "\n\n".join([INSTRUCTIONS, *([note] if omitted > 0 else []), *sources])
         self.messages = [{"id": "", "role": "system", "parts": [text_part(text)]}]
-        self.messages += [message for turn in kept for message in turn]
+        self.messages += await load_images(self.db, [message for turn in kept for message in turn])
 
     async def halve(self) -> bool:
         """Returns false if the context cannot become smaller."""
@@ -370,6 +397,7 @@ def settings_of(ctx: RunContext[Context]) -> ModelSettings:
 agent = Agent(
     load_model(),
     deps_type=Context,
+    output_type=[str, DeferredToolRequests],
     model_settings=settings_of,
     capabilities=[AddContext(), CheckResponse()],
     retries={"tools": STEPS_MAX, "output": 0},
@@ -382,11 +410,23 @@ async def search_conversations(ctx: RunContext[Context], query: str) -> list[Row
     return (await ctx.deps.db.query("CALL search_conversations($1, $2)", [ctx.deps.conversation, query])).rows
 
 
+# The answer pauses until the user allows or denies the call.
+@agent.tool(requires_approval=True)
+async def rename_conversation(
+    ctx: RunContext[Context], title: Annotated[str, Field(min_length=1, max_length=100)]
+) -> str:
+    """Changes this conversation's title, if the user asks for that."""
+    await ctx.deps.db.query("UPDATE conversations SET title = $2 WHERE id = $1", [ctx.deps.conversation, title])
+    return "Renamed."
+
+
 async def generate(context: Context, turn: Turn) -> AsyncGenerator[Chunk, None]:
     """Yields the AI SDK's chunks. Raises the model's error, of which an error chunk would have only the text."""
     await context.embed_question()
     await context.build()
-    request = SubmitMessage.model_validate({"id": context.conversation, "messages": turn})
+    request = SubmitMessage.model_validate(
+        {"id": context.conversation, "messages": await load_images(context.db, turn)}
+    )
     adapter = VercelAIAdapter(agent, request, sdk_version=6)
     failures: list[Exception] = []
 
@@ -422,7 +462,8 @@ class Answer:
         previous, is_blank = None, True
         async with contextlib.aclosing(chunks):
             async for chunk in chunks:
-                is_blank &= not (chunk["type"] == "text-delta" and chunk["delta"].strip())
+                if (chunk["type"] == "text-delta" and chunk["delta"].strip()) or "approvalId" in chunk:
+                    is_blank = False
                 if chunk["type"] == "finish":
                     if is_blank:
                         raise PermanentError(NO_ANSWER)

@@ -39,7 +39,7 @@ const MODEL =
     `${OPENAI_BASE_URL.startsWith(OPENAI_URL) ? "openai" : "compatible"}:${OPENAI_MODEL}`);
 const PROMPT_CHARACTERS = Number(process.env.PROMPT_CHARACTERS || 400_000);
 const PROMPT_CHARACTERS_MIN = 1_000;
-/** The size of a question with its inline files and tool calls, which a user can write freely. */
+/** The size of a question with its images and tool calls, which a user can write freely. */
 const TURN_CHARACTERS_MAX = 200_000;
 const HISTORY_MESSAGES = 1_000;
 /** The shortest that a text or a tool result of the history becomes. */
@@ -47,6 +47,10 @@ const PART_CHARACTERS_MIN = 100;
 // The procedure `ai.attach` splits a file in this way.
 const PASSAGE_CHARACTERS = 1_000;
 const PASSAGE_OVERLAP = 200;
+/** The text that has about as many tokens as an image. */
+const IMAGE_CHARACTERS = 6_000;
+const IMAGE_URL_LENGTH_MAX = 5_000_000;
+const IMAGE = /^data:(image\/(?:png|jpeg|webp));base64,/;
 const STEPS_MAX = 5;
 const SILENCE_MS_MAX = 300_000;
 const EMBEDDING_BATCH = 32;
@@ -111,7 +115,7 @@ type Model = Awaited<ReturnType<typeof loadModel>>;
 /** Returns the answer's stream. Every step is idempotent, because a request is redelivered if its worker crashes. */
 async function answer(request: Request, model: Model | undefined) {
   const { db, row, seq, signal, messages } = request;
-  const history = turnsOf(messages);
+  const history = turnsOf(messages.map(checkFiles));
   const turn = history.pop() ?? [];
   const [question] = turn;
   if (!question) throw new PermanentError("There is no question.");
@@ -144,6 +148,22 @@ async function answer(request: Request, model: Model | undefined) {
           db.call("search_conversations", [row.conversation_id, query], {
             signal,
           }),
+      }),
+      rename_conversation: tool({
+        description:
+          "Changes this conversation's title, if the user asks for that.",
+        inputSchema: z.object({ title: z.string().min(1).max(100) }),
+        // The answer pauses until the user allows or denies the call.
+        needsApproval: true,
+        async execute({ title }) {
+          await db.update(
+            "conversations",
+            { id: row.conversation_id },
+            { title },
+            { signal },
+          );
+          return "Renamed.";
+        },
       }),
     },
     stopWhen: stepCountIs(STEPS_MAX),
@@ -236,8 +256,26 @@ async function buildContext(
 
 const textPart = (text: string): Part => ({ type: "text", text });
 
-const sizeOf = (messages: UIMessage[]) =>
-  JSON.stringify(messages.map(({ parts }) => parts)).length;
+function sizeOf(messages: UIMessage[]): number {
+  const parts = messages.flatMap(({ parts }) => parts);
+  const others = parts.filter(({ type }) => type !== "file");
+  return (
+    JSON.stringify(others).length +
+    (parts.length - others.length) * IMAGE_CHARACTERS
+  );
+}
+
+/** Keeps only inline images. A user can write any URL, which the worker or the provider would fetch. */
+function checkFiles(message: UIMessage): UIMessage {
+  const parts = message.parts.map((part) => {
+    if (part.type !== "file") return part;
+    const [, mediaType] = IMAGE.exec(part.url) ?? [];
+    return mediaType && part.url.length <= IMAGE_URL_LENGTH_MAX
+      ? { type: part.type, mediaType, url: part.url }
+      : textPart("[A file is omitted.]");
+  });
+  return { ...message, parts };
+}
 
 function turnsOf(messages: UIMessage[]): Turn[] {
   const turns: Turn[] = [];
@@ -263,7 +301,7 @@ function replay(turn: Turn): Turn {
 
 /** Drops reasoning and provider metadata, which only the model and the prompt that produced them can use. */
 function replayPart(part: Part): Part[] {
-  if (part.type === "step-start") return [part];
+  if (part.type === "step-start" || part.type === "file") return [part];
   // DeepSeek requires the reasoning of every earlier tool call.
   if (part.type === "reasoning" && MODEL?.startsWith("deepseek:"))
     return [{ type: "reasoning", text: part.text }];

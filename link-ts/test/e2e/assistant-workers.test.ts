@@ -26,6 +26,7 @@ async function start(language: Language) {
     text: string,
     conversation_id: string = randomUUID(),
     files: Record<string, string> = {},
+    images: object[] = [],
   ) {
     const id = randomUUID();
     await ada.query(
@@ -38,7 +39,7 @@ async function start(language: Language) {
       });
       await ada.call("attach", [conversation_id, id, file, content]);
     }
-    const parts = JSON.stringify([{ type: "text", text }]);
+    const parts = JSON.stringify([...images, { type: "text", text }]);
     answerIds.set(text, `${id}-answer`);
     await ada.insert("messages", [
       { conversation_id, id, role: "user", parts, text, status: "done" },
@@ -56,6 +57,24 @@ async function start(language: Language) {
   async function ask(...args: Parameters<typeof submit>) {
     await submit(...args);
     return model.call(args[0]);
+  }
+
+  /** Approves the open tool calls of a question's answer, as the web app does. */
+  async function approve(question: string) {
+    const id = answerIds.get(question);
+    const row = await ada.queryOne("SELECT parts FROM messages WHERE id = $1", [
+      id,
+    ]);
+    const parts = JSON.parse(String(row?.parts));
+    for (const part of parts)
+      if (part.state === "approval-requested") {
+        part.state = "approval-responded";
+        part.approval.approved = true;
+      }
+    await ada.query(
+      "UPDATE messages SET parts = $2, status = 'waiting' WHERE id = $1",
+      [id, JSON.stringify(parts)],
+    );
   }
 
   /** Waits for the final row of a question's answer, and compares it. */
@@ -77,7 +96,7 @@ async function start(language: Language) {
       ...expected,
     });
   }
-  return { ...backend, model, ada, submit, ask, check };
+  return { ...backend, model, ada, submit, ask, approve, check };
 }
 type Setup = Awaited<ReturnType<typeof start>>;
 
@@ -253,6 +272,17 @@ async function checkHistory(setup: Setup) {
   expect(shortened[4]).toMatch(/Start 😀.*characters are omitted.*😀 end/su);
   expect(shortened[4]).not.toMatch(/\p{Surrogate}/u);
 
+  // A file's URL does not reach the model.
+  const link = {
+    type: "file",
+    mediaType: "image/png",
+    url: `${setup.server.url}/linked.png`,
+  };
+  await setup.submit("Look", "link", {}, [link]);
+  const linked = await setup.model.call("[A file is omitted.]Look");
+  expect(JSON.stringify(linked.prompt)).not.toContain("linked.png");
+  linked.send("Noted").end();
+
   await seed(setup, "endless", numbered(600));
   const latest = await promptOf("Still there?", "endless");
   expect(latest.prompt[0]?.content).toContain("The first 101 questions");
@@ -366,9 +396,9 @@ test.each(["TypeScript", "Python"] as const)(
     // Only finished answers cost a credit.
     await isIdle();
     expect(await rowsOf(ada, "SELECT credits FROM balance")).toEqual([
-      { credits: 84n },
+      { credits: 83n },
     ]);
-    await ada.insert("credit_entries", { amount: -84 });
+    await ada.insert("credit_entries", { amount: -83 });
     await submit("Unpaid");
     await check("Unpaid", { error: "You have no credits left." });
     expect(model.questions()).not.toContain("Unpaid");
@@ -386,8 +416,12 @@ test.each(["TypeScript", "Python"] as const)(
   },
 );
 
+/** A PNG file in base64. */
+const PIXEL =
+  "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNkYPhfDwAChwGA60e6kgAAAABJRU5ErkJggg==";
+
 async function checkProvider(setup: Setup, name: keyof typeof PROVIDERS) {
-  const { submit, check, isIdle } = setup;
+  const { ada, submit, approve, check, isIdle } = setup;
   const { settings, calls, cutOffs, requests, violations } =
     await startMockProvider(name);
   const killWorker = setup.startWorker(settings);
@@ -418,6 +452,26 @@ async function checkProvider(setup: Setup, name: keyof typeof PROVIDERS) {
   await submit(`Cut ${name} off`, name);
   await check(`Cut ${name} off`, { metadata: { finishReason: "stop" } });
   expect(requests.length, name).toBe(8);
+
+  // The reasoning and its signature survive in the row, until the user has approved the call.
+  calls.splice(0, 1, { name: "rename_conversation", input: { title: "New" } });
+  const question = `Rename with ${name}`;
+  await submit(question, name, {}, [
+    {
+      type: "file",
+      mediaType: "image/png",
+      url: `data:image/png;base64,${PIXEL}`,
+    },
+  ]);
+  await check(question, { text: "" });
+  expect(requests.at(-1)).toContain(PIXEL);
+  await approve(question);
+  await isIdle();
+  expect(violations).toEqual([]);
+  await check(question, { text: ANSWER });
+  expect(
+    await ada.queryOne("SELECT title FROM conversations WHERE id = $1", [name]),
+  ).toEqual({ title: "New" });
   await killWorker();
 }
 

@@ -102,12 +102,17 @@ export async function startBackend(
 export const rowsOf = async (client: Queries, sql: string) =>
   (await client.query(sql)).rows();
 
-export async function attach(page: Page, name: string, text: string | Buffer) {
+export async function attach(
+  page: Page,
+  name: string,
+  text: string | Buffer,
+  mimeType = "",
+) {
   const [chooser] = await Promise.all([
     page.waitForEvent("filechooser"),
-    page.getByLabel("Attach a PDF or text file").click(),
+    page.getByLabel("Attach an image, a PDF or a text file").click(),
   ]);
-  await chooser.setFiles({ name, mimeType: "", buffer: Buffer.from(text) });
+  await chooser.setFiles({ name, mimeType, buffer: Buffer.from(text) });
   await page.getByLabel(`Remove ${name}`).waitFor();
 }
 

@@ -40,10 +40,10 @@ export class ModelCall {
     this.#response.end();
   }
 
-  callTool(name: string, input: object): void {
+  callTool(name: string, input: object, id = "call"): void {
     const text = JSON.stringify(input);
     for (const piece of [
-      { id: "call", function: { name, arguments: text.slice(0, 1) } },
+      { id, function: { name, arguments: text.slice(0, 1) } },
       { function: { arguments: text.slice(1) } },
     ])
       this.choice({ delta: { tool_calls: [{ index: 0, ...piece }] } });
@@ -63,8 +63,16 @@ const embed = (text: string, index: number) => ({
   embedding: /cat|feline/.test(text) ? [1, 0.5] : [0.5, 1],
 });
 
-const questionOf = ({ prompt }: ModelCall) =>
-  prompt.filter(({ role }) => role === "user").at(-1)?.content;
+function questionOf({ prompt }: ModelCall): string | undefined {
+  // A question with images is a list of parts.
+  const content = prompt.findLast(({ role }) => role === "user")?.content as
+    | string
+    | { text?: string }[]
+    | undefined;
+  return Array.isArray(content)
+    ? content.map(({ text }) => text).join("")
+    : content;
+}
 
 export async function startMockModel() {
   const calls: ModelCall[] = [];

@@ -3,23 +3,27 @@ import type {
   AttachmentAdapter,
   CompleteAttachment,
 } from "@assistant-ui/react";
+import type { FileUIPart } from "ai";
 import type { FileInfo, KalamClient } from "kalam-link";
 import { useKalam } from "kalam-link/react";
+import { useEffect, useState } from "react";
 import { Icon } from "./icon";
+import { isImage, readImage } from "./images";
 import { useAction } from "./shared/use-action";
+import { oneLine } from "./title";
 
 // The table `ai.attachments` enforces the same limits.
 const BYTES_MAX = 10_000_000;
 const CHARACTERS_MAX = 200_000;
 
-const NOT_TEXT = "Attach a PDF or a UTF-8 text file.";
+const NOT_TEXT = "Attach an image, a PDF or a UTF-8 text file.";
 
 export const attachmentAdapter: AttachmentAdapter = {
   accept: "*",
   async *add({ file }) {
     const base = {
       id: crypto.randomUUID(),
-      type: "document",
+      type: isImage(file) ? "image" : "document",
       name: file.name,
       file,
     };
@@ -28,10 +32,13 @@ export const attachmentAdapter: AttachmentAdapter = {
       status: { type: "running", reason: "uploading", progress: 0 },
     };
     try {
-      const text = await readText(file);
       yield {
         ...base,
-        content: [{ type: "text", text }],
+        content: [
+          isImage(file)
+            ? { type: "image", image: await readImage(file) }
+            : { type: "text", text: await readText(file) },
+        ],
         status: { type: "requires-action", reason: "composer-send" },
       };
     } catch (error) {
@@ -84,7 +91,22 @@ async function readPdf(file: File): Promise<string> {
 export const textOf = (parts: readonly { type: string; text?: string }[]) =>
   parts.map(({ text }) => text ?? "").join("");
 
-/** Stores the attachments of a question before it is sent. Unlike the outbox, an upload needs the server. */
+/** Returns the images as parts of their question. The transport stores them. */
+export const imagesOf = (attachments: readonly CompleteAttachment[]) =>
+  attachments.flatMap(({ name, content: [part] }): FileUIPart[] =>
+    part?.type === "image"
+      ? [
+          {
+            type: "file",
+            mediaType: "image/jpeg",
+            filename: name.replace(/(\.\w+)?$/, ".jpg"),
+            url: part.image,
+          },
+        ]
+      : [],
+  );
+
+/** Stores the documents of a question before it is sent. Unlike the outbox, an upload needs the server. */
 export async function storeAttachments(
   client: KalamClient,
   conversation: string,
@@ -102,15 +124,31 @@ export async function storeAttachments(
   await client.transaction([
     [
       "INSERT INTO ai.conversations (id, title) VALUES ($1, left($2, 60)) ON CONFLICT DO NOTHING",
-      [conversation, question.text],
+      [conversation, oneLine(question.text)],
     ],
     ...calls,
   ]);
 }
 
-export function Download({ table, file }: { table: string; file: FileInfo }) {
+/** Shows a stored image, or a button that downloads any other file. */
+export function StoredFile({ table, file }: { table: string; file: FileInfo }) {
   const client = useKalam();
   const { run, failure } = useAction();
+  const [imageUrl, setImageUrl] = useState<string>();
+  useEffect(() => {
+    // Without a link, the button remains, and reports the error when it is pressed.
+    if (file.mime === "image/jpeg")
+      client.createFileLink(table, file).then(
+        ({ url }) => setImageUrl(url),
+        () => {},
+      );
+  }, [client, table, file]);
+  if (imageUrl)
+    return (
+      <div className="images">
+        <img src={imageUrl} alt={file.name} />
+      </div>
+    );
   const download = async () => {
     const response = await client.downloadFile(table, file);
     const link = document.createElement("a");

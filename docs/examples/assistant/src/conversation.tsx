@@ -6,10 +6,16 @@ import {
   MessageNotSentError,
   useExternalStoreRuntime,
 } from "@assistant-ui/react";
+import { lastAssistantMessageIsCompleteWithApprovalResponses } from "ai";
 import type { KalamChatTransport } from "kalam-link/ai";
 import { useKalam, useLiveQuery, useSyncedChat } from "kalam-link/react";
 import { useEffect, useState } from "react";
-import { attachmentAdapter, storeAttachments, textOf } from "./attachments";
+import {
+  attachmentAdapter,
+  imagesOf,
+  storeAttachments,
+  textOf,
+} from "./attachments";
 import {
   type AttachedFile,
   convertMessage,
@@ -32,7 +38,15 @@ export function Conversation({
   drafts: Map<string, string>;
 }) {
   const client = useKalam();
-  const chat = useSyncedChat(useChat({ id, transport }), transport);
+  const chat = useSyncedChat(
+    useChat({
+      id,
+      transport,
+      sendAutomaticallyWhen:
+        lastAssistantMessageIsCompleteWithApprovalResponses,
+    }),
+    transport,
+  );
   const files = useLiveQuery<AttachedFile>(
     "SELECT conversation_id, id, message_id, file FROM ai.attachments WHERE conversation_id = $1 ORDER BY id",
     [id],
@@ -53,14 +67,15 @@ export function Conversation({
     if (question.text.length > QUESTION_CHARACTERS_MAX) reject(TOO_LONG);
     setFailure(undefined);
     const { attachments = [] } = message;
-    const hasAttachments = attachments.length > 0;
+    const documents = attachments.filter(({ type }) => type === "document");
+    const hasAttachments = documents.length > 0;
     if (hasAttachments)
-      await storeAttachments(client, id, question, attachments).catch((error) =>
+      await storeAttachments(client, id, question, documents).catch((error) =>
         reject(`The upload failed: ${error.message}`),
       );
     void chat.sendMessage({
       id: question.id,
-      parts: [{ type: "text", text: question.text }],
+      parts: [...imagesOf(attachments), { type: "text", text: question.text }],
       metadata: hasAttachments ? { hasAttachments } : undefined,
     });
     location.hash = `conversation=${id}`;
@@ -71,6 +86,7 @@ export function Conversation({
     void chat.sendMessage({
       messageId: old?.id,
       text: textOf(message.content),
+      files: old?.parts.filter((part) => part.type === "file"),
       metadata: old?.metadata,
     });
   }
@@ -89,6 +105,8 @@ export function Conversation({
     onEdit,
     onReload: () => chat.regenerate(),
     onCancel: chat.stop,
+    onRespondToToolApproval: async ({ approvalId, approved }) =>
+      chat.addToolApprovalResponse({ id: approvalId, approved }),
   });
   useEffect(() => {
     const { composer } = runtime.thread;

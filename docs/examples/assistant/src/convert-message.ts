@@ -41,6 +41,7 @@ export function convertMessage(
       row.status === "failed"
         ? (row.error ?? "Your storage is full.")
         : undefined,
+    images: message?.parts.filter((part) => part.type === "file"),
     files: files
       .filter(({ message_id }) => message_id === id)
       .map(({ file }) => ({ table: "ai.attachments", file })),
@@ -80,6 +81,7 @@ function convertPart(part: UIMessage["parts"][number]): Parts {
       toolCallId: part.toolCallId,
       result: part.output ?? part.errorText,
       isError: part.state === "output-error",
+      approval: part.approval,
     },
   ];
 }

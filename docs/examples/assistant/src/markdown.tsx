@@ -1,7 +1,9 @@
 // Renders a model's output, which an attachment can control. HTML appears as text, and `javascript:` URLs are removed.
 import {
   type CodeHeaderProps,
+  escapeCurrencyDollars,
   MarkdownTextPrimitive,
+  normalizeMathDelimiters,
   type SyntaxHighlighterProps,
 } from "@assistant-ui/react-markdown";
 import highlighter from "highlight.js/lib/common";
@@ -12,8 +14,11 @@ import {
   useMemo,
   useState,
 } from "react";
+import rehypeKatex from "rehype-katex";
 import remarkGfm from "remark-gfm";
+import remarkMath from "remark-math";
 import { IconButton } from "./icon";
+import "katex/dist/katex.min.css";
 
 const COMPONENTS = {
   CodeHeader,
@@ -28,10 +33,43 @@ const COMPONENTS = {
     // biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll it.
     <pre tabIndex={0}>{children}</pre>
   ),
+  span: ({
+    node: _,
+    ...props
+  }: ComponentProps<"span"> & { node?: unknown }) => (
+    // The keyboard must be able to scroll a wide formula.
+    <span
+      {...props}
+      tabIndex={props.className === "katex-display" ? 0 : undefined}
+    />
+  ),
   table: ({ children }: ComponentProps<"table">) => (
     // biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll it.
     <table tabIndex={0}>{children}</table>
   ),
+};
+
+/** A formula that is invalid, or still streaming, appears as its source. Sizes are in em. */
+const KATEX = { errorColor: "inherit", strict: false, maxSize: 10 };
+
+/** Models write `\(x\)` as well as `$x$`, and a price is not a formula. */
+const prepareMath = (text: string) =>
+  escapeCurrencyDollars(normalizeMathDelimiters(text));
+
+interface Node {
+  type: string;
+  data?: object;
+  children?: Node[];
+}
+
+/** Displays a formula that is a whole paragraph. remark-math treats `$$x$$` on one line as inline. */
+const displayLoneFormulas = () => (root: Node) => {
+  for (const { type, children: [only, other] = [] } of root.children ?? [])
+    if (type === "paragraph" && only?.type === "inlineMath" && !other)
+      only.data = {
+        ...only.data,
+        hProperties: { className: ["math-display"] },
+      };
 };
 
 export function Markdown() {
@@ -39,7 +77,9 @@ export function Markdown() {
     <MarkdownTextPrimitive
       className="markdown"
       components={COMPONENTS}
-      remarkPlugins={[remarkGfm]}
+      preprocess={prepareMath}
+      remarkPlugins={[remarkGfm, remarkMath, displayLoneFormulas]}
+      rehypePlugins={[[rehypeKatex, KATEX]]}
       smooth={false}
       defer
     />

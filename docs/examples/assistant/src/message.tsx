@@ -3,20 +3,23 @@ import {
   ComposerPrimitive,
   MessagePrimitive,
   type ReasoningMessagePartProps,
-  type ToolCallMessagePartProps,
+  type TextMessagePartProps,
   useAui,
   useAuiState,
 } from "@assistant-ui/react";
+import type { FileUIPart } from "ai";
 import type { FileInfo } from "kalam-link";
 import type { KeyboardEvent } from "react";
-import { Download } from "./attachments";
+import { StoredFile } from "./attachments";
 import { IconButton } from "./icon";
 import { Markdown } from "./markdown";
+import { ToolCall } from "./tool-call";
 
 /** The custom metadata of a message in assistant-ui. */
 export type Details = {
   note?: string;
   failure?: string;
+  images?: FileUIPart[];
   files?: { table: string; file: FileInfo }[];
 };
 
@@ -30,21 +33,32 @@ export const MESSAGES = {
   AssistantMessage: Answer,
   EditComposer: Editor,
 };
+// assistant-ui's own component collapses the indentation of pasted code.
+const QUESTION_PARTS = {
+  Text: ({ text }: TextMessagePartProps) => <p>{text}</p>,
+};
 const PARTS = { Text: Markdown, Reasoning, tools: { Fallback: ToolCall } };
 
 const useDetails = () =>
   useAuiState(({ message }) => message.metadata.custom as Details);
 
 function Question() {
-  const { files } = useDetails();
+  const { files, images } = useDetails();
   const canEdit = useAuiState(({ thread }) => thread.capabilities.edit);
   return (
     <MessagePrimitive.Root className="question">
       {files?.map((one) => (
-        <Download key={one.file.id} {...one} />
+        <StoredFile key={one.file.id} {...one} />
       ))}
+      {images?.[0] && (
+        <div className="images">
+          {images.map(({ url, filename }) => (
+            <img key={url} src={url} alt={filename ?? "Attachment"} />
+          ))}
+        </div>
+      )}
       <div className="bubble">
-        <MessagePrimitive.Parts />
+        <MessagePrimitive.Parts components={QUESTION_PARTS} />
       </div>
       {canEdit && (
         <footer>
@@ -149,31 +163,6 @@ function Reasoning({ text }: ReasoningMessagePartProps) {
     <details>
       <summary>Reasoning</summary>
       <p>{text}</p>
-    </details>
-  );
-}
-
-function ToolCall({
-  toolName,
-  args,
-  result,
-  isError,
-}: ToolCallMessagePartProps) {
-  const isSearch = toolName === "search_conversations" && Array.isArray(result);
-  return (
-    <details>
-      <summary>
-        {isSearch
-          ? `Searched your conversations for “${args.query}”`
-          : `${toolName}${isError ? " failed" : ""}`}
-      </summary>
-      <p>
-        {isSearch
-          ? result
-              .map(({ title, excerpt }) => `${title}: ${excerpt}`)
-              .join("\n\n") || "No results."
-          : JSON.stringify({ args, result }, null, 2)}
-      </p>
     </details>
   );
 }

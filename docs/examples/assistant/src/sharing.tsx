@@ -4,10 +4,12 @@ import {
   type ThreadMessageLike,
   useExternalStoreRuntime,
 } from "@assistant-ui/react";
+import type { UIMessage } from "ai";
 import { useKalam, useLiveQuery } from "kalam-link/react";
 import { useEffect, useState } from "react";
 import type { AttachedFile } from "./convert-message";
 import { Icon } from "./icon";
+import { copyImage } from "./images";
 import type { Messages, SharedMessages, Shares } from "./schema";
 import { Form } from "./shared/form";
 import { Thread } from "./thread";
@@ -23,7 +25,7 @@ export function ShareControls({ id }: { id: string }) {
 
   const share = async () => {
     const messages = await client.query(
-      "SELECT id, role, text FROM ai.messages WHERE conversation_id = $1 AND text <> '' ORDER BY position",
+      "SELECT id, role, text, CASE WHEN role = 'user' THEN parts::TEXT ELSE '[]' END AS parts FROM ai.messages WHERE conversation_id = $1 AND text <> '' ORDER BY position",
       [id],
     );
     if (!messages.rows().some(({ role }) => role === "assistant"))
@@ -35,7 +37,7 @@ export function ShareControls({ id }: { id: string }) {
       )
     ).rows<AttachedFile>();
     const copies: Partial<SharedMessages>[] = [];
-    for (const { id, role, text } of messages.rows<Messages>()) {
+    for (const { id, role, text, parts } of messages.rows<Messages>()) {
       // A file has the permissions of its row, so the shared row needs its own copy.
       for (const { file } of files.filter((one) => one.message_id === id))
         copies.push({
@@ -43,6 +45,11 @@ export function ShareControls({ id }: { id: string }) {
           text: "",
           attachment: await client.copyFile("ai.attachments", file, COPIES),
         });
+      for (const part of JSON.parse(parts) as UIMessage["parts"]) {
+        const attachment =
+          part.type === "file" && (await copyImage(client, part, COPIES));
+        if (attachment) copies.push({ role, text: "", attachment });
+      }
       copies.push({ role, text, attachment: null });
     }
     const share_id = crypto.randomUUID();

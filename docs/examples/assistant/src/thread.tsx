@@ -78,7 +78,10 @@ function Composer() {
           autoFocus
         />
         <ComposerPrimitive.AddAttachment asChild>
-          <IconButton icon="plus" label="Attach a PDF or text file" />
+          <IconButton
+            icon="plus"
+            label="Attach an image, a PDF or a text file"
+          />
         </ComposerPrimitive.AddAttachment>
         {isRunning && (
           <ComposerPrimitive.Cancel asChild>
@@ -99,10 +102,15 @@ function Composer() {
 }
 
 function Attachment() {
-  const { name, status } = useAuiState(({ attachment }) => attachment);
+  const { name, status, content } = useAuiState(({ attachment }) => attachment);
+  const [part] = content ?? [];
   return (
     <AttachmentPrimitive.Root className="attachment">
-      <Icon name="file" />
+      {part?.type === "image" ? (
+        <img src={part.image} alt="" />
+      ) : (
+        <Icon name="file" />
+      )}
       <span>
         {name}
         {status.type === "incomplete" && <p role="alert">{status.message}</p>}

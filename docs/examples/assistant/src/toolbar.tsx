@@ -3,15 +3,18 @@ import { IconButton } from "./icon";
 import type { Conversations, Database } from "./schema";
 import { useAction } from "./shared/use-action";
 import { ShareControls } from "./sharing";
+import { oneLine } from "./title";
 
 /** Renames, shares and deletes a conversation. */
 export function Toolbar({
-  conversation: { id, title },
+  conversation,
   outbox,
 }: {
   conversation: Conversations;
   outbox: Outbox<Database>;
 }) {
+  const { id } = conversation;
+  const title = oneLine(conversation.title);
   const { run, failure } = useAction();
   const rename = async (input: HTMLInputElement) => {
     input.value = input.value.trim() || title;
