@@ -505,15 +505,19 @@ def pick(chunk: Chunk, *names: str) -> Part:
     return {name: chunk[name] for name in names if name in chunk}
 
 
+class Declined(PermanentError):
+    """A failure that only the user can fix. It stays out of `system.failed_messages`, which alerts the operator."""
+
+
 async def write_answer(db: AsyncClient, key: Row, position: int, charge_id: int) -> None:
     """Every step is idempotent, because a request is redelivered if its worker crashes."""
     turns = await load_turns(db, key["conversation_id"], position)
     if not turns:
-        raise PermanentError("There is no question.")
+        raise Declined("There is no question.")
     if size_of(turns[-1]) > TURN_CHARACTERS_MAX:
-        raise PermanentError(TOO_LONG)
+        raise Declined(TOO_LONG)
     if not (await db.query("CALL charge($1)", [charge_id])).rows[0]["charge"]:
-        raise PermanentError("You have no credits left.")
+        raise Declined("You have no credits left.")
     # After an approval, the answer continues.
     answer = Answer([dict(part) for one in turns[-1] if one["id"] == key["id"] for part in one["parts"]])
     chunks = generate(Context(db, key["conversation_id"], position, turns), turns[-1])
@@ -593,6 +597,8 @@ async def handle(event: Event) -> None:
         delay = error.retry_after if isinstance(error, ModelAPIError) else None
         if is_permanent(error) or event.attempt >= ATTEMPTS_MAX or (delay or 0) > RETRY_SECONDS_MAX:
             await store_failure(db, key, charge_id, explain(error))
+            if isinstance(error, Declined):
+                return
             raise PermanentError(str(error)) from error
         if delay is not None:
             raise RetryError(str(error), delay) from error

@@ -118,10 +118,10 @@ async function answer(request: Request, model: Model | undefined) {
   const history = turnsOf(messages.map(checkFiles));
   const turn = history.pop() ?? [];
   const [question] = turn;
-  if (!question) throw new PermanentError("There is no question.");
-  if (sizeOf(turn) > TURN_CHARACTERS_MAX) throw new PermanentError(TOO_LONG);
+  if (!question) return decline(request, "There is no question.");
+  if (sizeOf(turn) > TURN_CHARACTERS_MAX) return decline(request, TOO_LONG);
   const [paid] = await db.call("charge", [seq], { signal });
-  if (!paid?.charge) throw new PermanentError("You have no credits left.");
+  if (!paid?.charge) return decline(request, "You have no credits left.");
   const text = question.parts
     .map((part) => (part.type === "text" ? part.text : ""))
     .join("");
@@ -187,6 +187,24 @@ async function answer(request: Request, model: Model | undefined) {
     },
   });
   return result.toUIMessageStream().pipeThrough(checkAnswer(() => failure));
+}
+
+/**
+ * Fails an answer for a reason that only its user can fix. The attempt has then ended, so its request is acknowledged
+ * instead of listed in `system.failed_messages`, which would alert the operator.
+ */
+async function decline(
+  { db, row, signal }: ChatRequest,
+  reason: string,
+): Promise<never> {
+  const { conversation_id, id, attempt_id } = row;
+  await db.update(
+    "messages",
+    { conversation_id, id, attempt_id, status: "running" },
+    { status: "failed", error: reason },
+    { signal },
+  );
+  throw new PermanentError(reason);
 }
 
 interface Question {

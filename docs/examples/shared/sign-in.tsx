@@ -1,6 +1,7 @@
 // The forms for signing in, signing up and recovering an account.
 import { useState } from "react";
 import { Form } from "./form";
+import { restoreRoute, saveRoute } from "./return-route";
 import { session } from "./session";
 
 const STEPS = {
@@ -70,9 +71,11 @@ function RequestLink({ step }: { step: "signUp" | "recover" }) {
   return (
     <Form
       button={STEPS[step]}
-      onSubmit={(field) =>
-        session[step](field("email")).then(() => setIsSent(true))
-      }
+      onSubmit={async (field) => {
+        await session[step](field("email"));
+        saveRoute(field("email"));
+        setIsSent(true);
+      }}
     >
       <label>
         Email
@@ -89,8 +92,11 @@ export function Confirm(props: {
   needsPassword: boolean;
   onConfirmed: () => void;
 }) {
-  const confirm = (password: string) =>
-    session.confirm(props.token, password || undefined).then(props.onConfirmed);
+  const confirm = async (password: string) => {
+    await session.confirm(props.token, password || undefined);
+    restoreRoute(props.email);
+    props.onConfirmed();
+  };
   return (
     <main className="sign-in">
       <h1>{document.title}</h1>

@@ -71,13 +71,14 @@ async function deploy(
   language: Language,
   isCluster: boolean,
   modelUrl: string,
+  site = pages,
 ) {
   const backend = await startBackend(language, isCluster, modelUrl);
   const profile = await newProfile(browser);
   async function openTab(): Promise<Page> {
     const page = await profile.newPage();
     page.on("dialog", (dialog) => dialog.accept());
-    await page.goto(`${pages.url}/?server=${backend.server.url}`);
+    await page.goto(`${site.url}/?server=${backend.server.url}`);
     return page;
   }
   const page = await openTab();
@@ -599,6 +600,73 @@ test.each(["TypeScript", "Python"] as const)(
     if (language === "TypeScript") await inspect(page, "shared-images");
   },
 );
+
+test("the sidebar searches and sorts conversations, and the site opens offline", async () => {
+  const model = await startMockModel();
+  const site = new Pages(dist);
+  await site.start();
+  onTestFinished(() => site.stop());
+  const { page, startWorker } = await deploy(
+    "TypeScript",
+    false,
+    model.url,
+    site,
+  );
+  startWorker();
+  const search = page.getByLabel("Search conversations");
+  const lists = (...titles: string[]) =>
+    page.waitForFunction(
+      (wanted) =>
+        String(
+          [...document.querySelectorAll("nav a + a")].map(
+            (link) => link.textContent,
+          ),
+        ) === wanted,
+      String(titles),
+    );
+  async function converse(link: string, question: string, answer: string) {
+    await page.getByRole("link", { name: link }).click();
+    await page.locator("[aria-current=true]").getByText(link).waitFor();
+    await ask(page, question);
+    (await model.call(question)).send(answer).end();
+    await answers(page, answer);
+    await page.getByLabel("Regenerate").waitFor();
+  }
+  await converse("New conversation", "Lisbon", "Take the ferries.");
+  await converse("New conversation", "Porto", "Walk.");
+  await lists("Porto", "Lisbon");
+  await converse("Lisbon", "When?", "At nine.");
+  await lists("Lisbon", "Porto");
+
+  await search.fill("ferr");
+  await lists("Lisbon");
+  await checkAccessibility(page);
+  await screenshot(page, "assistant-search");
+  await search.fill("orto");
+  await lists("Porto");
+  await search.fill("Madrid");
+  await page.getByText("No conversations found.").waitFor();
+
+  // This was the first visit. Playwright's offline mode does not cover a service worker's requests, so the site stops too.
+  await until(
+    () =>
+      page.evaluate(
+        async () => !!(await navigator.serviceWorker.getRegistration())?.active,
+      ),
+    "the service worker",
+  );
+  await page.context().setOffline(true);
+  await site.stop();
+  await page.reload();
+  await answers(page, "At nine.");
+  await search.fill("port");
+  await lists("Porto");
+  await page.getByText("Offline, only titles are searched.").waitFor();
+  await ask(page, "And back?");
+  await page.context().setOffline(false);
+  (await model.call("And back?")).send("At ten.").end();
+  await answers(page, "At ten.");
+});
 
 test.runIf(isLong).each(["TypeScript", "Python"] as const)(
   "the %s worker with llama.cpp",

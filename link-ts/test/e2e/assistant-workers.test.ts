@@ -399,9 +399,15 @@ test.each(["TypeScript", "Python"] as const)(
       { credits: 83n },
     ]);
     await ada.insert("credit_entries", { amount: -83 });
+    const countFailures = () =>
+      rowsOf(root, "SELECT count(*) AS n FROM system.failed_messages");
+    const failures = await countFailures();
     await submit("Unpaid");
     await check("Unpaid", { error: "You have no credits left." });
     expect(model.questions()).not.toContain("Unpaid");
+    // The operator can do nothing about that failure.
+    await isIdle();
+    expect(await countFailures()).toEqual(failures);
 
     // The topic has no text that could outlive its message.
     const [request] = await rowsOf(

@@ -52,19 +52,27 @@ async function start(...template: string[]): Promise<Project> {
   return project;
 }
 
-async function open(project: Project): Promise<Page> {
+async function open(project: Project, route = ""): Promise<Page> {
   const page = await (await newProfile(browser)).newPage();
-  await page.goto(project.url);
+  await page.goto(project.url + route);
   return page;
 }
 
 const click = (page: Page, name: string) =>
   page.getByRole("button", { name }).click();
 
-async function signUp(project: Project, email: string): Promise<Page> {
-  const page = await open(project);
-  await click(page, "Sign up");
-  await fill(page, "Email", email);
+/** Signs up. With a route, the user starts there, and the mailed link opens in a new tab. */
+async function signUp(
+  project: Project,
+  email: string,
+  route = "",
+): Promise<Page> {
+  const first = await open(project, route);
+  await click(first, "Sign up");
+  await fill(first, "Email", email);
+  await first.getByText("Check your mail").waitFor();
+  const page = route ? await first.context().newPage() : first;
+  if (route) await first.close();
   await page.goto(
     await project.prints(new RegExp(`Mail to ${email}.*?(http\\S+)\n`, "s")),
   );
@@ -223,8 +231,7 @@ test("the assistant answers offline questions, shares a conversation, and erases
     .getByRole("link", { name: "Link to the shared copy" })
     .getAttribute("href");
   await inspect(ada, "assistant");
-  const bob = await signUp(project, "bob@example.com");
-  await bob.goto(`${project.url}${link}`);
+  const bob = await signUp(project, "bob@example.com", String(link));
   const [download] = await Promise.all([
     bob.waitForEvent("download"),
     click(bob, "ferry.txt"),

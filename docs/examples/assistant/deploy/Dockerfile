@@ -7,6 +7,7 @@ RUN npm install --no-audit --no-fund
 
 FROM packages AS build
 COPY index.html tsconfig.json vite.config.ts ./
+COPY public public
 COPY src src
 RUN npm run build
 

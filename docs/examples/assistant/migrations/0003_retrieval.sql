@@ -71,6 +71,16 @@ LANGUAGE sql STABLE AS $$
   JOIN conversations c ON c.id = m.conversation_id WHERE c.id <> conversation ORDER BY m._score DESC LIMIT 5
 $$;
 
+-- The sidebar lists the conversation with the latest request first. Each question, edit and regeneration inserts an answer.
+CREATE FUNCTION ai.move_conversation_up() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+  UPDATE conversations SET position = NEW.position WHERE id = NEW.conversation_id AND position < NEW.position;
+  RETURN NULL;
+END
+$$;
+CREATE TRIGGER move_conversation_up AFTER INSERT ON ai.messages
+FOR EACH ROW WHEN (NEW.role = 'assistant') EXECUTE FUNCTION ai.move_conversation_up();
+
 GRANT EXECUTE ON PROCEDURE ai.attach TO user;
 GRANT EXECUTE ON FUNCTION ai.best_passages TO user;
 GRANT EXECUTE ON FUNCTION ai.search_conversations TO user;

@@ -3,7 +3,8 @@ import type { Outbox } from "kalam-link/offline";
 import { KalamProvider, useKalam, useLiveQuery } from "kalam-link/react";
 import { useMemo, useRef, useSyncExternalStore } from "react";
 import { Conversation } from "./conversation";
-import { Icon, IconButton } from "./icon";
+import { ConversationList } from "./conversation-list";
+import { IconButton } from "./icon";
 import { type Conversations, type Database, keys } from "./schema";
 import { Account } from "./shared/account";
 import type { User } from "./shared/session";
@@ -66,28 +67,16 @@ function Screen({
   const current = rows.find((row) => row.id === id);
   const drafts = useRef(new Map<string, string>()).current;
   const drawer = useRef<HTMLElement>(null);
-  const link = (hash: string, isCurrent: boolean) => ({
-    href: `#${hash}`,
-    "aria-current": isCurrent,
-    onClick: () => drawer.current?.hidePopover(),
-  });
   return (
     <div className="assistant">
       <aside id="drawer" popover="auto" ref={drawer}>
         <strong>{document.title}</strong>
-        <nav aria-label="Conversations">
-          <a {...link("new", !current && !share)}>
-            <Icon name="plus" /> New conversation
-          </a>
-          {rows.map((row) => (
-            <a
-              key={row.id}
-              {...link(`conversation=${row.id}`, row === current)}
-            >
-              {row.title}
-            </a>
-          ))}
-        </nav>
+        <ConversationList
+          conversations={rows}
+          current={share ? undefined : current ? `conversation=${id}` : "new"}
+          isOffline={status === "offline"}
+          onNavigate={() => drawer.current?.hidePopover()}
+        />
         <footer>
           <p>
             {user.email ?? user.id}
