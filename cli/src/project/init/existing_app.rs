@@ -13,7 +13,17 @@ use crate::error::Error;
 use crate::project::{CONFIG, MANIFEST, MIGRATIONS, ProjectError, print, read_json};
 
 /// The template's dependencies that its worker needs.
-const WORKER_PACKAGES: [&str; 4] = ["@ai-sdk/openai-compatible", "ai", "tsx", "zod"];
+const WORKER_PACKAGES: [&str; 9] = [
+    "@ai-sdk/anthropic",
+    "@ai-sdk/deepseek",
+    "@ai-sdk/google",
+    "@ai-sdk/mistral",
+    "@ai-sdk/openai",
+    "@ai-sdk/openai-compatible",
+    "ai",
+    "tsx",
+    "zod",
+];
 
 const CLIENT: &str = r#"// The connection to KalamDB. `kalam dev` sets the URL.
 import { createClient } from "kalam-link";
