@@ -122,7 +122,8 @@ def load_model() -> Model:
 
 async def echo(messages: list[ModelMessage], _: AgentInfo) -> AsyncIterator[str]:
     yield "[Echo model: set MODEL for real answers.]"
-    for word in str(getattr(messages[-1].parts[-1], "content", "")).split(" "):
+    content = getattr(messages[-1].parts[-1], "content", "")
+    for word in (content if isinstance(content, str) else str(content[-1])).split(" "):
         yield await asyncio.sleep(0.05, f" {word}")
 
 

@@ -428,7 +428,7 @@ const PIXEL =
 
 async function checkProvider(setup: Setup, name: keyof typeof PROVIDERS) {
   const { ada, submit, approve, check, isIdle } = setup;
-  const { settings, calls, cutOffs, requests, violations } =
+  const { settings, calls, answers, requests, violations } =
     await startMockProvider(name);
   const killWorker = setup.startWorker(settings);
   const inputs = [{ query: "ferry" }, { query: "bus" }];
@@ -454,10 +454,10 @@ async function checkProvider(setup: Setup, name: keyof typeof PROVIDERS) {
   for (const text of ["You are a helpful assistant.", "ferry", ANSWER])
     expect(requests[2]).toContain(text);
 
-  cutOffs.count = 1;
+  answers.cutOffs = 1;
   await submit(`Cut ${name} off`, name);
   await check(`Cut ${name} off`, { metadata: { finishReason: "stop" } });
-  expect(requests.length, name).toBe(8);
+  expect(answers.sent, name).toBe(4);
 
   // The reasoning and its signature survive in the row, until the user has approved the call.
   calls.splice(0, 1, { name: "rename_conversation", input: { title: "New" } });
@@ -487,5 +487,11 @@ test.each(["TypeScript", "Python"] as const)(
     const setup = await start(language);
     for (const name of Object.keys(PROVIDERS))
       await checkProvider(setup, name as keyof typeof PROVIDERS);
+
+    setup.startWorker({ OPENAI_MODEL: "" });
+    await setup.submit("No model");
+    await setup.check("No model", {
+      text: "[Echo model: set MODEL for real answers.] No model",
+    });
   },
 );

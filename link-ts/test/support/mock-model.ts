@@ -65,10 +65,8 @@ const embed = (text: string, index: number) => ({
 
 function questionOf({ prompt }: ModelCall): string | undefined {
   // A question with images is a list of parts.
-  const content = prompt.findLast(({ role }) => role === "user")?.content as
-    | string
-    | { text?: string }[]
-    | undefined;
+  const content = prompt.filter(({ role }) => role === "user").at(-1)
+    ?.content as string | { text?: string }[] | undefined;
   return Array.isArray(content)
     ? content.map(({ text }) => text).join("")
     : content;

@@ -36,7 +36,7 @@ interface Provider {
 
 /** Returns the items after the last question. */
 const turnOf = (items: Json[], isQuestion: (item: Json) => boolean) =>
-  items.slice(items.findLastIndex(isQuestion) + 1);
+  items.slice(items.map(isQuestion).lastIndexOf(true) + 1);
 
 const isUser = ({ role }: Json) => role === "user";
 
@@ -390,8 +390,8 @@ export const PROVIDERS = { openai, anthropic, google, deepseek, mistral };
 export async function startMockProvider(name: keyof typeof PROVIDERS) {
   const provider = PROVIDERS[name];
   const calls: Omit<Call, "id">[] = [];
-  /** The number of answers whose stream ends early, as after a timeout in a proxy. */
-  const cutOffs = { count: 0 };
+  /** `cutOffs` is the number of next answers whose stream ends early, as after a timeout in a proxy. */
+  const answers = { sent: 0, cutOffs: 0 };
   const [requests, violations]: [string[], string[]] = [[], []];
   const server = createServer(async (request, response) => {
     const body = await json(request);
@@ -408,8 +408,9 @@ export async function startMockProvider(name: keyof typeof PROVIDERS) {
       }));
       const isAnswer = provider.check(body).length > 0;
       const events = isAnswer ? provider.answer() : provider.callTools(withIds);
-      if (isAnswer && cutOffs.count > 0) {
-        cutOffs.count -= 1;
+      if (isAnswer) answers.sent += 1;
+      if (isAnswer && answers.cutOffs > 0) {
+        answers.cutOffs -= 1;
         events.length =
           1 +
           events.findIndex((event) => JSON.stringify(event).includes(ANSWER));
@@ -435,5 +436,5 @@ export async function startMockProvider(name: keyof typeof PROVIDERS) {
     MODEL_API_KEY: API_KEY,
     MODEL_BASE_URL: `http://127.0.0.1:${port}${provider.base}`,
   };
-  return { settings, calls, cutOffs, requests, violations };
+  return { settings, calls, answers, requests, violations };
 }
