@@ -227,7 +227,7 @@ async fn exported_samples() -> Vec<String> {
 }
 
 /// Every other word of a query must be a metric, or a label or label value of one of the query's metrics.
-const PROMETHEUS_WORDS: &str = "bool by histogram_quantile increase instance job kalamdb label_values max min or rate sum time up";
+const PROMETHEUS_WORDS: &str = "bool by delta histogram_quantile increase instance job kalamdb label_values max min or rate sum time up";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]

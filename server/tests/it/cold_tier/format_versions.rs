@@ -53,20 +53,17 @@ fn recover(data: &Path) {
     kalam_server::recover(&config).unwrap();
 }
 
-/// Returns a data directory's format version, and whether it has records that version 1 does not know.
+/// Returns a data directory's format version, and whether it has records that version 1 does not know. The history's
+/// spaces 190 to 192 do not count: every start writes them, and older servers never read them.
 fn format_of(data: &Path) -> (u32, bool) {
     let snapshot = Store::open(&data.join("db"), &StoreOptions::default())
         .unwrap()
         .snapshot();
     let version =
         versioned_msgpack::decode(&snapshot.get(Family::Meta, &[1]).unwrap().unwrap()).unwrap();
-    (
-        version,
-        snapshot
-            .first(Family::Meta, &[17]..&[255])
-            .unwrap()
-            .is_some(),
-    )
+    let has_records =
+        |from: u8, to: u8| (snapshot.first(Family::Meta, &[from]..&[to]).unwrap()).is_some();
+    (version, has_records(17, 190) || has_records(193, 255))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
