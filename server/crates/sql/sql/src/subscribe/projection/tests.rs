@@ -18,8 +18,8 @@ fn sent(list: &str, rest: &str, params: &[Json]) -> Result<Vec<(String, Value)>,
     let named = query.carried.iter().map(|&position| {
         let (name, value) = (query.projection.name(&table, position), &row[position]);
         let data_type = query.projection.data_type(&table, position);
-        // A stored decimal does not record its column's precision.
-        if position >= table.columns.len() || !matches!(data_type, DataType::Decimal { .. }) {
+        // A stored NULL or decimal does not record its column's exact type.
+        if position >= table.columns.len() || !matches!(value, Value::Null | Value::Decimal(_)) {
             assert_eq!(value.data_type().unwrap_or(DataType::Text), data_type);
         }
         (name.to_owned(), value.clone())
