@@ -655,6 +655,16 @@ test("the sidebar searches and sorts conversations, and the site opens offline",
       ),
     "the service worker",
   );
+  // The client stores a changed result after a pause.
+  await until(async () => {
+    const { origins } = await page.context().storageState({ indexedDB: true });
+    const results = JSON.stringify(origins).split('"key":"result/');
+    const isAnswered = (result: string) =>
+      result.includes("At nine.") && !result.includes('\\"running\\"');
+    const hasTitles = (result: string) =>
+      result.includes("Lisbon") && result.includes("Porto");
+    return results.some(isAnswered) && results.some(hasTitles);
+  }, "the stored results");
   await page.context().setOffline(true);
   await site.stop();
   await page.reload();
