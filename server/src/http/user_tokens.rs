@@ -25,6 +25,9 @@ pub(crate) struct TokenRequest {
     /// The name of an account with the role `user`. `username` is accepted as an alias.
     #[serde(alias = "username")]
     user: String,
+    /// Whether to create a missing account. Its name must start with `accounts.service_sign_up_prefix`.
+    #[serde(default)]
+    create: bool,
 }
 
 /// An access token without a refresh token.
@@ -48,7 +51,7 @@ pub(crate) struct TokenResponse {
         (status = 200, body = TokenResponse),
         (status = 400, body = openapi::AuthError),
         (status = 401, body = openapi::AuthError),
-        (status = 403, body = openapi::AuthError, description = "the caller has the role `user`"),
+        (status = 403, body = openapi::AuthError, description = "the caller has the role `user`, or may not create this account"),
         (status = 404, body = openapi::AuthError, description = "no account with the role `user` has this name"),
         (status = 429, body = openapi::AuthError, description = "retry after the delay in Retry-After"),
     ),
@@ -80,12 +83,13 @@ async fn issue(
     if let Some(rate) = &state.rate {
         rate.check(&requester.user.id, 1)?;
     }
-    let TokenRequest { user } = state.body_limits.json(&parts.headers, &mut body).await?;
+    let TokenRequest { user, create } = state.body_limits.json(&parts.headers, &mut body).await?;
     let user = UserId::new(user)
         .ok_or_else(|| RequestError::new(ErrorCode::InvalidInput, "invalid user name"))?;
     let token_request = UserTokenRequest {
         requester: &requester,
         user: &user,
+        create,
         from,
         request_id: id.as_str(),
     };

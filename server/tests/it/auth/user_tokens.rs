@@ -144,3 +144,56 @@ async fn a_renewed_socket_depends_on_its_newest_token() {
     assert_eq!(client.read_until_closed().await.1, CREDENTIALS_ENDED);
     node.stop().await;
 }
+
+async fn create(node: &TestNode, requester: &str, user: &str) -> TestResponse {
+    let request = node.post(PATH).bearer_auth(requester);
+    TestResponse::of(request.json(&json!({"user": user, "create": true}))).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_service_creates_each_account_under_the_prefix_once() {
+    let node = TestNode::start_with(&[("KALAMDB_ACCOUNTS_SERVICE_SIGN_UP_PREFIX", "app:")]).await;
+    node.create_user("bot", "service").await;
+    let others = "CREATE USER 'ann' WITH INTERNAL; CREATE USER 'app:admin' WITH INTERNAL ROLE dba";
+    node.sql_ok("root", others).await;
+    let bot = node.token("bot").await;
+
+    let requests = (0..8).map(|_| create(&node, &bot, "app:1"));
+    for response in futures::future::join_all(requests).await {
+        let token = field(&response, "access_token");
+        assert_eq!(user_or_error_code(&node, &token).await, "app:1");
+        assert_eq!(response.json()["user"]["role"], "user");
+    }
+    let audited = "SELECT actor_user_id, target FROM system.audit_log WHERE action = 'SIGN_UP'";
+    assert_eq!(rows(&node, audited).await, json!([["bot", "app:1"]]));
+
+    let ann = field(&create(&node, &bot, "ann").await, "access_token");
+    for name in ["app:dropped", "app:purged"] {
+        assert_eq!(create(&node, &bot, name).await.status, 200);
+    }
+    let drop = "DROP USER 'app:dropped'; DROP USER 'app:purged' PURGE";
+    node.sql_ok("root", drop).await;
+    for (requester, user, status) in [
+        (&ann, "app:2", 403),
+        (&bot, "ben", 403),
+        (&bot, "APP:2", 403),
+        (&bot, "app:", 403),
+        (&bot, "app:admin", 404),
+        (&bot, "app:dropped", 404),
+        (&bot, "app:purged", 404),
+    ] {
+        let response = create(&node, requester, user).await;
+        assert_eq!(response.status, status, "{user}: {}", response.text());
+    }
+    assert_eq!(token_for(&node, &bot, "app:2").await.status, 404);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_service_creates_no_account_by_default() {
+    let node = node().await;
+    let response = create(&node, &node.token("bot").await, "app:1").await;
+    assert_eq!(response.status, 403);
+    assert!(response.text().contains("accounts.service_sign_up_prefix"));
+    node.stop().await;
+}

@@ -104,6 +104,8 @@ pub struct Auth {
     /// Whether `accounts.on_sign_in` is set. A self-registered account must not avoid it by sending its password instead of a
     /// token.
     has_sign_in_hook: bool,
+    /// The start of the names that services may create. It is empty if they may create none.
+    service_sign_up_prefix: String,
     providers: Providers,
     verified: Cache<Box<str>, Arc<VerifiedToken>>,
     /// Sessions revoked on this node whose access tokens may still be in `verified`, each with the time at which its
@@ -126,6 +128,7 @@ impl Auth {
             tokens,
             guest_seconds: config.guest_seconds(),
             has_sign_in_hook: !config.accounts.on_sign_in.is_empty(),
+            service_sign_up_prefix: config.accounts.service_sign_up_prefix.clone(),
             providers,
             verified: Cache::new(capacity),
             revoked_sessions: RwLock::new(HashMap::new()),

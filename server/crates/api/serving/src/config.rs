@@ -355,6 +355,8 @@ settings! {
         sign_up: bool = false,
         /// Whether anyone can create a guest account.
         guests: bool = false,
+        /// Lets services [create accounts](../api/http.md#user-tokens) whose names start with this prefix, such as `app:`.
+        service_sign_up_prefix: String = String::new(),
         /// Whether users can use the route `recover`, change their password and address, and delete their account.
         self_service: bool = false,
         /// URL of the web app that mailed links open, without a fragment.

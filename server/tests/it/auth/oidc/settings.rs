@@ -77,3 +77,23 @@ fn errors_name_the_invalid_provider_field() {
         assert!(error.contains(named), "{fields}: {error}");
     }
 }
+
+#[test]
+fn the_prefix_of_services_cannot_overlap_with_that_of_a_provider() {
+    let providers =
+        json!([{"issuer": "https://id.example", "audience": "a", "sign_up_prefix": "id:"}]);
+    for (prefix, is_valid) in [
+        ("app:", true),
+        ("id", false),
+        ("id:a", false),
+        ("a/", false),
+    ] {
+        let variable = |name: &str| match name {
+            "KALAMDB_OIDC_PROVIDERS" => Some(providers.to_string()),
+            "KALAMDB_ACCOUNTS_SERVICE_SIGN_UP_PREFIX" => Some(prefix.to_owned()),
+            _ => None,
+        };
+        let config = Config::load(None, variable, &Overrides::default());
+        assert_eq!(config.is_ok(), is_valid, "{prefix}");
+    }
+}

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use kalam_engine::{Credential, NewUser};
 use kalam_link_core::ErrorCode;
 use kalam_model::{ApiKeyStatus, AuditRecord, Role, Timestamp, UserId, UserRecord};
 use serde::{Deserialize, Serialize};
@@ -28,8 +29,27 @@ pub struct Grantor {
 pub struct UserTokenRequest<'a> {
     pub requester: &'a Authenticated,
     pub user: &'a UserId,
+    /// Whether to create the account if it is missing.
+    pub create: bool,
     pub from: IpAddr,
     pub request_id: &'a str,
+}
+
+impl UserTokenRequest<'_> {
+    fn audit_record(&self, action: &str, result: &str) -> AuditRecord {
+        let key = self.requester.as_grantor().key;
+        AuditRecord {
+            at: Timestamp::now(),
+            actor: self.requester.user.id.clone(),
+            as_user: None,
+            action: action.to_owned(),
+            target: self.user.to_string(),
+            result: result.to_owned(),
+            details: key.map(|id| format!("key_id {id}")),
+            request_id: Some(self.request_id.to_owned()),
+            address: Some(self.from.to_string()),
+        }
+    }
 }
 
 impl Authenticated {
@@ -55,7 +75,7 @@ impl Auth {
         &self,
         request: &UserTokenRequest<'_>,
     ) -> Result<(Arc<UserRecord>, IssuedToken), RequestError> {
-        let user = match self.target_user(request) {
+        let user = match self.target_user(request).await {
             Ok(user) => user,
             Err(failure) => {
                 self.audit(request, "denied").await?;
@@ -84,22 +104,53 @@ impl Auth {
 
     /// Checks the requester's role and returns the target account. A missing account and an account with another role
     /// produce the same error.
-    fn target_user(&self, request: &UserTokenRequest<'_>) -> Result<Arc<UserRecord>, RequestError> {
+    async fn target_user(
+        &self,
+        request: &UserTokenRequest<'_>,
+    ) -> Result<Arc<UserRecord>, RequestError> {
         if !request.requester.caller().may_act_as(Role::User) {
             return Err(RequestError::new(
                 ErrorCode::PermissionDenied,
                 "permission denied: only the roles service, dba and system can request user tokens",
             ));
         }
-        let user = self
-            .engine
-            .users()
-            .active(request.user)
-            .map_err(auth_failure)?;
+        let users = self.engine.users();
+        if request.create && users.get(request.user).map_err(auth_failure)?.is_none() {
+            self.sign_up_on_behalf(request).await?;
+        }
+        let user = users.active(request.user).map_err(auth_failure)?;
         user.filter(|user| user.role == Role::User).ok_or_else(|| {
             let message = format!("account with role user not found: `{}`", request.user);
             RequestError::new(ErrorCode::NotFound, message)
         })
+    }
+
+    /// Creates an account without a password, unless a concurrent request does.
+    async fn sign_up_on_behalf(&self, request: &UserTokenRequest<'_>) -> Result<(), RequestError> {
+        let (id, prefix) = (request.user, &self.service_sign_up_prefix);
+        let denied = |reason: &str| {
+            let message = format!("permission denied: cannot create the account `{id}`: {reason}");
+            Err(RequestError::new(ErrorCode::PermissionDenied, message))
+        };
+        if prefix.is_empty() {
+            return denied("the setting accounts.service_sign_up_prefix is not set");
+        }
+        // The prefix alone is what an app sends if its user's id is empty.
+        if id.as_str().strip_prefix(prefix).is_none_or(str::is_empty) {
+            return denied(&format!("its name must be `{prefix}` followed by an id"));
+        }
+        let user = NewUser {
+            id: id.clone(),
+            role: Role::User,
+            email: None,
+            credential: Credential::Internal,
+        };
+        let record = request.audit_record("SIGN_UP", "success");
+        let creation = self.engine.users().create(user, record.at);
+        match kalam_engine::audited(record, creation).await {
+            Err(error) if error.code() != ErrorCode::AlreadyExists => Err(auth_failure(error)),
+            _ => Ok(()),
+        }
     }
 
     async fn audit(
@@ -107,18 +158,7 @@ impl Auth {
         request: &UserTokenRequest<'_>,
         result: &str,
     ) -> Result<(), RequestError> {
-        let key = request.requester.as_grantor().key;
-        let record = AuditRecord {
-            at: Timestamp::now(),
-            actor: request.requester.user.id.clone(),
-            as_user: None,
-            action: "ISSUE_TOKEN".to_owned(),
-            target: request.user.to_string(),
-            result: result.to_owned(),
-            details: key.map(|id| format!("key_id {id}")),
-            request_id: Some(request.request_id.to_owned()),
-            address: Some(request.from.to_string()),
-        };
+        let record = request.audit_record("ISSUE_TOKEN", result);
         self.engine.audit(record).await.map_err(auth_failure)
     }
 

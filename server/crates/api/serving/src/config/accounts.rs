@@ -39,6 +39,15 @@ impl Config {
             "accounts.link_url",
             "mail needs a URL without a fragment, such as https://app.example.com/",
         )?;
+        if !accounts.service_sign_up_prefix.is_empty() {
+            let prefix = &accounts.service_sign_up_prefix;
+            (self.oidc.providers.check_other_prefix(prefix)).map_err(|reason| {
+                ConfigError::Value {
+                    name: "accounts.service_sign_up_prefix".to_owned(),
+                    reason,
+                }
+            })?;
+        }
         for (routine, path) in [
             (&accounts.on_sign_in, "accounts.on_sign_in"),
             (&accounts.on_delete, "accounts.on_delete"),

@@ -245,6 +245,13 @@ fn is_loopback(url: &Url) -> bool {
     host == "localhost" || address.is_ok_and(|address| address.is_loopback())
 }
 
+impl ProviderList {
+    /// Checks the prefix of accounts that no provider creates.
+    pub(super) fn check_other_prefix(&self, prefix: &str) -> Result<(), String> {
+        check_prefix(prefix, &self.checked)
+    }
+}
+
 impl Setting for ProviderList {
     /// Parses a JSON array.
     fn from_text(text: &str) -> Result<Self, String> {
