@@ -63,6 +63,7 @@ pub enum ErrorKind {
     InvalidDatetimeFormat,
     FeatureNotSupported,
     InvalidColumnReference,
+    AssertFailure,
     /// An unknown kind from a newer server.
     #[serde(other)]
     Unknown,
@@ -94,6 +95,7 @@ impl ErrorKind {
             Self::InvalidDatetimeFormat => "22007",
             Self::FeatureNotSupported => "0A000",
             Self::InvalidColumnReference => "42P10",
+            Self::AssertFailure => "P0004",
             Self::Unknown => return None,
         })
     }

@@ -93,6 +93,9 @@ pub enum Error {
     /// A value that a function does not accept, although it has the right type.
     #[error("{message}")]
     Argument { message: String },
+    /// A failure of `assert_true`, with the caller's message.
+    #[error("{message}")]
+    Assertion { message: String },
     /// A value that PostgreSQL accepts and KalamDB does not. The same statement can succeed with other rows.
     #[error("{what} is not supported")]
     UnsupportedValue {
@@ -188,6 +191,7 @@ impl Error {
             },
             Self::OutOfRange { .. }
             | Self::Argument { .. }
+            | Self::Assertion { .. }
             | Self::MalformedArray
             | Self::DateTimeField { .. }
             | Self::ResultTooLarge { .. }
@@ -245,6 +249,7 @@ impl Error {
                     DataType::Date | DataType::Time | DataType::Timestamp | DataType::DateTime,
             } => (K::DatetimeFieldOverflow, None),
             Self::OutOfRange { .. } | Self::Overflow => (K::NumericValueOutOfRange, None),
+            Self::Assertion { .. } => (K::AssertFailure, None),
             Self::DivisionByZero => (K::DivisionByZero, None),
             Self::SeveralRows => (K::CardinalityViolation, None),
             Self::InvalidValue { shown, data_type } => {

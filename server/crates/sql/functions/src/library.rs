@@ -5,6 +5,7 @@
 //! DataFusion function. Functions that depend on the statement or that skip arguments, such as `NOW()` and `coalesce`,
 //! are in `kalam_sql::scalar_functions`.
 
+mod assertion;
 pub mod calendar;
 mod call;
 pub mod casts;
@@ -70,6 +71,7 @@ pub struct Function {
     /// Whether a NULL argument makes the result NULL, without running the body.
     is_strict: bool,
     is_portable: bool,
+    is_storable: bool,
     has_kernel: bool,
     oldest_edition: Edition,
     body: Body,
@@ -77,7 +79,8 @@ pub struct Function {
 
 /// Returns every function that can be called by name.
 pub fn all() -> impl Iterator<Item = &'static Function> {
-    let tables: [&'static [Function]; 17] = [
+    let tables: [&'static [Function]; 18] = [
+        assertion::FUNCTIONS,
         casts::FUNCTIONS,
         strings::FUNCTIONS,
         format::FUNCTIONS,
@@ -150,6 +153,7 @@ impl Function {
             returns,
             is_strict: true,
             is_portable: true,
+            is_storable: true,
             has_kernel: false,
             oldest_edition: Edition::V1,
             body,
@@ -172,6 +176,11 @@ impl Function {
 
     const fn platform_dependent(mut self) -> Self {
         self.is_portable = false;
+        self
+    }
+
+    const fn only_in_statements(mut self) -> Self {
+        self.is_storable = false;
         self
     }
 
@@ -204,6 +213,12 @@ impl Function {
     /// library, and time zone rules depend on the release.
     pub const fn is_portable(&self) -> bool {
         self.is_portable
+    }
+
+    /// Returns whether a stored expression, such as a CHECK constraint, can call the function. Every server that supports the
+    /// expression's edition must have such a function.
+    pub const fn is_storable(&self) -> bool {
+        self.is_storable
     }
 
     /// Returns the oldest edition that has the function.

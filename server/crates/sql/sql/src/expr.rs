@@ -170,6 +170,8 @@ pub(crate) struct Usage {
     pub uncertain_array: bool,
     /// The name of a function whose result may differ between servers.
     pub unportable: Option<&'static str>,
+    /// Whether a function is not [storable](crate::functions::Function::is_storable).
+    pub unstorable: bool,
     /// The number of DECIMAL columns, casts to DECIMAL and literals too long for a DOUBLE that affect the result type.
     pub declared_decimals: usize,
 }
@@ -197,7 +199,11 @@ pub fn compile_stored(
     scope: &ColumnScope<'_>,
     edition: Edition,
 ) -> Result<Expr, Error> {
-    compile::compile_root(ast, scope, edition, &[])?.with_interval_as_text(ast)
+    let compiled = compile::compile_root(ast, scope, edition, &[])?;
+    if compiled.uses.unstorable {
+        return Err(compile::needs_planner(ast));
+    }
+    compiled.with_interval_as_text(ast)
 }
 
 impl Expr {

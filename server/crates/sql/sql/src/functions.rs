@@ -37,5 +37,8 @@ pub fn is_built_in(name: &str) -> bool {
 /// release has not reserved, so each new function belongs here.
 #[must_use]
 pub fn is_unreserved(name: &str) -> bool {
-    matches!(name, "digest" | "gen_random_bytes" | "round_timestamp")
+    matches!(
+        name,
+        "assert_true" | "digest" | "gen_random_bytes" | "round_timestamp" | "seq_time"
+    )
 }

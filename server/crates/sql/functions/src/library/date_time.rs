@@ -1,7 +1,7 @@
 //! Functions that build, truncate, convert and format dates and times.
 
 use chrono::{Datelike as _, NaiveDate, NaiveTime};
-use kalam_link_core::DataType;
+use kalam_link_core::{DataType, SeqId};
 use kalam_model::Edition;
 
 use super::Kind::{Any, Integer, Interval, Number, Text, Timestamp};
@@ -83,6 +83,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
         from_epoch(call, 1)
     })
     .with_kernel(),
+    Function::new("seq_time", &[Integer], DATETIME, |call| {
+        let seq = SeqId(u64::try_from(call.integer(0)?).map_err(|_| out_of_range())?);
+        Ok(Datum::DateTime(seq.unix_ms().cast_signed() * 1_000))
+    })
+    .only_in_statements(),
     Function::new("make_date", &[Integer, Integer, Integer], DATE, |call| {
         make_date(call).map(Datum::Date)
     }),

@@ -270,6 +270,7 @@ impl Compiler<'_> {
             self.keep_decimal_points(&mut arguments, ast)?;
             self.keep_boolean_words(&mut arguments, ast)?;
         }
+        self.uses.unstorable |= !function.is_storable();
         if !function.is_portable() {
             self.uses.unportable = Some(function.name());
         }
