@@ -6,6 +6,9 @@ import { BY_KEY, isUnfinished, MESSAGES, type MessageRow } from "./rows.js";
 
 const MARK = "conversation_changed";
 const REASON = "another device has changed the conversation";
+/** The name is qualified, because an application can have its own `assert_true`. */
+const ASSERT = "pg_catalog.assert_true";
+const FAILURE = `'${MARK}: ${REASON}'`;
 
 /** The first statement of a guarded transaction. Without it, a concurrent insert can pass a guard. */
 export const SERIALIZABLE = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE";
@@ -65,7 +68,7 @@ function hasFinalSeq(row: MessageRow): boolean {
   return !!row._seq && !isPending(row) && !isUnfinished(row);
 }
 
-/** Returns an assertion about the rows that match `filter`. It fails by an invalid cast, which every server rejects. */
+/** Returns an assertion about the rows that match `filter`. */
 export function guard(
   condition: string,
   filter: string,
@@ -73,9 +76,30 @@ export function guard(
   table = MESSAGES,
 ): TransactionStatement {
   return [
-    `SELECT CAST(CASE WHEN ${condition} THEN '0' ELSE '${MARK}: ${REASON}' END AS INT) FROM ${table} WHERE ${filter}`,
+    `SELECT ${ASSERT}(${condition}, ${FAILURE}) FROM ${table} WHERE ${filter}`,
     params,
   ];
+}
+
+/** Returns whether an error comes from a server of 0.1.0, which has no `assert_true`. */
+export function lacksAssertions(cause: unknown): boolean {
+  return (
+    cause instanceof KalamError &&
+    cause.kind === "undefined_function" &&
+    cause.message.includes(ASSERT)
+  );
+}
+
+/** Rewrites a guard for such a server, so that it fails by an invalid cast. Other statements are unchanged. */
+export function withoutAssertion(
+  statement: TransactionStatement,
+): TransactionStatement {
+  if (typeof statement === "string") return statement;
+  const [sql, params] = statement;
+  const cast = sql
+    .replace(`${ASSERT}(`, "CAST(CASE WHEN ")
+    .replace(`, ${FAILURE})`, ` THEN '0' ELSE ${FAILURE} END AS INT)`);
+  return [cast, params];
 }
 
 /** Returns the error that the application sees for a failed guard, or `undefined` for any other failure. */

@@ -7,13 +7,8 @@ import { MESSAGES, type MessageRow } from "./rows.js";
 const HEARTBEAT_MS = 1_000;
 const HEARTBEAT_TIMEOUT_MS = 10_000;
 
-/** Returns the SQL for the time of a row's last write, in milliseconds since 1970. `_seq` has 4,096 values per millisecond since 2025. */
-function writtenAtMs(): string {
-  return "(_seq / 4096 + 1735689600000)";
-}
-
 /** The condition that an answer is the next of its conversation, and has no lease. `$1` is the conversation, and `$3` the lease's duration. */
-export const IS_FREE = `(status = 'waiting' OR (status = 'running' AND ${writtenAtMs()} <= extract(epoch FROM NOW()) * 1000 - $3::BIGINT))
+export const IS_FREE = `(status = 'waiting' OR (status = 'running' AND seq_time(_seq) <= NOW() - $3::BIGINT * INTERVAL '1 millisecond'))
   AND position = (SELECT min(position) FROM ${MESSAGES} WHERE conversation_id = $1 AND status IN ('waiting', 'running'))`;
 
 /** The lease of one attempt, which heartbeats extend until `release`. */

@@ -10,7 +10,9 @@ import {
   asConflict,
   expectTail,
   expectUnchanged,
+  lacksAssertions,
   SERIALIZABLE,
+  withoutAssertion,
 } from "./guards.js";
 import type { Step } from "./intents.js";
 import { patchesOf } from "./patches.js";
@@ -28,6 +30,9 @@ const TITLE_LENGTH = 60;
 const UNFINISHED = "(status IN ('waiting', 'running'))";
 /** The steps whose effect depends on rows that they do not write. */
 const READING = ["expectTail", "expectUnchanged", "seed"];
+
+/** The clients whose server has no `assert_true`. */
+const withOlderServer = new WeakSet<KalamClient>();
 
 type Columns = (message: UIMessage) => Row | Promise<Row>;
 
@@ -69,20 +74,29 @@ export class ChatWrites {
   ): Promise<WriteFailure | undefined> {
     /** The step of each statement. */
     const owners: (Step | undefined)[] = [];
+    const client = this.#client;
     const sent = this.#queue.then(async () => {
       const { statements, patches } = await this.#build(
         steps,
         mayBeNew,
         owners,
       );
-      const { outbox } = this.#client;
-      if (outbox) return outbox.transaction(statements, { patches });
-      await this.#client.transaction(statements);
+      const supported = withOlderServer.has(client)
+        ? statements.map(withoutAssertion)
+        : statements;
+      if (client.outbox)
+        return client.outbox.transaction(supported, { patches });
+      await client.transaction(supported);
     });
     this.#queue = sent.catch(() => {});
     try {
       await (await sent)?.committed();
     } catch (cause) {
+      if (lacksAssertions(cause)) {
+        withOlderServer.add(client);
+        if (client.outbox) client.outbox.dismiss((await sent)?.id ?? "");
+        return this.commit(steps, mayBeNew);
+      }
       const conflict = asConflict(cause);
       const { retryable, statement } = Object(cause);
       const culprit = owners[statement - 1];
