@@ -5,7 +5,7 @@ use std::path::Path;
 use std::{env, fs, io};
 
 const EXAMPLES: &str = "../docs/examples";
-const TEMPLATES: [&str; 5] = ["chat", "notes", "editor", "sensors", "assistant"];
+const TEMPLATES: [&str; 6] = ["chat", "notes", "editor", "sensors", "assistant", "ai-sdk"];
 const PACKAGE: &str = "dist/kalam-link.tgz";
 const PYTHON: &str = "../link-core/python";
 /// The variable with the absolute path of the Python package's native module. Only `packaging/build.sh` sets it, because

@@ -5,6 +5,7 @@ pub mod init;
 mod mailbox;
 pub mod process_group;
 mod python_packages;
+mod service_key;
 mod worker;
 
 use std::io::{self, Write as _};
@@ -28,6 +29,8 @@ pub enum ProjectError {
     NotEmpty { name: String },
     #[error("cannot add KalamDB to the app: it already has `{name}`")]
     Exists { name: String },
+    #[error("the template `ai-sdk` needs a Next.js app in the current directory")]
+    NoNextApp,
     #[error("only the template `assistant` has a Python worker")]
     NoPythonWorker,
     #[error("`python3` was not found on the PATH")]
@@ -64,6 +67,7 @@ impl ProjectError {
             Self::Exists { .. } => {
                 "rename it, or run `kalam init` in an empty directory and copy the files"
             }
+            Self::NoNextApp => "for a new app, run `kalam init assistant` in an empty directory",
             Self::NoPythonWorker => "run `kalam init assistant --python`",
             Self::NoPython => "install Python 3.10 or later",
             Self::NoPackage | Self::NoPythonModule { .. } => "build it with `make build`",

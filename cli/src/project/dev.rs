@@ -16,7 +16,7 @@ use serde::Deserialize;
 use super::process_group::ProcessGroup;
 use super::python_packages::install_python_packages;
 use super::worker::Worker;
-use super::{CONFIG, MANIFEST, MIGRATIONS, ProjectError, mailbox, print, read_json};
+use super::{CONFIG, MANIFEST, MIGRATIONS, ProjectError, mailbox, print, read_json, service_key};
 use crate::codegen::{self, BigInts, Language, Timestamps, TypeScript};
 use crate::connection::{ConnectionArgs, DEV_DATA as DATA, connect};
 use crate::error::Error;
@@ -27,6 +27,7 @@ const HOST: &str = "127.0.0.1";
 const ROOT_CREDENTIAL: &str = ".kalam/data/root-credential";
 const MAIL: &str = ".kalam/mail";
 const LOCK: &str = ".kalam/lock";
+const APP_API_KEY: &str = "kalam-dev-app";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Run the web app in the current directory with a local server
@@ -58,6 +59,8 @@ struct Settings {
     types: BTreeMap<String, PathBuf>,
     /// The service account as which the script `worker` runs.
     worker: Option<String>,
+    /// The service account whose API key the script `dev` receives, for the routes of the web app.
+    service: Option<String>,
 }
 
 pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
@@ -67,14 +70,19 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
     // Mailed links contain the web app's port, so it is reserved before the server starts.
     let (reservation, app_port) = reserve(args.app_port, "--app-port")?;
     reserve(args.server_port, "--server-port")?;
-    let app_url = format!("http://{HOST}:{app_port}/");
+    let manifest = read_manifest()?;
+    // Next.js reports a loopback address to its routes as `localhost`, so a sign-in's redirects and cookies work only there.
+    let app_host = match manifest.kalam.service {
+        Some(_) => "localhost",
+        None => HOST,
+    };
+    let app_url = format!("http://{app_host}:{app_port}/");
     // The first run applies migrations that the user has not written, such as those of a template.
     let notices = if Path::new(DATA).exists() {
         Notices::Show
     } else {
         Notices::Hide
     };
-    let manifest = read_manifest()?;
     let start = async {
         install_packages(&npm).await?;
         if manifest.kalam.worker.is_some() {
@@ -98,7 +106,11 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
         Some(account) => Some(Worker::new(&npm, &client, account).await?),
         None => None,
     };
-    let mut app = start_app(&npm, &manifest, app_port, &url)?;
+    let mut command = app_command(&npm, &manifest, app_port, &url);
+    if let Some(account) = &manifest.kalam.service {
+        command.envs(service_key::create(&client, account, APP_API_KEY).await?);
+    }
+    let mut app = ProcessGroup::spawn("npm run dev", &mut command)?;
 
     let mut previous = attempted.clone();
     // A signal takes effect between updates, because cancelling DDL would leave its outcome unknown.
@@ -200,12 +212,7 @@ async fn connect_as_root(url: &str) -> Result<Client, Error> {
     connect(&connection).await
 }
 
-fn start_app(
-    npm: &Path,
-    manifest: &Manifest,
-    port: u16,
-    server_url: &str,
-) -> Result<ProcessGroup, Error> {
+fn app_command(npm: &Path, manifest: &Manifest, port: u16, server_url: &str) -> Command {
     let mut command = Command::new(npm);
     command
         .args(["run", "--silent", "dev"])
@@ -231,7 +238,7 @@ fn start_app(
             "--strictPort",
         ]);
     }
-    ProcessGroup::spawn("npm run dev", &mut command)
+    command
 }
 
 /// Returns the files that the schema and its types depend on. The update reports those that are unreadable.

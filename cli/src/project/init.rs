@@ -26,6 +26,8 @@ const DEFAULT_FILES: [(&str, &str); 3] = [
 ];
 const COMPOSE_FILE: &str = "docker-compose.yml";
 const PYTHON_WORKER: &str = "worker.py";
+/// The template that has no screens, because it only extends a Next.js app that uses `useChat`.
+const AI_SDK: &str = "ai-sdk";
 
 /// The contents of files by their paths.
 type Files = BTreeMap<String, Vec<u8>>;
@@ -44,13 +46,19 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let (template, app) = (&args.template, ExistingApp::find());
     let mut files = files_of(args)?;
+    if template == AI_SDK && !app.as_ref().is_some_and(|app| app.is_next) {
+        return Err(ProjectError::NoNextApp.into());
+    }
     if app.is_none() {
         check_empty(Path::new("."))?;
     }
     let package = PACKAGE.ok_or(ProjectError::NoPackage)?;
     files.insert(PACKAGE_PATH.to_owned(), package.to_vec());
     if let Some(app) = app {
-        app.add(files)?;
+        match template.as_str() {
+            AI_SDK => app.add_routes(files)?,
+            _ => app.add_backend(files)?,
+        }
     } else {
         for (path, text) in DEFAULT_FILES {
             files.entry(path.to_owned()).or_insert_with(|| text.into());

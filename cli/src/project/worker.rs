@@ -5,10 +5,10 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use kalam_link::{Client, json};
+use kalam_link::Client;
 
 use super::process_group::ProcessGroup;
-use super::{VIRTUAL_ENVIRONMENT, print};
+use super::{VIRTUAL_ENVIRONMENT, print, service_key};
 use crate::error::Error;
 
 const SOURCES: [&str; 3] = ["worker.ts", "worker.py", ".env"];
@@ -30,34 +30,10 @@ enum State {
 impl Worker {
     /// Creates the service account if it is missing, and a new API key for it.
     pub async fn new(npm: &Path, client: &Client, account: &str) -> Result<Self, Error> {
-        let (account, key) = (json!(account), json!(API_KEY));
-        let create = "CREATE USER IF NOT EXISTS $1 WITH INTERNAL ROLE service";
-        client.query(create, std::slice::from_ref(&account)).await?;
-        client
-            .query("DROP API KEY IF EXISTS $1", std::slice::from_ref(&key))
-            .await?;
-        let created = client
-            .query("CREATE API KEY $1 FOR $2", &[key, account])
-            .await?;
-        let mut values = created.results.iter().flat_map(|result| {
-            let index = result
-                .schema
-                .iter()
-                .position(|field| field.name == "api_key");
-            result
-                .rows
-                .iter()
-                .flatten()
-                .filter_map(move |row| row.get(index?)?.as_str())
-        });
         let mut command = Command::new(npm);
         command
             .args(["run", "--silent", "worker"])
-            .env("KALAM_URL", client.address())
-            .env(
-                "KALAM_TOKEN",
-                values.next().expect("CREATE API KEY returns the key"),
-            );
+            .envs(service_key::create(client, account, API_KEY).await?);
         if let Ok(programs) = fs::canonicalize(Path::new(VIRTUAL_ENVIRONMENT).join("bin")) {
             let path = std::env::var_os("PATH").unwrap_or_default();
             let directories = [programs].into_iter().chain(std::env::split_paths(&path));

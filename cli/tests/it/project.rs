@@ -31,6 +31,17 @@ fn init_overwrites_nothing() {
 }
 
 #[test]
+fn the_ai_sdk_template_needs_a_next_app() {
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path();
+    check_error(home, &["init", "ai-sdk"], "needs a Next.js app");
+    let manifest = r#"{"devDependencies": {"vite": "8"}}"#;
+    fs::write(home.join("package.json"), manifest).unwrap();
+    check_error(home, &["init", "ai-sdk"], "needs a Next.js app");
+    assert_eq!(fs::read_dir(home).unwrap().count(), 1);
+}
+
+#[test]
 fn dev_needs_a_project_and_accepts_no_other_server() {
     let directory = tempfile::tempdir().unwrap();
     let home = directory.path();

@@ -1,4 +1,4 @@
-//! Adds a template's migrations, worker and client to an existing Vite or Next.js app, without its screens.
+//! Adds a template's migrations, client, and worker or routes to an existing Vite or Next.js app, without its screens.
 
 use std::fs;
 use std::io::Write as _;
@@ -42,7 +42,7 @@ export const connect = (user: string) => createClient<Database>({ url, auth: ses
 /// The app in the current directory.
 pub(super) struct ExistingApp {
     manifest: Json,
-    is_next: bool,
+    pub is_next: bool,
 }
 
 impl ExistingApp {
@@ -52,11 +52,35 @@ impl ExistingApp {
         (is_next || depends_on(&manifest, "vite")).then_some(Self { manifest, is_next })
     }
 
-    /// Changes nothing if a file or a setting exists already.
-    pub fn add(&self, mut files: Files) -> Result<(), Error> {
-        let npm = find_binary("npm").ok_or(ProjectError::NoNpm)?;
-        let template: Json =
-            serde_json::from_slice(&files[MANIFEST]).expect("a template has a valid manifest");
+    /// Adds all files of a template that consists of Next.js routes and their modules.
+    pub fn add_routes(&self, mut files: Files) -> Result<(), Error> {
+        let template = take_manifest(&mut files);
+        let exists = |path: &str| Path::new(path).is_dir();
+        // Next.js ignores `src` if the root has one of its routers.
+        let root = if exists("src") && !exists("app") && !exists("pages") {
+            "src/"
+        } else {
+            ""
+        };
+        let files = Files::from_iter(files.into_iter().map(|(path, content)| {
+            let is_source = path.starts_with("app/") || path.starts_with("lib/");
+            let directory = if is_source { root } else { "" };
+            (format!("{directory}{path}"), content)
+        }));
+        self.add(&files, &template)?;
+        print("Added:");
+        for path in files.keys() {
+            print(&format!("  {path}"));
+        }
+        print(&format!(
+            "Put your sign-in into {root}lib/kalam-user.ts, install the new package, and run `kalam dev`."
+        ));
+        Ok(())
+    }
+
+    /// Adds the migrations, the settings and the worker of an example app, and a client.
+    pub fn add_backend(&self, mut files: Files) -> Result<(), Error> {
+        let mut template = take_manifest(&mut files);
         let directory = if Path::new("src").is_dir() {
             "src"
         } else {
@@ -77,37 +101,14 @@ impl ExistingApp {
             (client.clone(), CLIENT.replace("{URL}", url).into()),
             (types.clone(), schema),
         ]);
-        // Another tool's migrations must not be mixed with these.
-        let mut paths = files.keys().map(String::as_str).chain([MIGRATIONS]);
-        if let Some(name) = paths.find(|path| Path::new(path).symlink_metadata().is_ok()) {
-            return Err(ProjectError::Exists {
-                name: name.to_owned(),
-            }
-            .into());
+        for path in template["kalam"]["types"]
+            .as_object_mut()
+            .into_iter()
+            .flat_map(|all| all.values_mut())
+        {
+            *path = json!(types);
         }
-        let has_worker = files.keys().any(|path| path.starts_with("worker."));
-        let settings = self.settings(&template, &types, has_worker)?;
-
-        // npm keeps the order and the indentation of the manifest.
-        let status = Command::new(npm)
-            .args(["pkg", "set", "--json"])
-            .args(settings)
-            .status();
-        let program = "npm pkg set";
-        match status.map_err(|source| Error::Program {
-            program: program.to_owned(),
-            source,
-        })? {
-            status if status.success() => write(&files)?,
-            status => return Err(ProjectError::Exited { program, status }.into()),
-        }
-        let ignored = Path::new(".gitignore");
-        (fs::OpenOptions::new()
-            .append(true)
-            .create(true)
-            .open(ignored))
-        .and_then(|mut file| file.write_all(b"\n.env\n.kalam\n"))
-        .map_err(Error::writing(ignored))?;
+        self.add(&files, &template)?;
         print(&format!(
             "Added {MIGRATIONS}/, {CONFIG} and the client in {client}. Install the new packages, and run `kalam dev`."
         ));
@@ -119,21 +120,45 @@ impl ExistingApp {
         Ok(())
     }
 
-    /// Returns the arguments of `npm pkg set`.
-    fn settings(
-        &self,
-        template: &Json,
-        types: &str,
-        has_worker: bool,
-    ) -> Result<Vec<String>, ProjectError> {
-        let mut kalam = template["kalam"].clone();
-        for path in kalam["types"]
-            .as_object_mut()
-            .into_iter()
-            .flat_map(|all| all.values_mut())
-        {
-            *path = json!(types);
+    /// Changes nothing if a file or a setting exists already.
+    fn add(&self, files: &Files, template: &Json) -> Result<(), Error> {
+        let npm = find_binary("npm").ok_or(ProjectError::NoNpm)?;
+        // Another tool's migrations must not be mixed with these.
+        let mut paths = files.keys().map(String::as_str).chain([MIGRATIONS]);
+        if let Some(name) = paths.find(|path| Path::new(path).symlink_metadata().is_ok()) {
+            return Err(ProjectError::Exists {
+                name: name.to_owned(),
+            }
+            .into());
         }
+        let has_worker = files.keys().any(|path| path.starts_with("worker."));
+        let settings = self.settings(template, has_worker)?;
+
+        // npm keeps the order and the indentation of the manifest.
+        let status = Command::new(npm)
+            .args(["pkg", "set", "--json"])
+            .args(settings)
+            .status();
+        let program = "npm pkg set";
+        match status.map_err(|source| Error::Program {
+            program: program.to_owned(),
+            source,
+        })? {
+            status if status.success() => write(files)?,
+            status => return Err(ProjectError::Exited { program, status }.into()),
+        }
+        let ignored = Path::new(".gitignore");
+        (fs::OpenOptions::new()
+            .append(true)
+            .create(true)
+            .open(ignored))
+        .and_then(|mut file| file.write_all(b"\n.env\n.kalam\n"))
+        .map_err(Error::writing(ignored))
+    }
+
+    /// Returns the arguments of `npm pkg set`.
+    fn settings(&self, template: &Json, has_worker: bool) -> Result<Vec<String>, ProjectError> {
+        let mut kalam = template["kalam"].clone();
         let mut settings = vec![format!(
             "dependencies.kalam-link={}",
             template["dependencies"]["kalam-link"]
@@ -158,6 +183,11 @@ impl ExistingApp {
         settings.push(format!("kalam={kalam}"));
         Ok(settings)
     }
+}
+
+fn take_manifest(files: &mut Files) -> Json {
+    let manifest = files.remove(MANIFEST).unwrap_or_default();
+    serde_json::from_slice(&manifest).expect("a template has a valid manifest")
 }
 
 fn depends_on(manifest: &Json, package: &str) -> bool {

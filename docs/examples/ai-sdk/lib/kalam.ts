@@ -1,0 +1,41 @@
+// The browser's connection to KalamDB. `kalam dev` sets the URL.
+import { useChat } from "@ai-sdk/react";
+import type { ChatInit, UIMessage } from "ai";
+import { Auth, createClient, type KalamClient } from "kalam-link";
+import { KalamChatTransport } from "kalam-link/ai";
+import { useSyncedChat } from "kalam-link/react";
+import { useMemo } from "react";
+
+const url = process.env.NEXT_PUBLIC_KALAM_URL ?? "http://127.0.0.1:8080";
+const clients = new Map<string, KalamClient>();
+
+/** Returns the tab's client for a user from `signedInUser`. It connects on its first use. */
+export function connect(user: string): KalamClient {
+  const auth = async () => {
+    const response = await fetch("/api/kalam-token", {
+      method: "POST",
+      body: user,
+    });
+    if (!response.ok)
+      throw new Error(
+        `the token route responded with status ${response.status}`,
+      );
+    return Auth.jwt(await response.text());
+  };
+  const client = clients.get(user) ?? createClient({ url, auth });
+  // A server renders the pages of all users, so it keeps no clients.
+  if (typeof window !== "undefined") clients.set(user, client);
+  return client;
+}
+
+/** `useChat` for a stored conversation. Pass the result of `loadChat`, and any other option except `transport`. */
+export function useKalamChat<Message extends UIMessage>({
+  user,
+  ...options
+}: Omit<ChatInit<Message>, "transport"> & { id: string; user: string }) {
+  const transport = useMemo(
+    () => new KalamChatTransport(connect(user), { api: "/api/chat" }),
+    [user],
+  );
+  return useSyncedChat(useChat<Message>({ ...options, transport }), transport);
+}

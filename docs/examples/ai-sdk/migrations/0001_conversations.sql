@@ -1,0 +1,1 @@
+../../../../link-ts/ai/migration.sql
