@@ -1,4 +1,5 @@
 // The server's access to KalamDB. `kalam dev` sets KALAM_URL, and KALAM_TOKEN, an API key with the role `service`.
+import type { UIMessage } from "ai";
 import { Auth, createClient, type KalamClient } from "kalam-link";
 import { answerRequest, type ChatHandler, loadMessages } from "kalam-link/ai";
 import { after } from "next/server";
@@ -36,7 +37,7 @@ export async function issueToken(user: string): Promise<string> {
 }
 
 /** Returns the options of `useKalamChat`, with the newest messages. It throws if nobody is signed in. */
-export async function loadChat(id: string) {
+export async function loadChat<Message extends UIMessage>(id: string) {
   const user = await signedInUser();
   if (!user) throw new Error("Sign in first.");
   const load = () => loadMessages(service().as(user), id);
@@ -46,7 +47,7 @@ export async function loadChat(id: string) {
     await issueToken(user);
     return load();
   });
-  return { id, user, messages };
+  return { id, user, messages: messages as Message[] };
 }
 
 /** Answers the signed-in user's question in the route /api/chat. */

@@ -1,6 +1,5 @@
 // The browser's connection to KalamDB. `kalam dev` sets the URL.
-import { useChat } from "@ai-sdk/react";
-import type { ChatInit, UIMessage } from "ai";
+import { type UIMessage, type UseChatOptions, useChat } from "@ai-sdk/react";
 import { Auth, createClient, type KalamClient } from "kalam-link";
 import { KalamChatTransport } from "kalam-link/ai";
 import { useSyncedChat } from "kalam-link/react";
@@ -28,11 +27,16 @@ export function connect(user: string): KalamClient {
   return client;
 }
 
-/** `useChat` for a stored conversation. Pass the result of `loadChat`, and any other option except `transport`. */
+type ChatOptions<Message extends UIMessage> = Omit<
+  Exclude<UseChatOptions<Message>, { chat: unknown }>,
+  "transport" | "resume"
+> & { id: string; user: string };
+
+/** `useChat` for a stored conversation. Pass the result of `loadChat`, and your other options. */
 export function useKalamChat<Message extends UIMessage>({
   user,
   ...options
-}: Omit<ChatInit<Message>, "transport"> & { id: string; user: string }) {
+}: ChatOptions<Message>) {
   const transport = useMemo(
     () => new KalamChatTransport(connect(user), { api: "/api/chat" }),
     [user],
