@@ -10,10 +10,7 @@ import {
 import { homedir } from "node:os";
 import { dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
-import { gzipSync } from "node:zlib";
-import { minify } from "terser";
 import { build } from "tsup";
-import { nameFunctionsBySimilarity } from "./order-functions.mjs";
 
 const here = dirname(fileURLToPath(import.meta.url));
 const wasm = join(here, "wasm");
@@ -89,19 +86,14 @@ function compile(directory, features = []) {
     ...["--one-caller-inline-max-function-size", "30"],
     ...[wasmFile(directory), "-o", wasmFile(directory)],
   ]);
-  reorderAndShortenNames(directory);
+  shortenNames(directory);
 }
 
-/**
- * Moves similar functions together, and shortens the names of the module's imports and exports, which a bundle has twice,
- * and many of which end with a hash. Both steps share one run of wasm-opt, which takes seconds to start.
- */
-function reorderAndShortenNames(directory) {
+/** Shortens the names of the module's imports and exports, which a bundle has twice, and many of which end with a hash. */
+function shortenNames(directory) {
   const file = wasmFile(directory);
-  writeFileSync(file, nameFunctionsBySimilarity(readFileSync(file)));
   const report = execFileSync(process.execPath, [
     optimizer,
-    "--reorder-functions-by-name",
     ...["--minify-imports-and-exports-and-modules", ...FEATURES],
     ...["--strip-target-features", file, "-o", file],
   ]);
@@ -170,41 +162,6 @@ const joinPacked = {
   }),
 };
 
-const gzippedSize = (code) => gzipSync(code, { level: 9 }).length;
-
-/**
- * Minifies a finished ES module with terser, which saves about 1 kB after gzip. The gzip block that has both base64
- * and code compresses badly, so the packed wasm goes to the start or the end, whichever makes the bundle smaller.
- */
-async function shrink(name) {
-  const file = join(dist, name);
-  const source = readFileSync(file, "utf8");
-  const [text] = /"[\w+/=]{10000,}"/.exec(source);
-  const { code } = await minify(
-    source.replace(text, "/*@__PURE__*/packedCore()"),
-    {
-      module: true,
-      ecma: 2022,
-      // Separate statements and functions compress better than comma expressions and inlined functions.
-      compress: { sequences: false, inline: 1, reduce_funcs: false },
-      // These properties are private to wasm-bindgen's classes.
-      mangle: { properties: { regex: /^__(wbg_ptr|destroy_into_raw)$/ } },
-      format: {
-        ascii_only: true,
-        max_line_len: LINE_LENGTH,
-        preserve_annotations: true,
-      },
-    },
-  );
-  const core = `function packedCore(){return ${text}}`;
-  const atStart = `${core}\n${code}\n`;
-  const atEnd = `${code}\n${core}\n`;
-  writeFileSync(
-    file,
-    gzippedSize(atEnd) < gzippedSize(atStart) ? atEnd : atStart,
-  );
-}
-
 const common = {
   outDir: dist,
   target: "es2022",
@@ -248,7 +205,6 @@ async function bundle() {
   rmSync(dist, { recursive: true, force: true });
   const entry = (name) => ({ [name]: join(here, "src/entry", `${name}.ts`) });
   await build({ ...common, format: ["esm"], entry: entry("browser") });
-  await shrink("browser.js");
   // Makes Chromium compile all functions in the background during loading, instead of each on its first call.
   prepend("browser.js", "//# allFunctionsCalledOnLoad");
   await build({
@@ -272,7 +228,6 @@ async function bundle() {
     entry: entry("offline"),
     esbuildPlugins: [packedCore(offlineWasm)],
   });
-  await shrink("offline.js");
   prepend("offline.cjs", JSDOM_GLOBALS);
   const parts = {
     react: "react.tsx",

@@ -191,6 +191,8 @@ export class KalamClient<D = any> extends Queries<D> {
     });
     const transactions = new InteractiveTransactions(this.#connection);
     this.onConnect(() => this.#subscriptions.setFailure(undefined));
+    this.#connection.onDisconnect.add(() => http.resender.disconnected());
+    this.#connection.onConnect.add(() => http.resender.connected());
     this.#subscriptions = new Subscriptions({
       values,
       namespace,

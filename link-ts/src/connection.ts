@@ -6,6 +6,7 @@ import {
   loadCore,
   retryDelay,
   type SocketResponse,
+  type TokenNeed,
 } from "./core.js";
 import {
   DELAY_FIRST_MS,
@@ -324,7 +325,7 @@ export class Connection {
     return { socket, early };
   }
 
-  async #getToken(need: number): Promise<string | undefined> {
+  async #getToken(need: TokenNeed): Promise<string | undefined> {
     try {
       this.#tokenError = undefined;
       this.#token = await this.#options.tokens.get(need, this.#token);

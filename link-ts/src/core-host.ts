@@ -1,5 +1,5 @@
 // Provides the core with I/O. The core makes all protocol decisions but has no sockets or clock of its own.
-import type { CoreEvent } from "./core.js";
+import type { CoreEvent, TokenNeed } from "./core.js";
 import { Link, websocketUrl } from "./core.js";
 import { KalamError } from "./errors.js";
 import { Socket } from "./socket.js";
@@ -25,7 +25,7 @@ export interface HostOptions {
   early: Socket | undefined;
   onEvent: (event: CoreEvent, json: string) => void;
   /** Returns a token, or throws. */
-  getToken: (need: number) => Promise<string | undefined>;
+  getToken: (need: TokenNeed) => Promise<string | undefined>;
   /** Called when the core has crashed and can no longer be used. */
   onCrash: (error: KalamError) => void;
 }
@@ -139,7 +139,7 @@ export class Host {
     if (connection === this.#connection) this.#closeSocket(code, reason);
   }
 
-  ask(need: number): void {
+  ask(need: TokenNeed): void {
     const supplyToken = async () => {
       // Yield first: the core's call is still on the stack, and the `auth` function may use the client.
       await undefined;

@@ -1,5 +1,5 @@
 // The error class, and helpers for cancellation and for calling listeners.
-import { TEMPORARY_CODES } from "./retry-rules.js";
+import { TEMPORARY_CODES, UNKNOWN_OUTCOME_CODES } from "./retry-rules.js";
 import type { StatementResult } from "./types.js";
 
 /**
@@ -14,6 +14,7 @@ export interface KalamErrorInit {
   code: string;
   message: string;
   retryable?: boolean;
+  outcome?: KalamError["outcome"] | undefined;
   hint?: string | undefined;
   details?: string | undefined;
   status?: number | undefined;
@@ -74,6 +75,11 @@ export class KalamError extends Error {
    * `SHUTTING_DOWN` and `UNREACHABLE`.
    */
   readonly retryable: boolean;
+  /**
+   * How a failed write can be retried. After `not_applied`, it has had no effect, and a retry is safe. After `unknown`, it
+   * may have committed, so only a retry with the same `requestId` is safe. After `final`, a retry would fail too.
+   */
+  readonly outcome: "not_applied" | "unknown" | "final";
   /** A suggestion for fixing the error. */
   readonly hint: string | undefined;
   /** Additional information about the error. */
@@ -107,6 +113,7 @@ export class KalamError extends Error {
       init.retryable ??
       ([...TEMPORARY_CODES, "UNREACHABLE"].includes(init.code) &&
         init.details !== "REQUEST_ID_REUSED");
+    this.outcome = init.outcome ?? outcomeOf(init, this.retryable);
     this.hint = init.hint ?? undefined;
     this.details = init.details ?? undefined;
     this.status = init.status;
@@ -134,6 +141,19 @@ export class KalamError extends Error {
       ? BRAND in Object(value)
       : Object.prototype.isPrototypeOf.call(prototype, value as object);
   }
+}
+
+/** The rule of the core's `Outcome::of_error`. Errors can arise before the core has loaded. */
+function outcomeOf(
+  { code, results }: KalamErrorInit,
+  isRetryable: boolean,
+): KalamError["outcome"] {
+  if (
+    [...UNKNOWN_OUTCOME_CODES, "UNREACHABLE", "COMMIT_UNKNOWN"].includes(code)
+  )
+    return "unknown";
+  if (!isRetryable) return "final";
+  return results?.length ? "unknown" : "not_applied";
 }
 
 /** Waits for `promise`, or rejects when `signal` is aborted. The work continues, because other callers may share it. */

@@ -1,6 +1,7 @@
 // Sends an HTTP request to the servers in turn, as the core's `Failover` decides.
 import { Failover } from "./core.js";
 import { KalamError, unlessAborted } from "./errors.js";
+import type { WriteAttempts } from "./resend.js";
 import { HINT_PAUSE_MS } from "./retry-rules.js";
 
 export interface HttpRequest {
@@ -15,6 +16,8 @@ export interface HttpRequest {
   timeoutMs?: number;
   /** Whether the request must not be sent again once a server may have executed it. */
   isSentOnce?: boolean;
+  /** Marks an idempotent write, which is sent again if its response is late. */
+  write?: Pick<WriteAttempts, "markUndecided"> | undefined;
   /** Sends each attempt in place of the client's `fetch`, to add a body that is not JSON. */
   fetch?: (url: string, init: RequestInit) => Promise<Response>;
   /** Whether the caller reads the body of a successful response. */
@@ -72,23 +75,32 @@ export class Servers {
       for (;;) {
         const index = failover?.server() ?? 0;
         const base = this.#bases[index] as string;
-        const [result, status, text] = await this.#try(base, request, failover);
+        const result = await this.#try(base, request, failover);
         results.push(result);
-        const pauseMs = failover?.record(status, text, Date.now()) ?? -1;
+        const isFailure = result instanceof KalamError;
+        const pauseMs = isFailure
+          ? failover?.recordFailure(result.outcome === "unknown", Date.now())
+          : failover?.recordResponse(
+              result.status,
+              // A successful response can be large, and the core does not read it.
+              result.status === 200 ? "" : result.text,
+              Date.now(),
+            );
+        if (failover?.isUndecided()) request.write?.markUndecided();
         const next = failover?.server() ?? 0;
-        // The rule of the core's `PreferredServer::record`. A status below 2 stands for no response.
+        // The rule of the core's `PreferredServer::record`.
         if (
           next === index
             ? index !== first
-            : index === this.#preferred && (status < 2 || request.isSentOnce)
+            : index === this.#preferred && (isFailure || request.isSentOnce)
         ) {
           this.#preferred = next;
           this.#failedAt = Date.now();
         }
-        if (pauseMs < 0) {
-          const final = results[-1 - pauseMs] as RawResponse | KalamError;
+        if (pauseMs === undefined) {
+          const final = results[failover?.finalAttempt() ?? 0];
           if (final instanceof KalamError) throw final;
-          return final;
+          return final as RawResponse;
         }
         if (pauseMs > 0)
           await new Promise((resolve) => setTimeout(resolve, pauseMs));
@@ -98,12 +110,12 @@ export class Servers {
     }
   }
 
-  /** Makes one attempt. Returns its result, and the status and body that `Failover.record` takes. */
+  /** Makes one attempt, and returns its response or its error. */
   async #try(
     base: string,
     request: HttpRequest,
     failover: Failover | undefined,
-  ): Promise<[RawResponse | KalamError, number, string]> {
+  ): Promise<RawResponse | KalamError> {
     let mayBeSent = false;
     try {
       if (failover?.needsHealthCheck())
@@ -113,18 +125,15 @@ export class Servers {
         );
       request.signal?.throwIfAborted();
       mayBeSent = true;
-      const response = await this.#attempt(base, request, failover);
-      // A successful response can be large, and the core does not read it.
-      return [
-        response,
-        response.status,
-        response.status === 200 ? "" : response.text,
-      ];
+      return await this.#attempt(base, request, failover);
     } catch (cause) {
       request.signal?.throwIfAborted();
-      const message = `could not reach ${this.#bases.join(", ")}`;
-      const error = new KalamError({ code: "UNREACHABLE", message, cause });
-      return [error, Number(mayBeSent && !isUnsent(cause)), ""];
+      return new KalamError({
+        code: "UNREACHABLE",
+        message: `could not reach ${this.#bases.join(", ")}`,
+        outcome: mayBeSent && !isUnsent(cause) ? "unknown" : "not_applied",
+        cause,
+      });
     }
   }
 

@@ -3,7 +3,8 @@ import { fromBase64 } from "./base64.js";
 import { KalamError } from "./errors.js";
 import { type HttpRequest, type RawResponse, Servers } from "./failover.js";
 import { newRequestId } from "./request-id.js";
-import { TEMPORARY_STATUSES } from "./retry-rules.js";
+import { Resender } from "./resend.js";
+import { NOT_APPLIED_STATUSES, TEMPORARY_STATUSES } from "./retry-rules.js";
 import type { StatementResult } from "./types.js";
 
 /** The response body of `/v1/api/sql`. */
@@ -58,6 +59,7 @@ export function httpAddress(url: string): string {
 /** An HTTP client that fails over to the next server when one is unavailable. */
 export class Http {
   readonly hasFailover: boolean;
+  readonly resender = new Resender();
   readonly #servers: Servers;
   /** The query string of the routes that use cookies. */
   readonly #query: string;
@@ -79,7 +81,8 @@ export class Http {
 
   /** Sends a request, and returns the response regardless of its status. */
   post(request: HttpRequest): Promise<RawResponse> {
-    return this.#servers.request(request);
+    if (!request.write) return this.#servers.request(request);
+    return this.resender.send(request, (copy) => this.#servers.request(copy));
   }
 
   async login(user: string, password: string): Promise<LoginResponse> {
@@ -194,6 +197,11 @@ export function responseError({ status, text, json }: RawResponse): KalamError {
     code: "PROTOCOL",
     message: `unexpected response with status ${status}: ${text.slice(0, SHOWN_CHARS_MAX)}`,
     retryable,
+    outcome: NOT_APPLIED_STATUSES.includes(status)
+      ? "not_applied"
+      : status >= 300 && status < 500
+        ? "final"
+        : "unknown",
     status,
   });
 }

@@ -5,7 +5,7 @@ import { retryDelay, type SocketResponse } from "./core.js";
 import { KalamError, unlessAborted } from "./errors.js";
 import { checkEnvelope, type Envelope } from "./http.js";
 import type { Send } from "./query-methods.js";
-import { NOT_COMMITTED_CODES, TRANSACTION_BACKOFF } from "./retry-rules.js";
+import { TRANSACTION_BACKOFF } from "./retry-rules.js";
 import type { TransactionOptions } from "./types.js";
 
 /** The server's limit on open transactions per WebSocket. */
@@ -113,10 +113,10 @@ class Attempt {
     try {
       return this.#check(response);
     } catch (cause) {
-      const { code, retryable } = cause as KalamError;
+      const { outcome, retryable } = cause as KalamError;
       if (isCommit) {
-        this.isRetryable = NOT_COMMITTED_CODES.includes(code);
-        if (retryable && !this.isRetryable)
+        this.isRetryable = !!response && outcome === "not_applied";
+        if (!response || outcome === "unknown")
           throw new KalamError({
             code: "COMMIT_UNKNOWN",
             message: "the transaction may or may not have committed",

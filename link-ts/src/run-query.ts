@@ -1,7 +1,8 @@
 // Sends statements over HTTP without waiting for earlier writes. `write-queues.ts` sends ordered writes.
-import { isRepeatable } from "./core.js";
+import { isIdempotentWrite, isRepeatable } from "./core.js";
 import { type Envelope, envelopeOf, type Http } from "./http.js";
 import { newRequestId } from "./request-id.js";
+import { WriteAttempts } from "./resend.js";
 import type { TokenSource } from "./tokens.js";
 import type { QueryOptions } from "./types.js";
 
@@ -30,14 +31,18 @@ export async function runQuery(
 ): Promise<Envelope> {
   const { signal, requestId } = options;
   const isSentOnce = !(http.hasFailover && isRepeatable(sql));
+  const id = isSentOnce ? requestId : (requestId ?? newRequestId());
   const body = requestBody(
     sql,
     params,
-    isSentOnce
-      ? options
-      : { ...options, requestId: requestId ?? newRequestId() },
+    id ? { ...options, requestId: id } : options,
   );
+  const write = id && isIdempotentWrite(sql) ? new WriteAttempts() : undefined;
   const send = (token: string | undefined) =>
-    http.post({ path: "/v1/api/sql", body, token, signal, isSentOnce });
-  return envelopeOf(await tokens.send(send, signal));
+    http.post({ path: "/v1/api/sql", body, token, signal, isSentOnce, write });
+  try {
+    return envelopeOf(await tokens.send(send, signal));
+  } catch (error) {
+    throw write ? write.errorOf(error) : error;
+  }
 }

@@ -14,6 +14,8 @@ export interface SocketListener {
 /** The maximum age of an unclaimed socket. The server waits 3 s for credentials, and fetching them takes time too. */
 const IDLE_MS_MAX = 1_000;
 
+const ABNORMAL_CLOSURE = 1006;
+
 /** A WebSocket that can be opened before it has a listener. Earlier events are buffered and replayed. */
 export class Socket {
   readonly #url: string;
@@ -72,8 +74,17 @@ export class Socket {
     });
   }
 
+  /** Reports an exception as a lost connection. The core's call is on the stack, and would not survive it. */
   send(text: string): void {
-    this.#socket?.send(text);
+    try {
+      this.#socket?.send(text);
+    } catch (error) {
+      queueMicrotask(() => {
+        if (this.#state === "open")
+          this.#close(ABNORMAL_CLOSURE, String(error));
+        this.abandon();
+      });
+    }
   }
 
   /** Closes the socket and suppresses all further events. */

@@ -1,24 +1,17 @@
 // Performs the steps of the core's token machine: calls the `auth` function, signs in and refreshes.
 import type { AuthKind, AuthProvider, SessionProvider } from "./auth.js";
 import { invalid } from "./build-statements.js";
-import { TokenMachine } from "./core.js";
+import { Login, TokenMachine, TokenNeed, TokenStep } from "./core.js";
 import { KalamError, unlessAborted } from "./errors.js";
 import type { RawResponse } from "./failover.js";
 import { type Http, type LoginResponse, responseError } from "./http.js";
 
-/** The purposes of a token: `TokenNeed` in the core. The first three are the reasons of the WebSocket. */
-export const CONNECT = 0;
-export const REJECTED = 2;
-export const CALL = 3;
-export const RETRY = 4;
-
-/** The kinds of credentials and the steps, as the core numbers them. */
-const LOGINS = ["none", "jwt", "basic", "exchange"];
-const READY = 0;
-const REFRESH = 1;
-const SIGN_IN = 2;
-const FAIL_REQUEST = 3;
-const FAIL_EXPIRED = 4;
+const LOGINS: Record<AuthKind["kind"], Login> = {
+  none: Login.None,
+  jwt: Login.Token,
+  basic: Login.Password,
+  exchange: Login.Exchange,
+};
 
 /** The tokens that HTTP requests and the WebSocket share. Concurrent callers share one renewal. */
 export class TokenSource {
@@ -56,7 +49,7 @@ export class TokenSource {
   }
 
   /** Returns a token, or `undefined` for an anonymous client. `last` is the caller's last token. Needs the core. */
-  async get(need: number, last?: string): Promise<string | undefined> {
+  async get(need: TokenNeed, last?: string): Promise<string | undefined> {
     const auth = this.#auth;
     const isProvided = typeof auth === "function";
     this.#machine ??= new TokenMachine(isProvided);
@@ -74,13 +67,13 @@ export class TokenSource {
   async send<T extends RawResponse | undefined>(
     request: (token: string | undefined) => Promise<T>,
     signal?: AbortSignal,
-    need = CALL,
+    need = TokenNeed.Call,
   ): Promise<T> {
     const token = await unlessAborted(this.get(need), signal);
     const response = await request(token);
     if (!token || !this.#machine?.shouldRenewAfter(response?.status ?? 0))
       return response;
-    const renewing = this.get(REJECTED, token).catch(() => undefined);
+    const renewing = this.get(TokenNeed.Rejected, token).catch(() => undefined);
     const fresh = await unlessAborted(renewing, signal);
     return fresh === undefined ? response : request(fresh);
   }
@@ -106,7 +99,7 @@ export class TokenSource {
 
   async #renew(
     machine: TokenMachine,
-    need: number,
+    need: TokenNeed,
   ): Promise<string | undefined> {
     let [early, session] = this.#early ?? [];
     this.#early = undefined;
@@ -114,22 +107,22 @@ export class TokenSource {
       ? machine.token()
       : undefined;
     const auth = await (early ?? this.#provided(stale));
-    const login = LOGINS.indexOf(auth.kind);
-    if (login < 0)
+    const login = LOGINS[auth.kind];
+    if (login === undefined)
       throw invalid(
         "`auth` must be Auth.basic, Auth.jwt, Auth.exchange or Auth.none",
       );
     const text = auth.kind === "jwt" ? auth.token : JSON.stringify(auth);
     let step = machine.renew(need, login, text, Date.now());
-    while (step === REFRESH || step === SIGN_IN) {
+    while (step === TokenStep.Refresh || step === TokenStep.SignIn) {
       try {
         session ??=
-          step === REFRESH
+          step === TokenStep.Refresh
             ? this.#http.refresh(machine.refreshToken())
             : this.#signIn(auth);
         const tokens = (await session) as LoginResponse;
         machine.signedIn(tokens.access_token, tokens.refresh_token, Date.now());
-        step = READY;
+        step = TokenStep.Ready;
       } catch (error) {
         this.#error = error;
         const { retryable, status = 0 } = error as KalamError;
@@ -137,10 +130,10 @@ export class TokenSource {
       }
       session = undefined;
     }
-    if (step === READY) return machine.token();
-    if (step === FAIL_REQUEST) throw this.#error;
+    if (step === TokenStep.Ready) return machine.token();
+    if (step === TokenStep.RequestFailed) throw this.#error;
     throw new KalamError(
-      step === FAIL_EXPIRED
+      step === TokenStep.Expired
         ? {
             code: "TOKEN_EXPIRED",
             message: "the token has expired",

@@ -1,9 +1,10 @@
 // Sends ordered writes as the core's queues decide, and passes each outcome to its caller.
 import { WriteQueue } from "./core.js";
 import { KalamError, unlessAborted } from "./errors.js";
-import type { RawResponse } from "./failover.js";
+import type { HttpRequest, RawResponse } from "./failover.js";
 import { checkEnvelope, type Envelope, envelopeOf, type Http } from "./http.js";
 import { newRequestId } from "./request-id.js";
+import { WriteAttempts } from "./resend.js";
 import type { TokenSource } from "./tokens.js";
 
 export const WRITES_PATH = "/v1/api/writes";
@@ -21,6 +22,7 @@ interface BatchResponse {
 interface Call {
   /** Settles the call with the result of `read`. */
   settle(read: () => Envelope): void;
+  attempts: WriteAttempts;
   isAbortable: boolean;
   done: Promise<unknown>;
 }
@@ -76,6 +78,8 @@ class Queue {
   readonly #http: Http;
   readonly #tokens: TokenSource;
   readonly #core: WriteQueue;
+  /** Passes the state of a request on to its writes. It is absent if they must not be sent twice. */
+  readonly #write: HttpRequest["write"];
   #isRunning = false;
   #request: AbortController | undefined;
 
@@ -83,6 +87,10 @@ class Queue {
     this.#http = http;
     this.#tokens = tokens;
     this.#core = new WriteQueue(isResent ? newRequestId() : undefined);
+    const markUndecided = () => {
+      for (const { attempts } of this.calls.values()) attempts.markUndecided();
+    };
+    this.#write = isResent ? { markUndecided } : undefined;
   }
 
   async push(body: string, signal: AbortSignal | undefined): Promise<Envelope> {
@@ -92,14 +100,19 @@ class Queue {
       settle = resolve;
     });
     const done = unlessAborted(outcome, signal);
-    this.calls.set(number, { settle, isAbortable: !!signal, done });
+    const attempts = new WriteAttempts();
+    this.calls.set(number, { settle, attempts, isAbortable: !!signal, done });
     if (!this.#isRunning) void this.#run();
     const read = await done.catch((reason) => {
       this.calls.delete(number);
       if (this.#core.cancel(number)) this.#request?.abort();
       throw reason;
     });
-    return read();
+    try {
+      return read();
+    } catch (error) {
+      throw attempts.errorOf(error);
+    }
   }
 
   async #run(): Promise<void> {
@@ -137,7 +150,13 @@ class Queue {
         const [first] = this.calls.values();
         this.#request = first?.isAbortable ? new AbortController() : undefined;
         const signal = this.#request?.signal;
-        return this.#http.post({ path, body: action.slice(1), token, signal });
+        return this.#http.post({
+          path,
+          body: action.slice(1),
+          token,
+          signal,
+          write: this.#write,
+        });
       }
       this.#settle(Number(action), () => {
         throw new KalamError({

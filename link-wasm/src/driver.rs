@@ -38,10 +38,9 @@ extern "C" {
     #[wasm_bindgen(method)]
     fn close(this: &Host, connection: f64, code: u16, reason: &str);
 
-    /// Requests credentials. `reason` is 0 if cached ones are fine, 1 if they are expiring, and 2 if they were
-    /// rejected.
+    /// Requests credentials.
     #[wasm_bindgen(method)]
-    fn ask(this: &Host, reason: u8);
+    fn ask(this: &Host, need: crate::TokenNeed);
 
     /// Delivers an event as JSON.
     #[wasm_bindgen(method)]
@@ -381,7 +380,7 @@ impl Link {
                 code,
                 reason,
             } => self.host.close(number(connection.0), code, reason),
-            Output::NeedCredentials(reason) => self.host.ask(reason as u8),
+            Output::NeedCredentials(reason) => self.host.ask(reason.into()),
             Output::Event(event) => self.event(&event),
             Output::Wait(_) => {}
         }

@@ -20,8 +20,8 @@ pub use driver::{Host, Link};
 #[cfg(all(feature = "offline", target_arch = "wasm32"))]
 pub use indexed_db::{IndexedDbStorage, Tabs};
 pub use requests::{
-    Failover, TokenMachine, WriteQueue, is_ordered, is_repeatable, refresh_at_ms, retry_delay,
-    websocket_url,
+    Failover, Login, TokenMachine, TokenNeed, TokenStep, WriteQueue, is_idempotent_write,
+    is_ordered, is_repeatable, refresh_at_ms, resend_delay, retry_delay, websocket_url,
 };
 pub use statements::{enclosable, renumbered, with_namespace};
 

@@ -1,8 +1,10 @@
 //! JavaScript bindings for the rules of HTTP requests: tokens, failover, retries and the order of writes.
 
-use kalam_link_core::auth::{self, Login, Token, TokenFailure, TokenNeed, TokenStep};
+use kalam_link_core::auth::{self, Token, TokenFailure};
 use kalam_link_core::http::failover::{self, Failure, Next, Repeat};
 use kalam_link_core::http::{self, write_queue};
+use kalam_link_core::retry;
+use kalam_link_core::session::CredentialsReason;
 use kalam_link_core::time::Millis;
 use wasm_bindgen::prelude::*;
 
@@ -50,7 +52,54 @@ pub fn is_ordered(sql: &str) -> bool {
     write_queue::is_ordered(sql)
 }
 
-/// See [`auth::TokenMachine`]. Needs, logins and steps are numbered in the order of `link-ts/src/tokens.ts`.
+/// See [`failover::is_idempotent_write`].
+#[wasm_bindgen(js_name = isIdempotentWrite)]
+#[must_use]
+pub fn is_idempotent_write(sql: &str) -> bool {
+    failover::is_idempotent_write(sql)
+}
+
+/// See [`retry::resend_delay_ms`].
+#[wasm_bindgen(js_name = resendDelay)]
+#[must_use]
+pub fn resend_delay(bytes: usize, resends: u32) -> f64 {
+    number(retry::resend_delay_ms(bytes, resends))
+}
+
+/// See [`auth::TokenNeed`].
+#[wasm_bindgen]
+#[derive(Clone, Copy, Debug)]
+pub enum TokenNeed {
+    Connect,
+    Expiring,
+    Rejected,
+    Call,
+    Retry,
+}
+
+/// See [`auth::Login`].
+#[wasm_bindgen]
+#[derive(Clone, Copy, Debug)]
+pub enum Login {
+    None,
+    Token,
+    Password,
+    Exchange,
+}
+
+/// See [`auth::TokenStep`].
+#[wasm_bindgen]
+#[derive(Clone, Copy, Debug)]
+pub enum TokenStep {
+    Ready,
+    Refresh,
+    SignIn,
+    RequestFailed,
+    Expired,
+    Rejected,
+}
+
+/// See [`auth::TokenMachine`].
 #[wasm_bindgen]
 pub struct TokenMachine(auth::TokenMachine);
 
@@ -75,26 +124,34 @@ impl TokenMachine {
 
     #[wasm_bindgen(js_name = isUsable)]
     #[must_use]
-    pub fn is_usable(&self, need: u8, last: Option<String>, now: f64) -> bool {
+    pub fn is_usable(&self, need: TokenNeed, last: Option<String>, now: f64) -> bool {
         self.0
-            .usable(need_of(need), last.as_deref(), whole(now))
+            .usable(need.into(), last.as_deref(), whole(now))
             .is_some()
     }
 
     #[wasm_bindgen(js_name = isStale)]
     #[must_use]
-    pub fn is_stale(&self, need: u8, now: f64) -> bool {
-        self.0.stale(need_of(need), whole(now)).is_some()
+    pub fn is_stale(&self, need: TokenNeed, now: f64) -> bool {
+        self.0.stale(need.into(), whole(now)).is_some()
     }
 
-    pub fn renew(&mut self, need: u8, login: u8, credentials: &str, now: f64) -> u8 {
+    pub fn renew(
+        &mut self,
+        need: TokenNeed,
+        login: Login,
+        credentials: &str,
+        now: f64,
+    ) -> TokenStep {
         let login = match login {
-            0 => Login::None,
-            1 => Login::Token,
-            2 => Login::Password,
-            _ => Login::Exchange,
+            Login::None => auth::Login::None,
+            Login::Token => auth::Login::Token,
+            Login::Password => auth::Login::Password,
+            Login::Exchange => auth::Login::Exchange,
         };
-        step_number(self.0.renew(need_of(need), login, credentials, whole(now)))
+        self.0
+            .renew(need.into(), login, credentials, whole(now))
+            .into()
     }
 
     #[wasm_bindgen(js_name = signedIn)]
@@ -102,8 +159,8 @@ impl TokenMachine {
         self.0.signed_in(access, Some(refresh), whole(now));
     }
 
-    pub fn failed(&mut self, status: u16, now: f64) -> u8 {
-        step_number(self.0.failed(status, whole(now)))
+    pub fn failed(&mut self, status: u16, now: f64) -> TokenStep {
+        self.0.failed(status, whole(now)).into()
     }
 
     #[wasm_bindgen(js_name = allowPassword)]
@@ -124,32 +181,47 @@ impl TokenMachine {
     }
 }
 
-const fn need_of(need: u8) -> TokenNeed {
-    match need {
-        0 => TokenNeed::Connect,
-        1 => TokenNeed::Expiring,
-        2 => TokenNeed::Rejected,
-        3 => TokenNeed::Call,
-        _ => TokenNeed::Retry,
+impl From<TokenNeed> for auth::TokenNeed {
+    fn from(need: TokenNeed) -> Self {
+        match need {
+            TokenNeed::Call => Self::Call,
+            TokenNeed::Retry => Self::Retry,
+            TokenNeed::Connect => Self::Connect,
+            TokenNeed::Expiring => Self::Expiring,
+            TokenNeed::Rejected => Self::Rejected,
+        }
     }
 }
 
-const fn step_number(step: TokenStep) -> u8 {
-    match step {
-        TokenStep::Ready => 0,
-        TokenStep::Refresh => 1,
-        TokenStep::SignIn => 2,
-        TokenStep::Fail(TokenFailure::Request) => 3,
-        TokenStep::Fail(TokenFailure::Expired) => 4,
-        TokenStep::Fail(TokenFailure::Rejected) => 5,
+impl From<CredentialsReason> for TokenNeed {
+    fn from(reason: CredentialsReason) -> Self {
+        match reason {
+            CredentialsReason::Connect => Self::Connect,
+            CredentialsReason::Expiring => Self::Expiring,
+            CredentialsReason::Refused => Self::Rejected,
+        }
+    }
+}
+
+impl From<auth::TokenStep> for TokenStep {
+    fn from(step: auth::TokenStep) -> Self {
+        match step {
+            auth::TokenStep::Ready => Self::Ready,
+            auth::TokenStep::Refresh => Self::Refresh,
+            auth::TokenStep::SignIn => Self::SignIn,
+            auth::TokenStep::Fail(TokenFailure::Request) => Self::RequestFailed,
+            auth::TokenStep::Fail(TokenFailure::Expired) => Self::Expired,
+            auth::TokenStep::Fail(TokenFailure::Rejected) => Self::Rejected,
+        }
     }
 }
 
 /// See [`failover::Failover`]. The result of an attempt is its index, counted from 0.
 #[wasm_bindgen]
 pub struct Failover {
-    attempts: failover::Failover<i32>,
-    index: i32,
+    attempts: failover::Failover<u32>,
+    index: u32,
+    final_index: u32,
 }
 
 #[wasm_bindgen]
@@ -165,6 +237,7 @@ impl Failover {
         Self {
             attempts: failover::Failover::new(servers, first, repeat, Millis(whole(now))),
             index: 0,
+            final_index: 0,
         }
     }
 
@@ -192,22 +265,45 @@ impl Failover {
         self.attempts.needs_health_check()
     }
 
-    /// Records an attempt. Without a response, `status` is 0 if the request was not sent, and 1 if it may have been.
-    ///
-    /// Returns the pause before the next attempt, or else -1 minus the index of the attempt whose result is final.
-    pub fn record(&mut self, status: u16, body: &str, now: f64) -> f64 {
+    /// Records the response of an attempt. Returns the pause before the next attempt, if there is one.
+    #[wasm_bindgen(js_name = recordResponse)]
+    pub fn record_response(&mut self, status: u16, body: &str, now: f64) -> Option<f64> {
+        self.record(Failure::of_response(status, body.as_bytes()), now)
+    }
+
+    /// Like [`record_response`](Self::record_response), for an attempt without a response.
+    #[wasm_bindgen(js_name = recordFailure)]
+    pub fn record_failure(&mut self, may_be_sent: bool, now: f64) -> Option<f64> {
+        let failure = match may_be_sent {
+            true => Failure::Interrupted,
+            false => Failure::Unreachable,
+        };
+        self.record(Some(failure), now)
+    }
+
+    fn record(&mut self, failure: Option<Failure>, now: f64) -> Option<f64> {
         let index = self.index;
         self.index += 1;
-        let failure = match status {
-            0 => Some(Failure::Unreachable),
-            1 => Some(Failure::Interrupted),
-            _ => Failure::of_response(status, body.as_bytes()),
-        };
         let next = failure.map(|failure| self.attempts.fail(failure, index, Millis(whole(now))));
         match next.unwrap_or(Next::GiveUp(index)) {
-            Next::Retry { pause_ms } => number(pause_ms),
-            Next::GiveUp(index) => f64::from(-1 - index),
+            Next::Retry { pause_ms } => return Some(number(pause_ms)),
+            Next::GiveUp(index) => self.final_index = index,
         }
+        None
+    }
+
+    /// Returns the index of the attempt whose result the application gets, once there is no next attempt.
+    #[wasm_bindgen(js_name = finalAttempt)]
+    #[must_use]
+    pub fn final_attempt(&self) -> u32 {
+        self.final_index
+    }
+
+    /// Returns whether an earlier attempt may have been executed.
+    #[wasm_bindgen(js_name = isUndecided)]
+    #[must_use]
+    pub fn is_undecided(&self) -> bool {
+        self.attempts.undecided().is_some()
     }
 }
 

@@ -8,6 +8,7 @@ use kalam_link_core::http::failover::{Failover, Failure, Next};
 use kalam_link_core::http::{HealthResponse, SqlRequest, SqlResponse};
 use kalam_link_core::ids::{Role, SubscriptionId, UserId};
 use kalam_link_core::message::{Params, RowObject, SubscribeOptions, TRANSACTIONS_MAX};
+use kalam_link_core::retry::Outcome;
 use kalam_link_core::session::{
     CredentialsFailure, Delivery, NetworkHint, QueryId, SocketQuery, Subscribe,
 };
@@ -329,7 +330,13 @@ impl Client {
                 _ => None,
             };
             let Some(failure) = failure else {
-                return result;
+                let is_rejected = |error: &Error| error.outcome() == Outcome::NotApplied;
+                return match failover.undecided() {
+                    Some(Err(earlier)) if result.as_ref().is_err_and(is_rejected) => {
+                        Err(Error::clone(earlier))
+                    }
+                    _ => result,
+                };
             };
             match failover.fail(failure, result, Millis(millis(started.elapsed()))) {
                 Next::Retry { pause_ms } => {

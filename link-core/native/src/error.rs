@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kalam_link_core::ServerError;
 use kalam_link_core::http::QueryResult;
-use kalam_link_core::retry::TEMPORARY_STATUSES;
+use kalam_link_core::retry::{Outcome, TEMPORARY_STATUSES};
 use kalam_link_core::session::{
     CredentialsFailure, DisconnectReason, QueryError, SessionError, SubscriptionError,
 };
@@ -106,8 +106,8 @@ pub enum Error {
     /// The connection of an interactive transaction was lost, which rolled the transaction back.
     #[error("the connection was lost, so the transaction was rolled back")]
     TransactionLost,
-    /// COMMIT was sent, but no response arrived. Read the data to find out whether the transaction has committed.
-    #[error("no response to COMMIT, so the transaction may or may not have committed")]
+    /// COMMIT was sent, but the server has neither confirmed nor rejected it. Read the data to find out whether the transaction has committed.
+    #[error("COMMIT was not confirmed, so the transaction may or may not have committed")]
     CommitUnknown,
     /// The server is an older version, whose transactions cannot span requests.
     #[error("the server does not support interactive transactions")]
@@ -176,6 +176,34 @@ impl Error {
             | Self::TopicName(_)
             | Self::UploadContent(_)
             | Self::Closed => None,
+        }
+    }
+
+    /// Returns whether the failed write has had no effect, may have committed, or cannot succeed.
+    #[must_use]
+    pub fn outcome(&self) -> Outcome {
+        match self {
+            Self::Server { error, completed } => Outcome::of_error(error, completed.len()),
+            Self::UnexpectedAnswer { status, .. } => Outcome::of_status(*status),
+            // A timeout can be that of a health check, while the request itself is in flight.
+            Self::Unreachable { source, .. } if source.is_connect() && !source.is_timeout() => {
+                Outcome::NotApplied
+            }
+            Self::Offline { code, .. } if code == "COMMIT_UNKNOWN" => Outcome::Unknown,
+            Self::Unreachable { .. }
+            | Self::Timeout { .. }
+            | Self::BrokenOff { .. }
+            | Self::NoReason
+            | Self::Query(QueryError::Interrupted | QueryError::Unreadable(_))
+            | Self::CommitUnknown
+            | Self::Closed => Outcome::Unknown,
+            Self::Disconnected(_)
+            | Self::Query(QueryError::NotSent | QueryError::TooMany)
+            | Self::TransactionLost => Outcome::NotApplied,
+            _ => match self.credentials_failure() {
+                CredentialsFailure::Temporary => Outcome::NotApplied,
+                CredentialsFailure::Permanent => Outcome::Final,
+            },
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kalam_link_core::auth::TokenNeed;
-use kalam_link_core::http::failover::Repeat;
+use kalam_link_core::http::failover::{Repeat, is_idempotent_write};
 use kalam_link_core::http::write_queue::WRITES_PATH;
 use kalam_link_core::http::{
     HealthResponse, HttpRequest, LoginResponse, Method, ReplyError, SqlRequest, SqlResponse,
@@ -14,12 +14,13 @@ use kalam_link_core::http::{
 use kalam_link_core::message::Credentials;
 use reqwest::Url;
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
 use crate::auth::{Token, Tokens};
 use crate::diagnostics::Diagnostics;
 use crate::error::Error;
 use crate::query_stream::{QueryStream, StreamFormat};
+use crate::resend::{after_attempt, send_write};
 use crate::transport::{HttpTransport, Reply, Streaming};
 
 /// An HTTP client. It stores no tokens.
@@ -208,7 +209,7 @@ impl Http {
     /// Posts a batch of a durable writer. Nobody has asked for this attempt, so it does not repeat a rejected password.
     pub async fn writes(&self, body: &str, tokens: &Arc<Tokens>) -> Result<Reply, Error> {
         tokens.get(TokenNeed::Retry, None).await?;
-        self.post(WRITES_PATH, body, tokens).await
+        send_write(body.len(), || self.post(WRITES_PATH, body, tokens)).await
     }
 
     /// Posts JSON that is safe to repeat.
@@ -248,6 +249,11 @@ impl Http {
                 built
             })
         };
+        if request.request_id.is_some() && is_idempotent_write(&request.sql) {
+            let params = request.params.iter().flatten();
+            let bytes = request.sql.len() + params.map(approximate_bytes).sum::<usize>();
+            return send_write(bytes, || send_with_token(tokens, send_with)).await;
+        }
         send_with_token(tokens, send_with).await
     }
 }
@@ -262,9 +268,23 @@ pub(crate) async fn send_with_token<F: Future<Output = Result<Reply, Error>>>(
     let reply = send_with(token.clone()).await?;
     match token {
         Some(token) if tokens.should_renew_after(reply.status) => {
-            send_with(tokens.get(TokenNeed::Rejected, Some(&token)).await?).await
+            let renewed = match tokens.get(TokenNeed::Rejected, Some(&token)).await {
+                Ok(token) => send_with(token).await,
+                Err(error) => Err(error),
+            };
+            after_attempt(reply.earlier, renewed)
         }
         _ => Ok(reply),
+    }
+}
+
+/// Estimates the length of a value's JSON without encoding it.
+fn approximate_bytes(value: &Json) -> usize {
+    match value {
+        Json::String(text) => text.len(),
+        Json::Array(items) => items.iter().map(approximate_bytes).sum(),
+        Json::Object(fields) => fields.values().map(approximate_bytes).sum(),
+        Json::Null | Json::Bool(_) | Json::Number(_) => 8,
     }
 }
 

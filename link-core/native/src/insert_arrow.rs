@@ -9,6 +9,7 @@ use kalam_link_core::http::{Method, SqlResponse};
 use crate::auth::{Token, Tokens};
 use crate::error::Error;
 use crate::http::{Http, request, send_with_token, url};
+use crate::resend::send_write;
 
 /// A bulk insert, from [`Client::insert_arrow`](crate::Client::insert_arrow).
 #[derive(Clone, Debug)]
@@ -55,6 +56,10 @@ impl ArrowInsert {
                 request(Method::Post, url(base, &path, query), token.as_ref())
             })
         };
-        send_with_token(&self.tokens, send_with).await?.result()
+        let send = || send_with_token(&self.tokens, &send_with);
+        match repeat {
+            Repeat::Safe => send_write(stream.len(), send).await?.result(),
+            Repeat::Unsafe => send().await?.result(),
+        }
     }
 }

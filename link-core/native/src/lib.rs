@@ -56,6 +56,7 @@ mod insert_arrow;
 mod live;
 mod outbox;
 mod query_stream;
+mod resend;
 mod server_url;
 mod storage;
 mod stream_batches;
@@ -93,6 +94,7 @@ pub use kalam_link_core::message::{
     SubscriptionAck, TransactionState,
 };
 pub use kalam_link_core::offline::{Commit, OfflineOptions};
+pub use kalam_link_core::retry::Outcome;
 pub use kalam_link_core::session::{
     AuthenticateBy, BackoffOptions, CredentialsReason, DisconnectReason, HeartbeatOptions, Load,
     NetworkHint, QueryError, SessionError, SubscriptionError, SubscriptionEvent,

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use kalam_link_core::JsonText;
 use kalam_link_core::http::{SqlRequest, SqlResponse};
 use kalam_link_core::message::TransactionState;
+use kalam_link_core::retry::Outcome;
 use kalam_link_core::session::QueryError;
 use kalam_link_core::statements::{pieces, split};
 use serde_json::Value as Json;
@@ -124,21 +125,29 @@ impl Transaction {
         request.namespace_id = request.namespace_id.or_else(|| shared.namespace.clone());
         let is_commit = has_commit(&request.sql);
         let closed = Some(TransactionState::Closed);
-        let (result, state) =
-            match shared.client.request_in(shared.id, request).await {
-                Ok((response, Some(state), text)) => {
-                    *response_text = Some(text);
-                    (accept(response), Some(state))
-                }
-                Ok((_, None, _)) => (Err(Error::TransactionsUnsupported), closed),
-                Err(
-                    Error::Query(QueryError::Interrupted) | Error::Timeout { .. } | Error::Closed,
-                ) if is_commit => (Err(Error::CommitUnknown), None),
-                Err(Error::Query(QueryError::Interrupted | QueryError::NotSent)) => {
-                    (Err(Error::TransactionLost), closed)
-                }
-                Err(error) => (Err(error), None),
+        let (result, state) = match shared.client.request_in(shared.id, request).await {
+            Ok((response, Some(state), text)) => {
+                *response_text = Some(text);
+                (accept(response), Some(state))
+            }
+            Ok((_, None, _)) => (Err(Error::TransactionsUnsupported), closed),
+            Err(Error::Query(QueryError::NotSent)) => (Err(Error::TransactionLost), closed),
+            Err(Error::Query(QueryError::Interrupted)) if !is_commit => {
+                (Err(Error::TransactionLost), closed)
+            }
+            Err(error) => (Err(error), None),
+        };
+        let result = result.map_err(|error| {
+            let outcome = match &error {
+                // The request's earlier statements belong to the transaction, so they have not committed by themselves.
+                Error::Server { error, .. } => Outcome::of_error(error, 0),
+                other => other.outcome(),
             };
+            match outcome {
+                Outcome::Unknown if is_commit => Error::CommitUnknown,
+                _ => error,
+            }
+        });
         let mut progress = shared.progress();
         progress.has_transient_failure |= result.as_ref().is_err_and(retry::is_transient);
         // Concurrent statements may record their responses in any order, but a closed transaction stays closed.
@@ -174,7 +183,7 @@ impl Transaction {
         result
     }
 
-    /// Commits the transaction. Fails with [`Error::CommitUnknown`] if no response arrives.
+    /// Commits the transaction. Fails with [`Error::CommitUnknown`] if its outcome is unknown.
     pub async fn commit(self) -> Result<(), Error> {
         self.query("COMMIT", &[]).await.map(drop)
     }

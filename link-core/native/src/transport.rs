@@ -53,6 +53,8 @@ pub(crate) struct Reply {
     pub body: Vec<u8>,
     /// The unread response, if it has the requested streaming format.
     pub stream: Option<Response>,
+    /// The error of an earlier attempt that may have been executed.
+    pub earlier: Option<Error>,
 }
 
 /// The kind of response body that the caller reads as a stream.
@@ -143,7 +145,8 @@ impl HttpTransport {
         request: impl Fn(&str) -> RequestBuilder,
     ) -> Result<Reply, Error> {
         let (servers, first) = (self.addresses.len(), self.preferred().index);
-        let mut failover = Failover::new(servers, first, repeat, self.now());
+        let mut failover =
+            Failover::<Result<Reply, Error>>::new(servers, first, repeat, self.now());
         loop {
             let address = &self.addresses[failover.server()];
             let health = if failover.needs_health_check() {
@@ -166,7 +169,11 @@ impl HttpTransport {
             self.preferred()
                 .record(&failover, failure.or(timeout), self.now());
             let Some(failure) = failure else {
-                return result;
+                let earlier = failover.undecided().map(|earlier| match earlier {
+                    Ok(reply) => Reply::failure(reply, "the server is unavailable"),
+                    Err(error) => Error::clone(error),
+                });
+                return result.map(|reply| Reply { earlier, ..reply });
             };
             tracing::debug!(%address, ?failure, "server is unavailable");
             match failover.fail(failure, result, self.now()) {
@@ -259,6 +266,7 @@ impl HttpTransport {
             status: status.as_u16(),
             body,
             stream,
+            earlier: None,
         })
     }
 

@@ -22,9 +22,9 @@ _T = TypeVar("_T")
 class AsyncClient(BaseClient):
     """A KalamDB client for asyncio."""
 
-    async def query(self, sql: str, params: Params = ()) -> Result:
+    async def query(self, sql: str, params: Params = (), *, request_id: str | None = None) -> Result:
         """See `Client.query`."""
-        return parse_result(await wait_async(self._connection.query(*bind(sql, params))))
+        return parse_result(await wait_async(self._connection.query(*bind(sql, params), request_id)))
 
     async def query_one(self, sql: str, params: Params = ()) -> Row | None:
         """See `Client.query_one`."""

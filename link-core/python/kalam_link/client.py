@@ -44,10 +44,13 @@ class Client(BaseClient):
     an `async def` function: use `AsyncClient` for that.
     """
 
-    def query(self, sql: str, params: Params = ()) -> Result:
+    def query(self, sql: str, params: Params = (), *, request_id: str | None = None) -> Result:
         """Runs one or more statements, with `params` as the values of `$1`, `$2`, …
 
         Returns the result of the last statement. A value that cannot be converted raises `TypeError` or `ValueError`.
+
+        A write with a `request_id` commits at most once, so the client sends it again if its response is late. Use a
+        new id for each write.
 
         A parameter takes the type of the column that it is used with. Without a column, the client adds a cast in the
         places below. Elsewhere, write the cast yourself.
@@ -58,7 +61,7 @@ class Client(BaseClient):
           functions.
         - `bytes` get one where a `datetime` does, and in hash and length functions, `encode` and `convert_from`.
         """
-        return parse_result(_wait(self._connection.query(*bind(sql, params))))
+        return parse_result(_wait(self._connection.query(*bind(sql, params), request_id)))
 
     def query_one(self, sql: str, params: Params = ()) -> Row | None:
         """Returns the first row of a query, or `None` if it has no rows."""

@@ -1,13 +1,26 @@
 """The exceptions of the package."""
 
+from typing import Literal
+
 
 class KalamError(Exception):
-    """An error of the server or the connection. `code` is stable, such as `TABLE_NOT_FOUND` or `UNREACHABLE`."""
+    """An error of the server or the connection. `code` is stable, such as `TABLE_NOT_FOUND` or `UNREACHABLE`.
+
+    `outcome` says how a failed write can be retried: freely after `not_applied`, only with the same `request_id` after
+    `unknown`, and not at all after `final`.
+    """
 
     def __init__(
-        self, code: str, message: str, hint: str | None = None, details: str | None = None, retryable: bool = False
+        self,
+        code: str,
+        message: str,
+        hint: str | None = None,
+        details: str | None = None,
+        retryable: bool = False,
+        outcome: Literal["not_applied", "unknown", "final"] = "final",
     ) -> None:
-        super().__init__(code, message, hint, details, retryable)
+        super().__init__(code, message, hint, details, retryable, outcome)
+        self.outcome = outcome
         self.code = code
         self.message = message
         self.hint = hint

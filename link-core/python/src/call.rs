@@ -100,5 +100,12 @@ pub(crate) fn exception(error: Error) -> PyErr {
         _ => error.to_string(),
     };
     let hint = error.hint().map(str::to_owned);
-    KalamError::new_err((code.to_uppercase(), message, hint, details, is_retryable))
+    KalamError::new_err((
+        code.to_uppercase(),
+        message,
+        hint,
+        details,
+        is_retryable,
+        error.outcome().as_str(),
+    ))
 }

@@ -78,7 +78,7 @@ impl Connection {
     }
 
     /// Returns the result of the last statement.
-    fn query(&self, mut sql: String, params: &str) -> PyResult<Call> {
+    fn query(&self, mut sql: String, params: &str, request_id: Option<String>) -> PyResult<Call> {
         let mut params: Vec<Json> = serde_json::from_str(params).map_err(invalid)?;
         if let Some(user) = &self.user {
             // SQL that escaped the parentheses would run with the caller's own permissions.
@@ -96,7 +96,7 @@ impl Connection {
             sql,
             params: (!params.is_empty()).then_some(params),
             namespace_id: self.namespace.clone(),
-            request_id: None,
+            request_id,
         };
         let this = self.clone();
         Ok(Call::new(async move {

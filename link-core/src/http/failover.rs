@@ -3,7 +3,7 @@
 
 use crate::error::ErrorCode;
 use crate::json::{field, items, text_field};
-use crate::retry::{HINT_PAUSE_MS, outage_pause_ms};
+use crate::retry::{HINT_PAUSE_MS, Outcome, outage_pause_ms};
 use crate::statements::{Piece, pieces, split};
 use crate::time::Millis;
 
@@ -42,6 +42,14 @@ impl Repeat {
             Self::Unsafe
         }
     }
+}
+
+/// Returns whether SQL writes rows, and a request id makes it idempotent.
+#[must_use]
+pub fn is_idempotent_write(sql: &str) -> bool {
+    const WRITES: [&str; 5] = ["INSERT", "UPDATE", "DELETE", "TRUNCATE", "CALL"];
+    let is_write = |word: &str| WRITES.iter().any(|write| write.eq_ignore_ascii_case(word));
+    pieces(sql).any(|(_, word)| is_write(word)) && Repeat::of_sql(sql) == Repeat::Safe
 }
 
 fn is_idempotent(statement: &str) -> bool {
@@ -103,16 +111,17 @@ impl Failure {
     /// Classifies the error of a statement that follows `completed` successful ones.
     #[must_use]
     pub const fn of_statement(code: ErrorCode, completed: usize) -> Option<Self> {
-        match code {
-            ErrorCode::LeaderNotAvailable | ErrorCode::NotLeader | ErrorCode::ShuttingDown
-                if completed == 0 =>
-            {
-                Some(Self::Rejected)
-            }
-            ErrorCode::LeaderNotAvailable
-            | ErrorCode::NotLeader
-            | ErrorCode::ShuttingDown
-            | ErrorCode::ClusterUnavailable => Some(Self::Incomplete),
+        match (code, Outcome::of_code(code, completed)) {
+            (
+                ErrorCode::LeaderNotAvailable
+                | ErrorCode::NotLeader
+                | ErrorCode::ShuttingDown
+                | ErrorCode::ClusterUnavailable,
+                outcome,
+            ) => Some(match outcome {
+                Outcome::NotApplied => Self::Rejected,
+                Outcome::Unknown | Outcome::Final => Self::Incomplete,
+            }),
             _ => None,
         }
     }
@@ -213,6 +222,11 @@ impl<T> Failover<T> {
     #[must_use]
     pub fn needs_health_check(&self) -> bool {
         self.repeat == Repeat::Unsafe && self.has_alternative()
+    }
+
+    /// Returns the result of the last failed attempt that may have been executed.
+    pub const fn undecided(&self) -> Option<&T> {
+        self.undecided.as_ref()
     }
 
     /// Records a failed attempt and its result.
@@ -323,6 +337,18 @@ mod tests {
     fn a_rejection_does_not_hide_an_unknown_outcome() {
         let failures = [Interrupted, Rejected];
         assert_eq!(check(2, Repeat::Safe, &failures), (30, Interrupted));
+    }
+
+    #[test]
+    fn only_idempotent_writes_are_resent() {
+        for (sql, expected) in [
+            ("BEGIN; delete FROM t; COMMIT", true),
+            ("EXECUTE AS USER 'a' (CALL f())", true),
+            ("SELECT 'insert'", false),
+            ("DELETE FROM t; DROP TABLE t", false),
+        ] {
+            assert_eq!(is_idempotent_write(sql), expected, "{sql}");
+        }
     }
 
     #[test]

@@ -7,11 +7,12 @@ import {
 import type { SessionProvider } from "../auth.js";
 import { invalid } from "../build-statements.js";
 import type { ClientParts } from "../client.js";
+import { TokenNeed } from "../core.js";
 import { guarded, KalamError } from "../errors.js";
 import { toError } from "../http.js";
 import { pendingRows } from "../pending-rows.js";
 import { newRequestId } from "../request-id.js";
-import { RETRY } from "../tokens.js";
+import { WriteAttempts } from "../resend.js";
 import type { Row } from "../types.js";
 import { WRITES_PATH } from "../write-queues.js";
 import { dropResults, storageName } from "./device-data.js";
@@ -259,9 +260,15 @@ export class OfflineDriver {
     const { signal } = batch;
     this.#batch = batch;
     const post = (token: string | undefined) =>
-      http.post({ path: WRITES_PATH, body, token, signal });
+      http.post({
+        path: WRITES_PATH,
+        body,
+        token,
+        signal,
+        write: new WriteAttempts(),
+      });
     const { status, text } = await tokens
-      .send(post, signal, RETRY)
+      .send(post, signal, TokenNeed.Retry)
       .catch((cause) => {
         const { code, message } =
           cause instanceof KalamError

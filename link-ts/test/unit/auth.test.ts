@@ -1,9 +1,9 @@
 import { readFileSync } from "node:fs";
 import { beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { Auth, type AuthKind, type AuthProvider } from "../../src/auth.js";
-import { loadCore } from "../../src/core.js";
+import { loadCore, TokenNeed } from "../../src/core.js";
 import { Http } from "../../src/http.js";
-import { CALL, CONNECT, REJECTED, TokenSource } from "../../src/tokens.js";
+import { TokenSource } from "../../src/tokens.js";
 
 const EXPIRING = 1;
 
@@ -75,12 +75,12 @@ test("concurrent calls share one password sign-in", async () => {
   const { tokens, calls } = source(Auth.basic("alice", "x"));
   expect(
     await Promise.all([
-      tokens.get(CALL),
-      tokens.get(CALL),
-      tokens.get(CONNECT),
+      tokens.get(TokenNeed.Call),
+      tokens.get(TokenNeed.Call),
+      tokens.get(TokenNeed.Connect),
     ]),
   ).toEqual(["a1", "a1", "a1"]);
-  expect(await tokens.get(CALL)).toBe("a1");
+  expect(await tokens.get(TokenNeed.Call)).toBe("a1");
   expect(calls.map(({ path }) => path)).toEqual(["/v1/api/auth/login"]);
 });
 
@@ -90,14 +90,14 @@ test("all callers share a prefetched sign-in, and the first receives its error",
   );
   tokens.begin();
   tokens.begin();
-  const first = [tokens.get(CONNECT), tokens.get(CALL)];
+  const first = [tokens.get(TokenNeed.Connect), tokens.get(TokenNeed.Call)];
   await expect(Promise.all(first)).rejects.toThrow("no");
-  await expect(tokens.get(CALL)).rejects.toThrow("no");
+  await expect(tokens.get(TokenNeed.Call)).rejects.toThrow("no");
   expect(calls).toHaveLength(1);
   tokens.allowPassword();
-  expect(await tokens.get(CONNECT)).toBe("a2");
+  expect(await tokens.get(TokenNeed.Connect)).toBe("a2");
   tokens.begin();
-  expect(await tokens.get(CALL)).toBe("a2");
+  expect(await tokens.get(TokenNeed.Call)).toBe("a2");
   expect(calls).toHaveLength(2);
 });
 
@@ -106,9 +106,9 @@ test("an expiring token is refreshed, with the password as the fallback", async 
     Auth.basic("alice", "x"),
     ({ authorization }) => (authorization === "Bearer r2" ? 401 : 200),
   );
-  await tokens.get(CALL);
+  await tokens.get(TokenNeed.Call);
   expire();
-  expect(await tokens.get(CALL)).toBe("a2");
+  expect(await tokens.get(TokenNeed.Call)).toBe("a2");
   expect(calls[1]).toEqual({
     path: "/v1/api/auth/refresh",
     authorization: "Bearer r1",
@@ -122,9 +122,9 @@ test("an expiring token is refreshed, with the password as the fallback", async 
 
 test("a rejected token is replaced, unless a newer one is already cached", async () => {
   const { tokens, calls } = source(Auth.basic("alice", "x"));
-  await tokens.get(CALL);
-  expect(await tokens.get(REJECTED, "a1")).toBe("a2");
-  expect(await tokens.get(REJECTED, "a1")).toBe("a2");
+  await tokens.get(TokenNeed.Call);
+  expect(await tokens.get(TokenNeed.Rejected, "a1")).toBe("a2");
+  expect(await tokens.get(TokenNeed.Rejected, "a1")).toBe("a2");
   expect(calls.map(({ path }) => path)).toEqual([
     "/v1/api/auth/login",
     "/v1/api/auth/refresh",
@@ -137,11 +137,11 @@ test("the auth function is called for every connection, and before its token exp
     authCalls += 1;
     return Auth.jwt(tokenNamed(`t${authCalls}`));
   });
-  expect(await tokens.get(CONNECT)).toBe("t1");
-  expect(await tokens.get(CALL)).toBe("t1");
-  expect(await tokens.get(CONNECT)).toBe("t2");
+  expect(await tokens.get(TokenNeed.Connect)).toBe("t1");
+  expect(await tokens.get(TokenNeed.Call)).toBe("t1");
+  expect(await tokens.get(TokenNeed.Connect)).toBe("t2");
   expire();
-  expect(await tokens.get(CALL)).toBe("t3");
+  expect(await tokens.get(TokenNeed.Call)).toBe("t3");
 });
 
 test("the auth function can switch users on connect, even with a cached token", async () => {
@@ -158,17 +158,17 @@ test("the auth function can switch users on connect, even with a cached token", 
   const { tokens, calls, expire } = source(
     () => credentials.shift() ?? Auth.none(),
   );
-  expect(await tokens.get(CONNECT)).toBe("a1");
+  expect(await tokens.get(TokenNeed.Connect)).toBe("a1");
   expire();
-  expect(await tokens.get(CALL)).toBe("a2");
+  expect(await tokens.get(TokenNeed.Call)).toBe("a2");
   // The socket still has the first token, but another caller has fetched a newer one.
-  expect(await tokens.get(CONNECT, "a1")).toBe("a3");
-  expect(await tokens.get(CONNECT, "a3")).toBe("a4");
-  expect(await tokens.get(CONNECT, "a4")).toBe("t");
-  expect(await tokens.get(CALL)).toBe("t");
-  expect(await tokens.get(CONNECT, "t")).toBe("a5");
-  expect(await tokens.get(CONNECT, "a5")).toBeUndefined();
-  expect(await tokens.get(CALL)).toBeUndefined();
+  expect(await tokens.get(TokenNeed.Connect, "a1")).toBe("a3");
+  expect(await tokens.get(TokenNeed.Connect, "a3")).toBe("a4");
+  expect(await tokens.get(TokenNeed.Connect, "a4")).toBe("t");
+  expect(await tokens.get(TokenNeed.Call)).toBe("t");
+  expect(await tokens.get(TokenNeed.Connect, "t")).toBe("a5");
+  expect(await tokens.get(TokenNeed.Connect, "a5")).toBeUndefined();
+  expect(await tokens.get(TokenNeed.Call)).toBeUndefined();
   expect(calls.map(({ path }) => path.split("/").at(-1))).toEqual([
     "login",
     "refresh",
@@ -182,12 +182,12 @@ test("an exchanged session is refreshed, also after a rejection or an outage", a
   const { tokens, calls } = source(Auth.exchange("id-token"), () =>
     calls.length === 3 ? 503 : 200,
   );
-  expect(await tokens.get(CALL)).toBe("a1");
-  expect(await tokens.get(REJECTED, "a1")).toBe("a2");
+  expect(await tokens.get(TokenNeed.Call)).toBe("a1");
+  expect(await tokens.get(TokenNeed.Rejected, "a1")).toBe("a2");
   await expect(tokens.get(EXPIRING, "a2")).rejects.toMatchObject({
     retryable: true,
   });
-  expect(await tokens.get(CALL)).toBe("a4");
+  expect(await tokens.get(TokenNeed.Call)).toBe("a4");
   expect(calls).toEqual([
     { path: "/v1/api/auth/exchange", authorization: "Bearer id-token" },
     ...["r1", "r2", "r2"].map((token) => ({
@@ -199,17 +199,17 @@ test("an exchanged session is refreshed, also after a rejection or an outage", a
 
 test("a fixed token cannot be refreshed", async () => {
   const { tokens } = source(Auth.jwt("t"));
-  expect(await tokens.get(CALL)).toBe("t");
+  expect(await tokens.get(TokenNeed.Call)).toBe("t");
   await expect(tokens.get(EXPIRING, "t")).rejects.toMatchObject({
     code: "TOKEN_EXPIRED",
     retryable: false,
   });
-  expect(await source(Auth.none()).tokens.get(CALL)).toBeUndefined();
+  expect(await source(Auth.none()).tokens.get(TokenNeed.Call)).toBeUndefined();
 });
 
 test("a failure of the auth function is retryable", async () => {
   const { tokens } = source(() => Promise.reject(new Error("offline")));
-  await expect(tokens.get(CALL)).rejects.toMatchObject({
+  await expect(tokens.get(TokenNeed.Call)).rejects.toMatchObject({
     code: "MISSING_AUTHORIZATION",
     retryable: true,
   });
@@ -225,7 +225,7 @@ test("a sign-in that hangs times out with a retryable error", async () => {
     );
   const http = new Http(["http://server"], fetch as typeof globalThis.fetch);
   const tokens = new TokenSource(http, Auth.basic("a", "b"));
-  const token = tokens.get(CALL);
+  const token = tokens.get(TokenNeed.Call);
   await vi.waitUntil(() => timeout.mock.calls.length > 0);
   limit.abort();
   await expect(token).rejects.toMatchObject({
@@ -237,11 +237,11 @@ test("a sign-in that hangs times out with a retryable error", async () => {
 
 test("a rejected token is not reported as expired", async () => {
   const { tokens, expire } = source(Auth.jwt(tokenNamed("t")));
-  await expect(tokens.get(REJECTED, "t")).rejects.toMatchObject({
+  await expect(tokens.get(TokenNeed.Rejected, "t")).rejects.toMatchObject({
     code: "INVALID_CREDENTIALS",
   });
   expire();
-  await expect(tokens.get(REJECTED, "t")).rejects.toMatchObject({
+  await expect(tokens.get(TokenNeed.Rejected, "t")).rejects.toMatchObject({
     code: "TOKEN_EXPIRED",
   });
 });

@@ -515,3 +515,37 @@ test("a disconnected client leaks no memory", async () => {
     return client.deref() === undefined;
   }, "the client collected");
 });
+
+test("an exception from `WebSocket.send` makes the client reconnect", async () => {
+  const { client, sockets, socket } = await connected();
+  socket.send = () => {
+    throw new Error("cannot perform I/O on behalf of a different request");
+  };
+  const query = client.live("SELECT * FROM t");
+  const next = await sockets.next();
+  next.accept();
+  next.acknowledge();
+  next.row(1, false);
+  await query.ready();
+  expect(query.rows).toHaveLength(1);
+  await client.disconnect();
+});
+
+test("a write that was in flight during a disconnection is sent again after the reconnect", async () => {
+  const requests: RequestInit[] = [];
+  const { client, sockets, socket } = await connected({
+    fetch: async (_, init = {}) =>
+      requests.push(init) === 1
+        ? new Promise(() => {})
+        : Response.json({ outcomes: [{ status: "committed", results: [] }] }),
+  });
+  const write = client.query("DELETE FROM t");
+  await until(() => requests.length > 0, "the write");
+  socket.cut();
+  (await sockets.next()).accept();
+  expect(requests).toHaveLength(2);
+  await write;
+  expect(requests[1]?.body).toBe(requests[0]?.body);
+  expect(requests[0]?.signal?.aborted).toBe(true);
+  await client.disconnect();
+});

@@ -180,3 +180,45 @@ test("the outage of one group does not move other requests", async () => {
   await client.query("SELECT 'healthy'");
   expect(hosts).toEqual(["a", "b"]);
 });
+
+test.each([
+  { sql: "DELETE FROM t", user: undefined, seconds: [0, 10, 30, 70] },
+  {
+    sql: "BEGIN; DELETE FROM t; COMMIT",
+    user: undefined,
+    seconds: [0, 10, 30, 70],
+  },
+  {
+    sql: `DELETE FROM t -- ${"x".repeat(1e6)}`,
+    user: undefined,
+    seconds: [0, 30, 90],
+  },
+  { sql: "DELETE FROM t", user: "ada", seconds: [0] },
+  { sql: "SELECT 1", user: undefined, seconds: [0] },
+  { sql: "DROP TABLE t", user: undefined, seconds: [0] },
+])(
+  "only an idempotent write without a response is resent (%#)",
+  async ({ sql, user, seconds }) => {
+    const times: number[] = [];
+    let sent = () => {};
+    const client = createClient({
+      url: "one",
+      auth: Auth.jwt("token"),
+      fetch: () => {
+        times.push(Date.now());
+        sent();
+        return new Promise(() => {});
+      },
+    });
+    vi.useFakeTimers();
+    void (user ? client.as(user) : client).query(sql);
+    await new Promise<void>((resolve) => {
+      sent = resolve;
+    });
+    await vi.advanceTimersByTimeAsync(100_000);
+    const [start = 0] = times;
+    expect(times.map((time) => Math.round((time - start) / 1_000))).toEqual(
+      seconds,
+    );
+  },
+);

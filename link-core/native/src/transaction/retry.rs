@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kalam_link_core::retry::{NOT_COMMITTED_CODES, TEMPORARY_CODES, TRANSACTION_BACKOFF};
+use kalam_link_core::retry::{Outcome, TEMPORARY_CODES, TRANSACTION_BACKOFF};
 
 use super::{Transaction, TransactionOptions};
 use crate::client::Client;
@@ -76,12 +76,11 @@ async fn finish<T, E: From<Error>>(
     transaction: Transaction,
 ) -> Result<T, Failure<E>> {
     match result {
-        Ok(value) => transaction.commit().await.map(|()| value).map_err(|error| {
-            // After other transient errors, the commit may still take effect.
-            let is_rolled_back = matches!(error, Error::TransactionLost)
-                || matches!(&error, Error::Server { error, .. } if NOT_COMMITTED_CODES.contains(&error.code));
-            Failure::new(is_rolled_back, error.into())
-        }),
+        Ok(value) => transaction
+            .commit()
+            .await
+            .map(|()| value)
+            .map_err(|error| Failure::new(error.outcome() == Outcome::NotApplied, error.into())),
         Err(error) => {
             let is_transient = transaction.0.progress().has_transient_failure;
             // Nothing is committed even if this fails.

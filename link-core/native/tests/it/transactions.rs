@@ -99,8 +99,7 @@ async fn a_commit_with_an_unknown_outcome_is_not_retried() {
     let mut peer = server.ready().await;
     accept_until_commit(&mut peer).await;
     respond(&mut peer, "COMMIT", "CLUSTER_UNAVAILABLE", json!("closed")).await;
-    let error = running.await.unwrap().unwrap_err();
-    assert_eq!(error.code(), Some("CLUSTER_UNAVAILABLE"));
+    assert!(matches!(running.await.unwrap(), Err(Error::CommitUnknown)));
 
     let running = spawn(&client, TransactionOptions::default());
     accept_until_commit(&mut peer).await;
