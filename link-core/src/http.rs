@@ -1,10 +1,12 @@
 //! The JSON bodies of `/v1/api/sql` and `/v1/api/auth/*`.
 
 mod call;
+mod description;
 pub mod failover;
 mod request;
 pub mod write_queue;
 
+pub use description::{ResultColumn, StatementDescription};
 pub use request::{
     HttpRequest, Method, ReplyError, health_reply, login_reply, logout_reply, me_reply, sql_reply,
     user_token_reply,

@@ -20,6 +20,7 @@ mod repoll;
 pub(crate) mod serve;
 mod sql;
 mod sql_batch;
+mod sql_describe;
 mod sql_fast_path;
 mod sql_multipart;
 mod staleness;
@@ -209,6 +210,7 @@ fn documented_routes(
             OpenApiRouter::new()
                 .routes(routes!(sql::run))
                 .routes(routes!(sql_batch::run))
+                .routes(routes!(sql_describe::run))
                 .routes(routes!(writes::run))
                 .routes(routes!(insert_rows::insert))
                 .routes(routes!(cluster_health::show))

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kalam_link_core::http::failover::{Failover, Failure, Next};
-use kalam_link_core::http::{HealthResponse, SqlRequest, SqlResponse};
+use kalam_link_core::http::{HealthResponse, SqlRequest, SqlResponse, StatementDescription};
 use kalam_link_core::ids::{Role, SubscriptionId, UserId};
 use kalam_link_core::message::{Params, RowObject, SubscribeOptions, TRANSACTIONS_MAX};
 use kalam_link_core::retry::Outcome;
@@ -192,6 +192,19 @@ impl Client {
     /// Calls the server's health check, which needs no credentials.
     pub async fn health(&self) -> Result<HealthResponse, Error> {
         self.shared.http.health().await
+    }
+
+    /// Returns the types of a statement's parameters and result columns, without running it.
+    pub async fn describe(
+        &self,
+        sql: &str,
+        namespace: Option<&str>,
+    ) -> Result<StatementDescription, Error> {
+        let Shared { http, tokens, .. } = &*self.shared;
+        let body = serde_json::json!({"sql": sql, "namespace_id": namespace}).to_string();
+        http.post("/v1/api/sql/describe", &body, tokens)
+            .await?
+            .json()
     }
 
     /// Runs one SELECT and streams its result as bytes, without the usual limits on result size.

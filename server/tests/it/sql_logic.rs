@@ -9,6 +9,7 @@
 //!   purpose: it is then sent over HTTP, so that the later records find its effects.
 //! - Every file runs in each [`Mode`], and must produce the same results. The short form runs all files in
 //!   [`Mode::Hot`], and each file in one of the other tests.
+//! - [`Mode::Flushed`] also compares each result with the statement's description, from which clients generate types.
 //! - A run of all files in [`Mode::Hot`] also checks the list of [`UncompiledQueries`].
 
 use std::collections::BTreeSet;
@@ -27,6 +28,7 @@ use sqllogictest::{AsyncDB, Connection, DBOutput, DefaultColumnType, Record, Run
 use crate::harness::{
     PgClient, Protocol, RESULT_CACHE, TestNode, assert_no_violations, eventually,
 };
+use crate::http::describe::{contradiction, describe};
 use crate::package_dir;
 use crate::uncompiled_queries::UncompiledQueries;
 
@@ -365,6 +367,10 @@ impl AsyncDB for Session {
         {
             body["sql"] = format!("USE NAMESPACE {}; {sql}", self.namespace).into();
         }
+        let described = match self.mode {
+            Mode::Flushed => Some(describe(&self.node, &self.user, sql, &self.namespace).await),
+            _ => None,
+        };
         let mut response = match self.mode {
             Mode::Postgres(protocol) if !self.needs_http.load(Ordering::Relaxed) => {
                 self.run_postgres(protocol, sql, &body["params"]).await
@@ -380,6 +386,12 @@ impl AsyncDB for Session {
         {
             body["sql"] = sql.into();
             response = self.node.post_sql(&self.user, &body).await;
+        }
+        if let Some(described) = described
+            && let Some(message) = contradiction(&described, &response)
+        {
+            let code = "WRONG_DESCRIPTION".to_owned();
+            return Err(RecordError { code, message });
         }
         if response["status"] == "success" {
             Ok(output_of(

@@ -34,6 +34,7 @@ const ROUTES: &[(&str, &str)] = &[
     ("GET", "/v1/api/cluster/health"),
     ("POST", "/v1/api/sql"),
     ("POST", "/v1/api/sql/batch"),
+    ("POST", "/v1/api/sql/describe"),
     ("POST", "/v1/api/writes"),
     ("POST", "/v1/api/tables/{namespace}/{table}/rows"),
     ("POST", "/v1/api/topics/consume"),

@@ -40,7 +40,7 @@ const SECONDS_BUCKETS: [f64; 14] = [
 ];
 
 /// The values of the `route` label. A request that matches no route is counted as `none`.
-const ROUTES: [&str; 32] = [
+const ROUTES: [&str; 33] = [
     "/livez",
     "/readyz",
     "/health",
@@ -65,6 +65,7 @@ const ROUTES: [&str; 32] = [
     "/v1/api/cluster/health",
     "/v1/api/sql",
     "/v1/api/sql/batch",
+    "/v1/api/sql/describe",
     "/v1/api/writes",
     "/v1/api/tables/{namespace}/{table}/rows",
     "/v1/api/topics/consume",

@@ -42,6 +42,8 @@ mod topic_offsets;
 pub mod topics;
 mod users;
 
+pub use information_schema::type_name;
+
 use kalam_link_core::{DataType, Value};
 use kalam_model::object_name::RESERVED_NAMESPACES;
 use kalam_model::{Caller, Field, Role, Timestamp};

@@ -1,14 +1,19 @@
-//! Answers the questions that a PostgreSQL connection asks about statements, roles and the schema.
+//! Answers the questions that a PostgreSQL connection or a code generator asks about statements, roles and the schema.
 
 use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_engine::cluster::BoxFuture;
-use kalam_link_core::http::SqlRequest;
-use kalam_model::{Caller, DataType, Field, Namespace, NamespaceDef, ViewDef};
+use kalam_link_core::http::{ResultColumn, SqlRequest, StatementDescription};
+use kalam_link_core::statements::{parameter_number, pieces};
+use kalam_link_core::value::FieldFlag;
+use kalam_model::{
+    Caller, ColumnType, DataType, DeclaredType, Field, Namespace, NamespaceDef, ViewDef,
+};
 use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::names::visibility;
+use kalam_query_runtime::system::type_name;
 use kalam_sql::ParameterType;
 use kalam_sql::statement::ResultColumns;
 use serde_json::Value as Json;
@@ -25,7 +30,44 @@ pub struct VisibleSchema {
     pub views: Vec<(Arc<ViewDef>, Vec<Field>)>,
 }
 
+/// The highest parameter number of a described statement.
+const PARAMETERS_MAX: usize = 65_535;
+
 impl Executor {
+    /// Returns the types of the parameters and the result columns of one statement, which has no effect.
+    pub fn describe<'a>(
+        &'a self,
+        caller: &'a Caller,
+        mut request: SqlRequest,
+    ) -> BoxFuture<'a, Result<StatementDescription, Error>> {
+        Box::pin(async move {
+            let numbers = pieces(&request.sql).filter_map(|(_, piece)| parameter_number(piece));
+            let count = numbers.max().unwrap_or(0);
+            kalam_sql::Error::check_count(count, PARAMETERS_MAX, "parameters")?;
+            let types = ParameterTypes(self.parameter_types(caller, request.clone(), count).await?);
+            request.params = Some(types.samples());
+            let memory = self.admit(caller, &request).await?;
+            let meta = RequestMeta {
+                memory: memory.as_ref(),
+                ..RequestMeta::default()
+            };
+            let (request, _) = self.normalize(&request)?;
+            let (script, env) = self.open(caller, &request, meta)?;
+            let [prepared] = &script.statements[..] else {
+                return Err(kalam_sql::Error::unsupported("describing several statements").into());
+            };
+            let statement = prepared.parsed.statement.without_execute_as();
+            let fields = match statement.properties().columns {
+                ResultColumns::Listing => self.result_columns(caller, &request).await?,
+                _ => describe::checked_columns(&env, statement).await?,
+            };
+            Ok(StatementDescription {
+                parameters: Vec::from_iter(types.0.into_iter().map(|own| own.map(parameter_name))),
+                columns: fields.into_iter().map(result_column).collect(),
+            })
+        })
+    }
+
     /// Checks the syntax of one query or write, and infers the types of its `count` parameters.
     pub fn parameter_types<'a>(
         &'a self,
@@ -167,5 +209,32 @@ impl Executor {
                 views,
             })
         })
+    }
+}
+
+fn parameter_name(parameter: ParameterType) -> String {
+    match parameter {
+        // The dimension is not known.
+        ParameterType::Scalar(DataType::Embedding(_)) => "VECTOR".to_owned(),
+        ParameterType::Scalar(data_type) => data_type.to_string(),
+        ParameterType::Array(element) => format!("{element}[]"),
+        ParameterType::Interval => "INTERVAL".to_owned(),
+        ParameterType::Jsonb => "JSONB".to_owned(),
+        ParameterType::JsonbArray => "JSONB[]".to_owned(),
+    }
+}
+
+fn result_column(field: Field) -> ResultColumn {
+    let sql_type = match field.declared {
+        Some(DeclaredType::Record(_)) => "RECORD".to_owned(),
+        declared => type_name(&ColumnType {
+            declared,
+            ..field.data_type.into()
+        }),
+    };
+    ResultColumn {
+        name: field.name,
+        sql_type,
+        nullable: !field.flags.contains(&FieldFlag::NotNull),
     }
 }

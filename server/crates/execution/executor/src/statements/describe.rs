@@ -1,5 +1,6 @@
-//! Finds the parameter types and result columns of a statement without running it, as the PostgreSQL protocol requires.
+//! Finds the parameter types and result columns of a statement without running it.
 
+mod non_null;
 mod parameter_types;
 mod write_probe;
 
@@ -93,6 +94,21 @@ pub(crate) async fn columns(
             None => Ok(result::fields(fixed_columns(other))),
         },
     }
+}
+
+/// Works like [`columns`], but also checks the names in a write, and finds the computed columns that are never NULL.
+pub(crate) async fn checked_columns(
+    env: &StatementEnv<'_>,
+    statement: &Statement,
+) -> Result<Vec<Field>, Error> {
+    if let Some(write) = WriteProbe::of(env, statement)? {
+        write.check_names(env).await?;
+    }
+    let mut fields = columns(env, statement).await?;
+    if let Statement::Select(query) = statement {
+        non_null::mark(env, query, &mut fields).await;
+    }
+    Ok(fields)
 }
 
 #[deny(clippy::wildcard_enum_match_arm)]

@@ -170,7 +170,8 @@ fn columns(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
 }
 
 /// Returns the SQL name of a type. An enum is shown with its labels as JSON strings, from which clients generate types.
-fn type_name(of: &ColumnType) -> String {
+#[must_use]
+pub fn type_name(of: &ColumnType) -> String {
     match &of.declared {
         Some(DeclaredType::Array(element)) => type_name(element) + "[]",
         Some(DeclaredType::Enum(own)) if own.is_citext() => DataType::Text.to_string(),

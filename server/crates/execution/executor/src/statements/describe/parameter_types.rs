@@ -264,7 +264,7 @@ fn name_of(call: &ast::Function) -> String {
     call.name.to_string().to_ascii_lowercase()
 }
 
-fn arguments(call: &ast::Function) -> Vec<&Expr> {
+pub(super) fn arguments(call: &ast::Function) -> Vec<&Expr> {
     let ast::FunctionArguments::List(list) = &call.args else {
         return Vec::new();
     };

@@ -81,6 +81,26 @@ impl<'a> WriteProbe<'a> {
             .map(drop)
     }
 
+    /// Works like [`check_query`](Self::check_query), and also checks the assigned columns and their values.
+    pub async fn check_names(&self, env: &StatementEnv<'_>) -> Result<(), Error> {
+        self.infer(env, &mut ParameterTypes(vec![None; env.params.len()]))
+            .await?;
+        if let Statement::Update(update) = self.statement {
+            let values = update
+                .assignments
+                .iter()
+                .filter_map(|one| match &one.value {
+                    Cell::Expr(expr) => Some(expr.clone()),
+                    _ => None,
+                });
+            let items = numbered(values.chain([Expr::value(ast::Value::Null)]));
+            let query = self.select(items.collect(), None)?;
+            let (runner, context) = (&env.state.runner, env.context());
+            runner.logical_fields(env.caller, &query, &context).await?;
+        }
+        self.check_query(env).await
+    }
+
     /// Returns the columns of RETURNING.
     pub async fn columns(&self, env: &StatementEnv<'_>) -> Result<Vec<Field>, Error> {
         let has_parameters = self

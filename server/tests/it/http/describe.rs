@@ -1,0 +1,144 @@
+//! `POST /v1/api/sql/describe` returns the types of a statement without running it.
+
+use serde_json::{Value as Json, json};
+
+use crate::harness::{TestNode, TestResponse};
+
+pub async fn describe(node: &TestNode, user: &str, sql: &str, namespace: &str) -> Json {
+    let request = node.post("/v1/api/sql/describe");
+    let request = request.bearer_auth(node.token(user).await);
+    let body = json!({"sql": sql, "namespace_id": namespace});
+    TestResponse::of(request.json(&body)).await.json()
+}
+
+/// Returns the first value of a statement's response that its description rules out.
+pub fn contradiction(described: &Json, response: &Json) -> Option<String> {
+    if response["status"] != "success" {
+        return None;
+    }
+    let Some(columns) = described["columns"].as_array() else {
+        let is_expected = described["error"]["code"] == "UNSUPPORTED"
+            || response["results"].as_array()?.len() > 1;
+        return (!is_expected).then(|| described["error"].to_string());
+    };
+    let result = &response["results"][0];
+    let rows = result["rows"].as_array()?;
+    if result["schema"].as_array()?.len() != columns.len() {
+        return Some(format!("{columns:?} describes {}", result["schema"]));
+    }
+    let mut cells = rows
+        .iter()
+        .flat_map(|row| row.as_array().unwrap().iter().zip(columns));
+    let (value, column) = cells.find(|(value, column)| !fits(value, column))?;
+    Some(format!("{column} has the value {value}"))
+}
+
+fn fits(value: &Json, column: &Json) -> bool {
+    let name = column["type"].as_str().unwrap();
+    match name.split('(').next().unwrap() {
+        _ if value.is_null() => column["nullable"] == true,
+        _ if name.ends_with("[]") => value.is_array(),
+        "RECORD" | "FLOAT" | "DOUBLE" => true,
+        "BOOLEAN" => value.is_boolean(),
+        "SMALLINT" | "INT" | "TIMESTAMP" | "DATETIME" | "DATE" | "TIME" => value.is_number(),
+        "BYTES" | "EMBEDDING" => value.is_array(),
+        _ => value.is_string(),
+    }
+}
+
+async fn node() -> TestNode {
+    let node = TestNode::start().await;
+    let schema = "CREATE TYPE mood AS ENUM ('sad', 'ok');
+        CREATE TABLE a (id INT PRIMARY KEY, name TEXT NOT NULL, note TEXT, tags TEXT[], mood mood);
+        CREATE TABLE b (id BIGINT PRIMARY KEY, a INT NOT NULL, at TIMESTAMP NOT NULL)";
+    node.sql_ok("root", schema).await;
+    node
+}
+
+/// Formats a description as `parameters -> columns`, with `?` after a nullable type.
+async fn signature(node: &TestNode, sql: &str) -> String {
+    let described = describe(node, "root", sql, "default").await;
+    let Some(columns) = described["columns"].as_array() else {
+        return described["error"]["message"].as_str().unwrap().to_owned();
+    };
+    let parameters = described["parameters"].as_array().unwrap().iter();
+    let parameters = Vec::from_iter(parameters.map(|name| name.as_str().unwrap_or("_")));
+    let columns = Vec::from_iter(columns.iter().map(|column| {
+        let mark = if column["nullable"] == true { "?" } else { "" };
+        format!("{}{mark}", column["type"].as_str().unwrap())
+    }));
+    format!("{} -> {}", parameters.join(" "), columns.join(" "))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn parameters_and_columns_have_their_declared_types() {
+    let node = node().await;
+    for (sql, expected) in [
+        (
+            "SELECT * FROM a WHERE id = $1 LIMIT $2",
+            r#"INT BIGINT -> INT TEXT TEXT? TEXT[]? ENUM("sad","ok")?"#,
+        ),
+        ("SELECT name FROM a WHERE id = ANY($1)", "INT[] -> TEXT"),
+        (
+            "SELECT a.name, b.at FROM a LEFT JOIN b ON b.a = a.id",
+            " -> TEXT TIMESTAMP?",
+        ),
+        (
+            "SELECT count(*), count(*)::INT, max(id) FROM a",
+            " -> BIGINT INT INT?",
+        ),
+        (
+            "SELECT max(at), max(at) FILTER (WHERE id > 1) FROM b GROUP BY a",
+            " -> TIMESTAMP TIMESTAMP?",
+        ),
+        (
+            "SELECT max(at) FROM a LEFT JOIN b ON b.a = a.id GROUP BY name",
+            " -> TIMESTAMP?",
+        ),
+        (
+            "SELECT upper(name), upper(note), coalesce(note, name), note IS NULL FROM a",
+            " -> TEXT TEXT? TEXT BOOLEAN",
+        ),
+        (
+            "SELECT 'x', b.*, (SELECT count(*) FROM a) FROM b",
+            " -> TEXT BIGINT INT TIMESTAMP BIGINT",
+        ),
+        (
+            "SELECT upper(name) FROM a GROUP BY ROLLUP (name)",
+            " -> TEXT?",
+        ),
+        (
+            "INSERT INTO b VALUES ($1, 1, $2) RETURNING a",
+            "BIGINT TIMESTAMP -> INT",
+        ),
+        ("DELETE FROM a", " -> "),
+        ("DROP TABLE a", " -> "),
+    ] {
+        assert_eq!(signature(&node, sql).await, expected, "{sql}");
+    }
+    node.sql_ok("root", "SELECT * FROM a").await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_misspelt_name_is_an_error() {
+    let node = node().await;
+    for sql in [
+        "SELECT wrong FROM a",
+        "SELECT * FROM wrong",
+        "INSERT INTO a (id, wrong) VALUES (1, 2)",
+        "UPDATE a SET wrong = 1",
+        "UPDATE a SET name = upper(wrong)",
+        "UPDATE a SET name = $1 WHERE wrong",
+        "DELETE FROM a WHERE wrong = 1",
+        "DELETE FROM a RETURNING wrong",
+        "CALL wrong()",
+    ] {
+        let message = signature(&node, sql).await;
+        assert!(message.contains("wrong"), "{sql}: {message}");
+    }
+    node.create_user("ann", "user").await;
+    let hidden = describe(&node, "ann", "SELECT * FROM system.users", "default").await;
+    assert_eq!(hidden["status"], "error", "{hidden}");
+    node.stop().await;
+}
