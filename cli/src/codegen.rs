@@ -1,5 +1,9 @@
-//! `kalam gen ts`: generates TypeScript types for the tables and routines of a namespace. The output is deterministic.
+//! `kalam gen ts`: generates TypeScript types for the tables and routines of a namespace, and for a project's SQL strings.
+//! The output is deterministic.
 
+mod scan;
+mod statements;
+mod tokens;
 mod typescript;
 
 use std::collections::BTreeMap;
@@ -12,6 +16,8 @@ use kalam_link::{Client, Json, json};
 
 use crate::shell::describe_queries::real_namespace;
 use crate::shell::describe_routines;
+pub use scan::source_paths;
+use statements::Statements;
 
 /// An error from `kalam gen`.
 #[derive(Debug, thiserror::Error)]
@@ -30,6 +36,12 @@ pub enum Error {
     },
     #[error("the server returned an unexpected column description")]
     Unexpected,
+    #[error("the sources have invalid SQL:\n{}", .errors.join("\n"))]
+    InvalidSql { errors: Vec<String> },
+    #[error("{name} is not up to date")]
+    Outdated { name: String },
+    #[error("cannot read {name}: {source}")]
+    Read { name: String, source: io::Error },
     #[error("cannot write {name}: {source}")]
     Write { name: String, source: io::Error },
 }
@@ -55,6 +67,12 @@ pub struct TypeScript {
     /// Output file [default: standard output]
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
+    /// Output file for the types of the SQL strings in the sources below the current directory
+    #[arg(long, value_name = "FILE", requires = "out")]
+    pub statements: Option<PathBuf>,
+    /// Fail if an output file is not up to date, instead of writing it
+    #[arg(long, requires = "out")]
+    pub check: bool,
     /// Type for TIMESTAMP and DATETIME columns: a Date, a number of microseconds since 1970, or an ISO 8601 string
     #[arg(long, value_enum, default_value = "date", value_name = "FORM")]
     pub timestamps: Timestamps,
@@ -79,7 +97,7 @@ pub enum BigInts {
 }
 
 /// A column, as described by `information_schema.columns`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Column {
     pub name: String,
     /// The SQL type, such as `DECIMAL(10,2)`.
@@ -87,6 +105,7 @@ pub struct Column {
     pub nullable: bool,
     pub has_default: bool,
     pub is_key: bool,
+    pub is_in_view: bool,
 }
 
 /// The columns of each table, in definition order, keyed by table name.
@@ -102,14 +121,26 @@ pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
         return Err(Error::NoTables { namespace });
     }
     let code = typescript::code(&tables, &routines, &options)?;
-    write(&code, options.out.as_deref())?;
+    write(&code, options.out.as_deref(), options.check)?;
+    if let (Some(path), Some(schema)) = (&options.statements, &options.out) {
+        let statements = Statements::read(client, &options).await?;
+        let code = statements.code(path, schema, typescript::database_name(&tables));
+        let written = write(&code, Some(path), options.check);
+        if !statements.errors.is_empty() {
+            let errors = statements.errors;
+            return Err(Error::InvalidSql { errors });
+        }
+        written?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 
 async fn tables(client: &Client, namespace: &str) -> Result<Tables, Error> {
     let sql = "SELECT c.table_name, c.column_name, data_type, is_nullable = 'YES', \
-            column_default IS NOT NULL, k.column_name IS NOT NULL \
-        FROM information_schema.columns c LEFT JOIN ( \
+            column_default IS NOT NULL, k.column_name IS NOT NULL, t.kind <> 'BASE TABLE' \
+        FROM information_schema.columns c JOIN ( \
+            SELECT table_name, table_type AS kind FROM information_schema.tables WHERE table_schema = $1 \
+        ) t ON t.table_name = c.table_name LEFT JOIN ( \
             SELECT table_name, column_name FROM information_schema.key_column_usage \
             JOIN information_schema.table_constraints USING (table_schema, table_name, constraint_name) \
             WHERE table_schema = $1 AND constraint_type = 'PRIMARY KEY' \
@@ -130,6 +161,7 @@ async fn tables(client: &Client, namespace: &str) -> Result<Tables, Error> {
             Json::Bool(nullable),
             Json::Bool(has_default),
             Json::Bool(is_key),
+            Json::Bool(is_in_view),
         ] = row.as_slice()
         else {
             return Err(Error::Unexpected);
@@ -140,6 +172,7 @@ async fn tables(client: &Client, namespace: &str) -> Result<Tables, Error> {
             nullable: *nullable,
             has_default: *has_default,
             is_key: *is_key,
+            is_in_view: *is_in_view,
         });
     }
     Ok(tables)
@@ -147,7 +180,7 @@ async fn tables(client: &Client, namespace: &str) -> Result<Tables, Error> {
 
 /// Writes the generated code. A file that already has this content is left untouched, so that file watchers are not
 /// triggered.
-fn write(code: &str, out: Option<&Path>) -> Result<(), Error> {
+fn write(code: &str, out: Option<&Path>, only_checks: bool) -> Result<(), Error> {
     let Some(path) = out else {
         let written = crate::output::print(code.as_bytes());
         let name = "standard output".to_owned();
@@ -156,8 +189,9 @@ fn write(code: &str, out: Option<&Path>) -> Result<(), Error> {
     if std::fs::read(path).is_ok_and(|existing| existing == code.as_bytes()) {
         return Ok(());
     }
-    std::fs::write(path, code).map_err(|source| Error::Write {
-        name: path.display().to_string(),
-        source,
-    })
+    let name = path.display().to_string();
+    if only_checks {
+        return Err(Error::Outdated { name });
+    }
+    std::fs::write(path, code).map_err(|source| Error::Write { name, source })
 }

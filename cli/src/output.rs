@@ -15,6 +15,7 @@ use kalam_link::{Field, Json, QueryResult};
 use unicode_width::UnicodeWidthStr as _;
 
 pub use cell::{display_text, text};
+pub use json::distinct_names;
 pub use kalam_cli_common::color::ColorMode;
 pub use kalam_cli_common::text::{escape_for_terminal, pluralize};
 

@@ -55,17 +55,12 @@ pub fn code(tables: &Tables, routines: &[Routine], options: &TypeScript) -> Resu
     }
     code.push_str("}\n");
 
-    // A view has no key, and cannot be written to.
     let writable = tables
         .iter()
-        .filter(|(_, columns)| columns.iter().any(|column| column.is_key));
-    let suffix = if names.contains_key("Database") {
-        "_"
-    } else {
-        ""
-    };
+        .filter(|(_, columns)| !columns.iter().any(|column| column.is_in_view));
     code.push_str(&format!(
-        "\n/** The type argument of `createClient`, which checks writes. */\nexport interface Database{suffix} {{\n"
+        "\n/** The type argument of `createClient`, which checks writes. */\nexport interface {} {{\n",
+        database_name(tables)
     ));
     let mut keys = String::new();
     for (table, columns) in writable {
@@ -76,15 +71,18 @@ pub fn code(tables: &Tables, routines: &[Routine], options: &TypeScript) -> Resu
         let is_omittable = |column: &Column| column.nullable || column.has_default;
         let insert = write_type(columns.iter(), is_omittable, options)?;
         let update = write_type(columns.iter(), |_| true, options)?;
-        let key_type = write_type(key.clone(), |_| false, options)?;
+        let has_key = key.clone().next().is_some();
+        let key_type = match has_key {
+            true => write_type(key.clone(), |_| false, options)?,
+            false => "never".to_owned(),
+        };
         code.push_str(&format!(
             "  {name}: {{\n    Row: {row};\n    Insert: {insert};\n    Update: {update};\n    Key: {key_type};\n  }};\n"
         ));
-        let key = key.map(|column| string_literal(&column.name));
-        keys.push_str(&format!(
-            "  {name}: [{}],\n",
-            key.collect::<Vec<_>>().join(", ")
-        ));
+        if has_key {
+            let key = Vec::from_iter(key.map(|column| string_literal(&column.name)));
+            keys.push_str(&format!("  {name}: [{}],\n", key.join(", ")));
+        }
     }
     for routine in routines {
         code.push_str(&routine_entry(routine, options)?);
@@ -105,6 +103,17 @@ pub fn code(tables: &Tables, routines: &[Routine], options: &TypeScript) -> Resu
     Ok(code)
 }
 
+/// Returns the name of the interface `Database`, which a table's interface may have taken.
+pub fn database_name(tables: &Tables) -> &'static str {
+    match tables
+        .keys()
+        .any(|table| interface_name(table) == "Database")
+    {
+        true => "Database_",
+        false => "Database",
+    }
+}
+
 /// Returns a routine's entry in `Database`. Its key ends with `()`, because a table can have the same name.
 fn routine_entry(routine: &Routine, options: &TypeScript) -> Result<String, Error> {
     let column = |one: &Parameter| Column {
@@ -112,7 +121,7 @@ fn routine_entry(routine: &Routine, options: &TypeScript) -> Result<String, Erro
         kind: one.kind.clone(),
         nullable: true,
         has_default: !one.default.is_empty(),
-        is_key: false,
+        ..Column::default()
     };
     let arguments = Vec::from_iter(routine.arguments.iter().map(column));
     let mut positional = Vec::new();
@@ -175,7 +184,7 @@ fn write_type<'a>(
 }
 
 /// Returns the type that a query returns for a column, and the types that a write accepts.
-fn types(column: &Column, options: &TypeScript) -> Result<(String, String), Error> {
+pub fn types(column: &Column, options: &TypeScript) -> Result<(String, String), Error> {
     if let Some(element) = column.kind.strip_suffix("[]") {
         let kind = element.to_owned();
         // The SDK does not convert the elements.
@@ -239,6 +248,7 @@ fn scalar_types(
         "DECIMAL" | "NUMERIC" => ("string", "number | string"),
         "TEXT" | "VARCHAR" | "UUID" => ("string", "string"),
         "JSON" | "JSONB" => ("string", "string | object"),
+        "RECORD" => ("unknown", "unknown"),
         "INTERVAL" => ("string", "string"),
         "VECTOR" => ("string", "number[] | Float32Array | string"),
         // The signature of a routine has only the qualified name of an enum.
@@ -281,7 +291,7 @@ fn interface_name(table: &str) -> String {
     name
 }
 
-fn property(name: &str) -> String {
+pub fn property(name: &str) -> String {
     let is_start = |c: char| c.is_ascii_alphabetic() || matches!(c, '_' | '$');
     let is_part = |c: char| is_start(c) || c.is_ascii_digit();
     if name.starts_with(is_start) && name.chars().all(is_part) {
@@ -290,7 +300,7 @@ fn property(name: &str) -> String {
     string_literal(name)
 }
 
-fn string_literal(text: &str) -> String {
+pub fn string_literal(text: &str) -> String {
     // A JSON string is also a valid TypeScript string literal.
     serde_json::Value::from(text).to_string()
 }
@@ -306,6 +316,7 @@ mod tests {
             nullable,
             has_default: name == "c2",
             is_key: name == "c2" || name == "id",
+            is_in_view: false,
         }
     }
 
@@ -313,6 +324,8 @@ mod tests {
         TypeScript {
             namespace: "chat".to_owned(),
             out: None,
+            statements: None,
+            check: false,
             timestamps,
             bigint: BigInts::Bigint,
         }

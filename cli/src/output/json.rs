@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
-use kalam_link::{Field, Json};
+use kalam_link::Json;
 
 use crate::output::Rows;
 
 pub fn write_array(rows: Rows<'_>, out: &mut dyn Write) -> io::Result<()> {
-    let names = distinct_names(rows.schema);
+    let names = distinct_names(rows.schema.iter().map(|field| &field.name));
     out.write_all(b"[")?;
     for (index, row) in rows.rows.iter().enumerate() {
         out.write_all(if index == 0 { b"\n  " } else { b",\n  " })?;
@@ -23,7 +23,7 @@ pub fn write_array(rows: Rows<'_>, out: &mut dyn Write) -> io::Result<()> {
 }
 
 pub fn write_lines(rows: Rows<'_>, out: &mut dyn Write) -> io::Result<()> {
-    let names = distinct_names(rows.schema);
+    let names = distinct_names(rows.schema.iter().map(|field| &field.name));
     for row in rows.rows {
         write_object(&names, row, out)?;
         out.write_all(b"\n")?;
@@ -33,12 +33,11 @@ pub fn write_lines(rows: Rows<'_>, out: &mut dyn Write) -> io::Result<()> {
 
 /// Makes duplicate column names unique, as kalam-link does. The first keeps its name, and the others become `name_2`,
 /// `name_3` and so on.
-fn distinct_names(schema: &[Field]) -> Vec<String> {
-    let written: BTreeSet<_> = schema.iter().map(|field| &field.name).collect();
+pub fn distinct_names<'a>(names: impl Iterator<Item = &'a String> + Clone) -> Vec<String> {
+    let written: BTreeSet<_> = names.clone().collect();
     let mut counts = BTreeMap::new();
-    schema
-        .iter()
-        .map(|Field { name, .. }| {
+    names
+        .map(|name| {
             let count = counts.entry(name).or_insert(0);
             *count += 1;
             if *count == 1 {

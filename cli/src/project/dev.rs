@@ -5,7 +5,7 @@ use std::fs::{self, File, TryLockError};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use kalam_cli_common::color::Color;
 use kalam_cli_common::find_binary::find_binary;
@@ -57,6 +57,8 @@ struct Manifest {
 struct Settings {
     /// The file of each namespace's generated types.
     types: BTreeMap<String, PathBuf>,
+    /// The file for the types of the project's SQL strings. Their default namespace is the first of `types`, alphabetically.
+    statements: Option<PathBuf>,
     /// The service account as which the script `worker` runs.
     worker: Option<String>,
     /// The service account whose API key the script `dev` receives, for the routes of the web app.
@@ -95,8 +97,8 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
         () = &mut stop => return Err(Error::Interrupted),
     };
     let client = connect_as_root(&url).await?;
-    let mut attempted = read_sources();
-    update_schema(&client, notices, color).await;
+    let mut attempted = Sources::read();
+    update(&client, Some(notices), color).await;
     print(&format!(
         "\nWeb app:  {app_url}\nAdmin UI: {url}/ui (the password of root is in {ROOT_CREDENTIAL})\n\
          Mail appears here instead of being sent. Press Ctrl-C to stop."
@@ -122,11 +124,12 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
         app.check_running()?;
         worker.as_mut().map_or(Ok(()), Worker::poll)?;
         mailbox::drain(Path::new(MAIL))?;
-        let sources = read_sources();
+        let sources = Sources::read();
         // Two equal reads show that an editor has finished writing.
         if sources != attempted && sources == previous {
+            let notices = (sources.schema != attempted.schema).then_some(Notices::Show);
             attempted = previous;
-            update_schema(&client, Notices::Show, color).await;
+            update(&client, notices, color).await;
         }
         previous = sources;
     }
@@ -241,36 +244,78 @@ fn app_command(npm: &Path, manifest: &Manifest, port: u16, server_url: &str) -> 
     command
 }
 
-/// Returns the files that the schema and its types depend on. The update reports those that are unreadable.
-fn read_sources() -> BTreeMap<PathBuf, Option<Vec<u8>>> {
-    let entries = fs::read_dir(MIGRATIONS).into_iter().flatten().flatten();
-    entries
-        .filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'))
-        .map(|entry| entry.path())
-        .chain([MANIFEST.into()])
-        .map(|path| (path.clone(), fs::read(path).ok()))
-        .collect()
+/// The state of the files that the schema and the generated types depend on. An update reports those that are unreadable.
+#[derive(Clone, PartialEq)]
+struct Sources {
+    schema: BTreeMap<PathBuf, Option<Vec<u8>>>,
+    /// The modification time of each file that can have SQL strings.
+    code: BTreeMap<PathBuf, Option<SystemTime>>,
 }
 
-/// Applies the migrations and generates the types. An error is only printed, so that the user can correct the file.
-async fn update_schema(client: &Client, notices: Notices, color: Color) {
+impl Sources {
+    fn read() -> Self {
+        let entries = fs::read_dir(MIGRATIONS).into_iter().flatten().flatten();
+        let schema = entries
+            .filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'))
+            .map(|entry| entry.path())
+            .chain([MANIFEST.into()])
+            .map(|path| (path.clone(), fs::read(path).ok()));
+        let mut code = BTreeMap::new();
+        if let Ok(Manifest { kalam, .. }) = read_manifest()
+            && let Some(statements) = &kalam.statements
+        {
+            for path in codegen::source_paths(Path::new(".")).unwrap_or_default() {
+                if !kalam
+                    .types
+                    .values()
+                    .chain([statements])
+                    .any(|out| *out == path)
+                {
+                    let modified = fs::metadata(&path).and_then(|file| file.modified());
+                    code.insert(path, modified.ok());
+                }
+            }
+        }
+        let schema = schema.collect();
+        Self { schema, code }
+    }
+}
+
+/// Generates the types. With `notices`, it applies the migrations first. An error is only printed, so that the user can
+/// correct the file.
+async fn update(client: &Client, notices: Option<Notices>, color: Color) {
     let update = async {
-        migrate::apply_written(client, Path::new(MIGRATIONS), notices, color).await?;
-        for (namespace, out) in read_manifest()?.kalam.types {
+        if let Some(notices) = notices {
+            migrate::apply_written(client, Path::new(MIGRATIONS), notices, color).await?;
+        }
+        let Settings {
+            types,
+            mut statements,
+            ..
+        } = read_manifest()?.kalam;
+        for (namespace, out) in types {
             let message = format!("The types in {} are up to date.", out.display());
             let language = Language::Ts(TypeScript {
                 namespace,
                 out: Some(out),
+                statements: statements.take(),
+                check: false,
                 timestamps: Timestamps::Date,
                 bigint: BigInts::Bigint,
             });
             codegen::run(codegen::Args { language }, client).await?;
-            print(&message);
+            if notices.is_some() {
+                print(&message);
+            }
         }
         Ok::<(), Error>(())
     };
     if let Err(error) = update.await {
         print_error(&error, color);
-        print("Save a correction to try again. `kalam dev --reset` starts from an empty database.");
+        if !matches!(error, Error::Generate(codegen::Error::InvalidSql { .. })) {
+            print(
+                "Save a correction to try again. `kalam dev --reset` starts from an empty database.",
+            );
+        }
     }
 }
