@@ -95,7 +95,7 @@ export function withoutAssertion(
   statement: TransactionStatement,
 ): TransactionStatement {
   if (typeof statement === "string") return statement;
-  const [sql, params] = statement;
+  const [sql, params = []] = statement;
   const cast = sql
     .replace(`${ASSERT}(`, "CAST(CASE WHEN ")
     .replace(`, ${FAILURE})`, ` THEN '0' ELSE ${FAILURE} END AS INT)`);
