@@ -21,11 +21,7 @@ const routes = {
   async "/redeem"(code, _, response) {
     const link = await db.queryOne("DELETE FROM sign_in_links WHERE hash = $1 RETURNING email", [derive("link", code)]);
     if (!link) throw new Error("the link is used or too old");
-    const user = `mail:${link.email}`;
-    await db.query("CREATE USER $1 WITH INTERNAL", [user]).catch((error) => {
-      if (error.code !== "ALREADY_EXISTS") throw error;
-    });
-    const session = await new SignJWT({ sub: user }).setProtectedHeader({ alg: "HS256" }).setExpirationTime("7d").sign(cookieKey);
+    const session = await new SignJWT({ sub: `mail:${link.email}` }).setProtectedHeader({ alg: "HS256" }).setExpirationTime("7d").sign(cookieKey);
     response.setHeader("set-cookie", `session=${session}; Max-Age=604800; Path=/; HttpOnly; Secure; SameSite=Strict`);
   },
   async "/token"(_, request) {
@@ -33,7 +29,7 @@ const routes = {
     const reply = await fetch(`${KALAM_URL}/v1/api/auth/token`, {
       method: "POST",
       headers: { authorization: `Bearer ${KALAM_KEY}`, "content-type": "application/json" },
-      body: JSON.stringify({ user: payload.sub }),
+      body: JSON.stringify({ user: payload.sub, create: true }),
     });
     if (!reply.ok) throw new Error(`KalamDB returned ${reply.status}`);
     return (await reply.json()).access_token;

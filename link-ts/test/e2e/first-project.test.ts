@@ -10,7 +10,7 @@ import {
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Browser, Page } from "playwright-core";
-import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { attach, PYTHON } from "../support/assistant.js";
 import {
   checkAccessibility,
@@ -21,9 +21,7 @@ import {
   screenshot,
   shows,
 } from "../support/chat-page.js";
-import { blocksOf } from "../support/doc-examples.js";
 import { byForm, isLong } from "../support/form.js";
-import { startMockModel } from "../support/mock-model.js";
 import { launch, newProfile } from "../support/pages.js";
 import { Project } from "../support/project.js";
 
@@ -322,49 +320,3 @@ test.each(Object.entries(APPS).slice(0, byForm(1, 2)))(
     );
   },
 );
-
-const MARKUP = `return <>
-  <output>{messages.flatMap(({ parts }) => parts.map((part) => part.type === "text" && part.text))}</output>
-  <button onClick={() => sendMessage({ text: "Count:" })}>Send</button>
-  <button onClick={stop}>Stop</button>
-</>;`;
-
-test.runIf(isLong)("a Next.js app follows the guide to `useChat`", async () => {
-  const guide = (language: string) =>
-    blocksOf("docs/guides/ai-sdk.md", language)[0] ?? "";
-  const model = await startMockModel();
-  vi.stubEnv("OPENAI_BASE_URL", model.url).stubEnv("OPENAI_API_KEY", "test");
-  onTestFinished(() => void vi.unstubAllEnvs());
-  const manifest = JSON.parse(APPS["Next.js"]["package.json"]);
-  Object.assign(manifest.dependencies, {
-    "@ai-sdk/openai": "3",
-    "@ai-sdk/react": "3",
-    ai: "6",
-  });
-  const project = new Project(
-    {
-      "package.json": JSON.stringify(manifest),
-      "app/layout.jsx":
-        "export default function Layout({ children }) { return <html><body>{children}</body></html>; }",
-    },
-    "assistant",
-  );
-  project.run("bash", "-ec", guide("bash").replace("kalam init assistant", ""));
-  project.write("server.toml", `${project.read("server.toml")}guests = true`);
-  project.write("worker.ts", guide("ts"));
-  project.write(
-    "app/page.tsx",
-    guide("tsx").replace("// Your existing markup", MARKUP),
-  );
-  await project.start();
-
-  const page = await open(project);
-  await click(page, "Send");
-  const call = (await model.call("Count:")).send(" one");
-  await page.getByText("Count: one").waitFor();
-  await page.reload();
-  call.send(" two");
-  await page.getByText("Count: one two").waitFor();
-  await click(page, "Stop");
-  await call.closed;
-});

@@ -40,6 +40,7 @@ beforeAll(async () => {
   });
   const [setting] = JSON.parse(block("json providers"));
   server = await TestServer.start({
+    KALAMDB_ACCOUNTS_SERVICE_SIGN_UP_PREFIX: "mail:",
     KALAMDB_OIDC_PROVIDERS: JSON.stringify([
       { ...setting, issuer: provider.url, allow_exchange: true },
     ]),

@@ -78,16 +78,25 @@ export class Project {
     writeFileSync(join(this.directory, path), text);
   }
 
-  /** Starts `kalam dev`, and waits until Vite is ready. */
+  /** Starts `kalam dev`, and waits until the web app is ready. */
   async start(...args: string[]): Promise<void> {
     const ports = ["--app-port", String(APP_PORT), "--server-port", "0"];
-    this.#dev = spawn(KALAM, ["dev", ...ports, ...args], this.#options);
+    this.spawn(KALAM, "dev", ...ports, ...args);
+    const output = await this.prints(/^(.*)Local:/s);
+    expect(output).not.toContain("Save a correction");
+    const { types } = JSON.parse(this.read("package.json")).kalam;
+    for (const path of Object.values(types))
+      expect(output).toContain(`${path} are up to date`);
+  }
+
+  /** Starts the process that `prints` and `stop` refer to. */
+  spawn(program: string, ...args: string[]): void {
+    this.#dev = spawn(program, args, this.#options);
     this.#closed = once(this.#dev, "close");
     for (const stream of [this.#dev.stdout, this.#dev.stderr])
       stream?.on("data", (chunk) => {
         this.#unread += chunk;
       });
-    expect(await this.prints(/^(.*)Local:/s)).toContain("are up to date");
   }
 
   /** Waits for output, and returns the pattern's first group. */
@@ -104,8 +113,8 @@ export class Project {
   }
 
   /** Presses Ctrl-C, and returns the exit code. The output closes only when the server and Vite have exited too. */
-  async stop(): Promise<unknown> {
-    this.#dev?.kill("SIGINT");
+  async stop(signal: NodeJS.Signals = "SIGINT"): Promise<unknown> {
+    this.#dev?.kill(signal);
     return (await this.#closed)?.[0];
   }
 }
