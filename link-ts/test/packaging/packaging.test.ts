@@ -1,6 +1,6 @@
 // Checks that the tarball, installed in an empty directory, works in every supported runtime without configuration.
 // @tier slow
-import { execFileSync, spawn } from "node:child_process";
+import { execFileSync } from "node:child_process";
 import {
   mkdirSync,
   mkdtempSync,
@@ -16,6 +16,7 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { isLong } from "../support/form.js";
 import { launch, open, Pages } from "../support/pages.js";
 import { TestServer } from "../support/server.js";
+import { startWorkerd } from "../support/workerd.js";
 
 const repository = join(import.meta.dirname, "../../..");
 
@@ -257,40 +258,9 @@ test("a runtime that imports the wasm as a module", async () => {
     "--outfile=edge-app/main.js",
     "--log-level=warning",
   ]);
-  writeFileSync(
-    join(app, "config.capnp"),
-    `using Workerd = import "/workerd/workerd.capnp";
-     const config :Workerd.Config = (
-       services = [
-         (name = "main", worker = (
-           modules = [
-             (name = "main.js", esModule = embed "main.js"),
-             (name = "core.wasm", wasm = embed "core.wasm"),
-           ],
-           compatibilityDate = "2026-01-01",
-           globalOutbound = "network",
-         )),
-         (name = "network", network = (allow = ["private", "public", "local"])),
-       ],
-       sockets = [(name = "http", address = "127.0.0.1:0", http = (), service = "main")],
-     );`,
-  );
-  const child = spawn(
-    join(directory, "node_modules/.bin/workerd"),
-    ["serve", "--control-fd=3", join(app, "config.capnp")],
-    { stdio: ["ignore", "inherit", "inherit", "pipe"] },
-  );
-  const port = await new Promise<number>((resolve, reject) => {
-    child.once("exit", (code) => reject(new Error(`workerd exited: ${code}`)));
-    child.stdio[3]?.on("data", (chunk: Buffer) => {
-      const found = /"port":(\d+)/.exec(chunk.toString());
-      if (found) resolve(Number(found[1]));
-    });
-  });
-  const response = await fetch(`http://127.0.0.1:${port}/`);
+  const workerd = join(directory, "node_modules/.bin/workerd");
+  const response = await fetch(await startWorkerd(workerd, app));
   expect(await response.text()).toBe("hello");
-  child.removeAllListeners("exit");
-  child.kill();
 });
 
 test("types resolve in every module resolution mode", {
