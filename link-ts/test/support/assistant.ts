@@ -31,10 +31,14 @@ export async function startBackend(
   isCluster: boolean,
   modelUrl: string,
   embeddingModel = "",
+  serverSettings: Record<string, string> = {},
 ) {
   const database = isCluster
-    ? new TestCluster({ KALAMDB_CLUSTER_INITIAL_GROUPS: "2" })
-    : new TestServer();
+    ? new TestCluster({
+        ...serverSettings,
+        KALAMDB_CLUSTER_INITIAL_GROUPS: "2",
+      })
+    : new TestServer(serverSettings);
   onTestFinished(() => database.dispose());
   await database.start();
   const [server, other] =

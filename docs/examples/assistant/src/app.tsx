@@ -60,7 +60,10 @@ function Screen({
   ).rows;
   const rejected = useSyncExternalStore(outbox.onChange, () => outbox.rejected);
   const client = useKalam();
-  const transport = useMemo(() => new KalamChatTransport(client), [client]);
+  const transport = useMemo(
+    () => new KalamChatTransport(client, { branches: true }),
+    [client],
+  );
   // A new conversation has an id before its first question stores it.
   const selected = route.get("conversation");
   const id = useMemo(() => selected ?? crypto.randomUUID(), [selected]);
@@ -121,6 +124,8 @@ function Screen({
             key={id}
             id={id}
             transport={transport}
+            outbox={outbox}
+            isOffline={status === "offline"}
             drafts={drafts}
           />
         )}

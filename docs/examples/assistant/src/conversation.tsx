@@ -8,14 +8,16 @@ import {
 } from "@assistant-ui/react";
 import { lastAssistantMessageIsCompleteWithApprovalResponses } from "ai";
 import type { KalamChatTransport } from "kalam-link/ai";
+import type { Outbox } from "kalam-link/offline";
 import { useKalam, useLiveQuery, useSyncedChat } from "kalam-link/react";
-import { useEffect, useState } from "react";
+import { useEffect, useMemo, useState } from "react";
 import {
   attachmentAdapter,
   imagesOf,
   storeAttachments,
   textOf,
 } from "./attachments";
+import { BranchContext } from "./branch-picker";
 import {
   type AttachedFile,
   convertMessage,
@@ -23,17 +25,23 @@ import {
   isUnfinished,
 } from "./convert-message";
 import { QUESTION_CHARACTERS_MAX, TOO_LONG } from "./message";
+import type { Database } from "./schema";
 import { WritableThread } from "./thread";
+import { useMoves } from "./use-moves";
 
 const ADAPTERS = { attachments: attachmentAdapter };
 
 export function Conversation({
   id,
   transport,
+  outbox,
+  isOffline,
   drafts,
 }: {
   id: string;
   transport: KalamChatTransport;
+  outbox: Outbox<Database>;
+  isOffline: boolean;
   /** The unsent text of each conversation that is not open. */
   drafts: Map<string, string>;
 }) {
@@ -54,6 +62,7 @@ export function Conversation({
   const [failure, setFailure] = useState<string>();
   // Unlike the rows, the messages have the text that is streaming, and lack empty answers.
   const messages = new Map(chat.messages.map((one) => [one.id, one]));
+  const moves = useMoves(chat, outbox);
 
   /** Shows the reason, and keeps the question in the input. */
   function reject(reason: string): never {
@@ -66,6 +75,7 @@ export function Conversation({
     if (!question.text.trim()) reject("Add a question.");
     if (question.text.length > QUESTION_CHARACTERS_MAX) reject(TOO_LONG);
     setFailure(undefined);
+    moves.clear();
     const { attachments = [] } = message;
     const documents = attachments.filter(({ type }) => type === "document");
     const hasAttachments = documents.length > 0;
@@ -83,17 +93,20 @@ export function Conversation({
 
   async function onEdit(message: AppendMessage) {
     const old = messages.get(message.sourceId ?? "");
-    void chat.sendMessage({
-      messageId: old?.id,
-      text: textOf(message.content),
-      files: old?.parts.filter((part) => part.type === "file"),
-      metadata: old?.metadata,
-    });
+    if (!old) return;
+    moves.edit(old.id, () =>
+      chat.sendMessage({
+        messageId: old.id,
+        text: textOf(message.content),
+        files: old.parts.filter((part) => part.type === "file"),
+        metadata: old.metadata,
+      }),
+    );
   }
 
   const runtime = useExternalStoreRuntime({
     messages: chat.rows.map((row) =>
-      convertMessage(row, messages.get(row.id), files),
+      convertMessage(row, messages.get(row.id), files, chat.branchesOf(row.id)),
     ),
     convertMessage: identity,
     adapters: ADAPTERS,
@@ -103,7 +116,7 @@ export function Conversation({
     onLoadEarlier: async () => chat.loadMore(),
     onNew,
     onEdit,
-    onReload: () => chat.regenerate(),
+    onReload: async () => moves.regenerate(chat.regenerate),
     onCancel: chat.stop,
     onRespondToToolApproval: async ({ approvalId, approved }) =>
       chat.addToolApprovalResponse({ id: approvalId, approved }),
@@ -113,11 +126,19 @@ export function Conversation({
     composer.setText(drafts.get(id) ?? "");
     return () => void drafts.set(id, composer.getState().text);
   }, [runtime, drafts, id]);
+  const { select } = moves;
+  // The other branches are only on the server.
+  const canSelect = !isOffline && !moves.isSelecting;
+  const branches = useMemo(() => ({ select, canSelect }), [select, canSelect]);
   // A failed answer shows its own error.
   const error = chat.rows.at(-1)?.status === "failed" ? undefined : chat.error;
   return (
     <AssistantRuntimeProvider runtime={runtime}>
-      <WritableThread failure={failure ?? error?.message} />
+      <BranchContext value={branches}>
+        <WritableThread
+          {...(moves.failure ?? { text: failure ?? error?.message })}
+        />
+      </BranchContext>
     </AssistantRuntimeProvider>
   );
 }

@@ -3,6 +3,7 @@ import type { ThreadMessageLike } from "@assistant-ui/react";
 import { getToolName, isToolUIPart, type UIMessage } from "ai";
 import type { MessageRow } from "kalam-link/ai";
 import { isPending } from "kalam-link/offline";
+import type { Versions } from "./branch-picker";
 import type { Details } from "./message";
 import type { Attachments } from "./schema";
 
@@ -17,7 +18,12 @@ const FINISH_NOTES: Record<string, string> = {
 /** An unchanged message must keep its identity, or assistant-ui renders it again. */
 const cache = new WeakMap<
   MessageRow,
-  { message?: UIMessage; files: unknown; result: ThreadMessageLike }
+  {
+    message?: UIMessage;
+    files: unknown;
+    versions: Versions;
+    result: ThreadMessageLike;
+  }
 >();
 
 export const identity = (message: ThreadMessageLike) => message;
@@ -29,12 +35,20 @@ export function convertMessage(
   row: MessageRow,
   message: UIMessage | undefined,
   files: readonly AttachedFile[],
+  versions: Versions,
 ): ThreadMessageLike {
   const cached = cache.get(row);
-  if (cached && cached.message === message && cached.files === files)
+  if (
+    cached &&
+    cached.message === message &&
+    cached.files === files &&
+    cached.versions.index === versions.index &&
+    cached.versions.count === versions.count
+  )
     return cached.result;
   const { id, role } = row;
   const custom: Details = {
+    versions,
     note: noteOf(message, row),
     // A full quota can leave no room for the reason.
     failure:
@@ -56,7 +70,7 @@ export function convertMessage(
     status: role === "assistant" ? status : undefined,
     metadata: { custom },
   };
-  cache.set(row, { message, files, result });
+  cache.set(row, { message, files, versions, result });
   return result;
 }
 

@@ -11,12 +11,14 @@ import type { FileUIPart } from "ai";
 import type { FileInfo } from "kalam-link";
 import type { KeyboardEvent } from "react";
 import { StoredFile } from "./attachments";
+import { BranchPicker, type Versions } from "./branch-picker";
 import { IconButton } from "./icon";
 import { Markdown } from "./markdown";
 import { ToolCall } from "./tool-call";
 
 /** The custom metadata of a message in assistant-ui. */
 export type Details = {
+  versions?: Versions;
   note?: string;
   failure?: string;
   images?: FileUIPart[];
@@ -43,7 +45,7 @@ const useDetails = () =>
   useAuiState(({ message }) => message.metadata.custom as Details);
 
 function Question() {
-  const { files, images } = useDetails();
+  const { files, images, versions } = useDetails();
   const canEdit = useAuiState(({ thread }) => thread.capabilities.edit);
   return (
     <MessagePrimitive.Root className="question">
@@ -66,6 +68,7 @@ function Question() {
           <ActionBarPrimitive.Edit asChild>
             <IconButton icon="edit" label="Edit" />
           </ActionBarPrimitive.Edit>
+          <BranchPicker versions={versions} />
         </footer>
       )}
     </MessagePrimitive.Root>
@@ -104,9 +107,7 @@ function Editor() {
         addAttachmentOnPaste={false}
         autoFocus
       />
-      <small>
-        {isTooLong ? TOO_LONG : "Saving replaces the later messages."}
-      </small>
+      <small>{isTooLong ? TOO_LONG : "The current version is kept."}</small>
       <ComposerPrimitive.Cancel>Cancel</ComposerPrimitive.Cancel>
       <button type="button" disabled={!canSave} onClick={save}>
         Save
@@ -116,35 +117,35 @@ function Editor() {
 }
 
 function Answer() {
-  const { note, failure } = useDetails();
+  const { note, failure, versions } = useDetails();
   const isRunning = useAuiState(
     ({ message }) => message.status?.type === "running",
   );
-  // Repeating an earlier answer would delete the later messages.
+  const hasActions = !isRunning && !failure;
   const canRepeat = useAuiState(
     ({ thread, message }) => thread.capabilities.reload && message.isLast,
   );
   return (
     <MessagePrimitive.Root className="answer">
       <MessagePrimitive.Parts components={PARTS} />
-      {failure ? (
+      {failure && (
         <p className="notice" role="alert">
           <span>{failure}</span>
           {canRepeat && (
             <ActionBarPrimitive.Reload>Retry</ActionBarPrimitive.Reload>
           )}
         </p>
-      ) : (
-        <footer>
-          <output>{note}</output>
-          {!isRunning && <Copy />}
-          {!isRunning && canRepeat && (
-            <ActionBarPrimitive.Reload asChild>
-              <IconButton icon="repeat" label="Regenerate" />
-            </ActionBarPrimitive.Reload>
-          )}
-        </footer>
       )}
+      <footer>
+        <BranchPicker versions={versions} />
+        <output>{note}</output>
+        {hasActions && <Copy />}
+        {hasActions && canRepeat && (
+          <ActionBarPrimitive.Reload asChild>
+            <IconButton icon="repeat" label="Regenerate" />
+          </ActionBarPrimitive.Reload>
+        )}
+      </footer>
     </MessagePrimitive.Root>
   );
 }

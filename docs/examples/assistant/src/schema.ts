@@ -21,6 +21,25 @@ export interface Balance {
   credits: bigint | null;
 }
 
+/** A row of `ai.branch_messages`. */
+export interface BranchMessages {
+  branch: string;
+  parent: bigint;
+  conversation_id: string;
+  id: string | null;
+  position: bigint;
+  role: string | null;
+  parts: string | null;
+  metadata: string | null;
+  text: string | null;
+  status: string | null;
+  error: string | null;
+  request_id: string | null;
+  body: string | null;
+  attempt_id: string | null;
+  chunks: string | null;
+}
+
 /** A row of `ai.conversations`. */
 export interface Conversations {
   id: string;
@@ -109,6 +128,7 @@ export interface Shares {
 export interface Tables {
   "ai.attachments": Attachments;
   "ai.balance": Balance;
+  "ai.branch_messages": BranchMessages;
   "ai.conversations": Conversations;
   "ai.credit_entries": CreditEntries;
   "ai.files": Files;
@@ -140,6 +160,48 @@ export interface Database {
     Key: {
       conversation_id: string;
       id: bigint | number | string;
+    };
+  };
+  "ai.branch_messages": {
+    Row: BranchMessages;
+    Insert: {
+      branch: string;
+      parent: bigint | number | string;
+      conversation_id: string;
+      id?: string | null;
+      position: bigint | number | string;
+      role?: string | null;
+      parts?: string | object | null;
+      metadata?: string | object | null;
+      text?: string | null;
+      status?: string | null;
+      error?: string | null;
+      request_id?: string | null;
+      body?: string | object | null;
+      attempt_id?: string | null;
+      chunks?: string | null;
+    };
+    Update: {
+      branch?: string;
+      parent?: bigint | number | string;
+      conversation_id?: string;
+      id?: string | null;
+      position?: bigint | number | string;
+      role?: string | null;
+      parts?: string | object | null;
+      metadata?: string | object | null;
+      text?: string | null;
+      status?: string | null;
+      error?: string | null;
+      request_id?: string | null;
+      body?: string | object | null;
+      attempt_id?: string | null;
+      chunks?: string | null;
+    };
+    Key: {
+      branch: string;
+      conversation_id: string;
+      position: bigint | number | string;
     };
   };
   "ai.conversations": {
@@ -369,6 +431,7 @@ export interface Database {
 /** The primary key columns, for `createOfflineClient`. */
 export const keys = {
   "ai.attachments": ["conversation_id", "id"],
+  "ai.branch_messages": ["branch", "conversation_id", "position"],
   "ai.conversations": ["id"],
   "ai.credit_entries": ["id"],
   "ai.files": ["conversation_id", "id"],

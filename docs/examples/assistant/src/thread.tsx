@@ -10,6 +10,7 @@ import {
 import { memo, type ReactNode } from "react";
 import { Icon, IconButton } from "./icon";
 import { MESSAGES, onEnter } from "./message";
+import type { Failure } from "./use-moves";
 
 const SUGGESTIONS = [
   "Plan a weekend in Lisbon",
@@ -32,7 +33,7 @@ export function Thread({ children }: { children?: ReactNode }) {
 }
 
 /** Reads its state from the runtime, so that a streaming answer does not render it again. */
-export const WritableThread = memo(({ failure }: { failure?: string }) => (
+export const WritableThread = memo(({ text, onDelete }: Partial<Failure>) => (
   <Thread>
     <AuiIf condition={({ thread }) => thread.isEmpty}>
       <div className="welcome">
@@ -48,9 +49,14 @@ export const WritableThread = memo(({ failure }: { failure?: string }) => (
       <ThreadPrimitive.ScrollToBottom asChild>
         <IconButton icon="down" label="Scroll to the end" />
       </ThreadPrimitive.ScrollToBottom>
-      {failure && (
+      {text && (
         <p className="notice" role="alert">
-          {failure}
+          <span>{text}</span>
+          {onDelete && (
+            <button type="button" onClick={onDelete}>
+              Delete them
+            </button>
+          )}
         </p>
       )}
       <Composer />
