@@ -12,7 +12,7 @@ import os
 import re
 import secrets
 import signal
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from dataclasses import replace
 from typing import Annotated, Any, NoReturn
 
@@ -73,6 +73,8 @@ IMAGE_URL_LENGTH_MAX = 5_000_000
 IMAGE = re.compile("data:(image/(?:png|jpeg|webp));base64,")
 STEPS_MAX = 5
 ATTEMPTS_MAX = 3
+# The number of times that a claim reads a row which changes before the claim's write.
+READS_MAX = 10
 # The longest `Retry-After` that a request waits for. Its conversation is blocked meanwhile, even after Stop.
 RETRY_SECONDS_MAX = 30
 SILENCE_SECONDS_MAX = 300
@@ -455,7 +457,7 @@ class Answer:
     """Encodes chunks as the lines of the column `chunks`, and collects their parts as the AI SDK does."""
 
     def __init__(self, parts: list[Part]) -> None:
-        self.parts = parts
+        self.parts = [dict(part) for part in parts]
         self.metadata: Row = {}
         self.streaming: dict[str, Part] = {}
 
@@ -506,6 +508,84 @@ def pick(chunk: Chunk, *names: str) -> Part:
     return {name: chunk[name] for name in names if name in chunk}
 
 
+def has_result(part: Part) -> bool:
+    return bool(part.get("state", "").startswith("output-"))
+
+
+def checkpoint_of(row: Row) -> Row:
+    """Returns the columns with an unfinished answer up to the last tool result in its log, if the log has one."""
+    before, answer = row["parts"], Answer(row["parts"])
+    chunk: Chunk = {}
+    for line in map(json.loads, row["chunks"].split("\n")[:-1]):
+        chunk = {**chunk, "delta": line} if isinstance(line, str) else line
+        answer.apply(chunk)
+    known = {index for index, part in enumerate(before) if has_result(part)}
+    results = {index for index, part in enumerate(answer.parts) if has_result(part)}
+    if not results - known:
+        return {}
+    # An approved call without a result runs in the next attempt. The model repeats the other calls.
+    parts = [answer.parts[index] if index in results else old for index, old in enumerate(before)]
+    new = answer.parts[len(before) : max(results) + 1]
+    parts += [part for part in new if has_result(part) or "toolCallId" not in part]
+    return {"parts": parts, "text": text_of(parts)}
+
+
+async def update(db: AsyncClient, key: Row, values: Row) -> bool:
+    """Updates the message that matches `key`, and returns whether there is one."""
+    terms = [f"{name} = ${number}" for number, name in enumerate([*values, *key], 1)]
+    assignments, conditions = ", ".join(terms[: len(values)]), " AND ".join(terms[len(values) :])
+    sql = f"UPDATE messages SET {assignments} WHERE {conditions} RETURNING id"
+    return bool((await db.query(sql, [*values.values(), *key.values()])).rows)
+
+
+async def keep_results(row: Row, write: Callable[[Row], Awaitable[bool]]) -> tuple[bool, Exception | None]:
+    """Calls `write` with the columns that clear a row's log and keep its tool results.
+
+    If the log is invalid or the server rejects the results, it only clears the log, and also returns that error. The
+    row could never change otherwise.
+    """
+    try:
+        return await write({**checkpoint_of(row), "chunks": ""}), None
+    except Exception as error:
+        if not row["chunks"] or (isinstance(error, KalamError) and error.retryable):
+            raise
+        return await write({"chunks": ""}), error
+
+
+async def take_over(db: AsyncClient, row: Row, values: Row) -> tuple[bool, Exception | None]:
+    """Ends the attempt of a row, unless the row has changed."""
+    unchanged = pick(row, "conversation_id", "id", "_seq")
+    return await keep_results(row, lambda content: update(db, unchanged, {**content, **values}))
+
+
+async def claim(db: AsyncClient, key: Row) -> tuple[Row | None, Exception | None]:
+    """Starts an attempt. Returns the answer's row, and the reason if its tool results could not be kept."""
+    for _ in range(READS_MAX):
+        # `RETRY FAILED` redelivers the request of a failed row.
+        row = await db.query_one(
+            f"SELECT *, _seq FROM messages WHERE {MESSAGE} AND status IN ('waiting', 'running', 'failed')",
+            [key["conversation_id"], key["id"]],
+        )
+        if not row:
+            return None, None
+        values = {"status": "running", "attempt_id": key["attempt_id"], "error": None}
+        is_claimed, error = await take_over(db, row, values)
+        if is_claimed:
+            return row, error
+    raise RuntimeError("the answer's row keeps changing")
+
+
+async def stop_abandoned(db: AsyncClient, key: Row) -> None:
+    """A conversation has one attempt at a time, so an earlier `running` answer has no worker, as after a restore."""
+    abandoned = await db.query(
+        f"""SELECT *, _seq FROM messages WHERE conversation_id = $1 AND status = 'running'
+        AND position < (SELECT position FROM messages WHERE {ATTEMPT})""",
+        list(key.values()),
+    )
+    for row in abandoned.rows:
+        await take_over(db, row, {"status": "stopped"})
+
+
 class Declined(PermanentError):
     """A failure that only the user can fix. It stays out of `system.failed_messages`, which alerts the operator."""
 
@@ -519,8 +599,8 @@ async def write_answer(db: AsyncClient, key: Row, position: int, charge_id: int)
         raise Declined(TOO_LONG)
     if not (await db.query("CALL charge($1)", [charge_id])).rows[0]["charge"]:
         raise Declined("You have no credits left.")
-    # After an approval, the answer continues.
-    answer = Answer([dict(part) for one in turns[-1] if one["id"] == key["id"] for part in one["parts"]])
+    # After an approval or a retry, the answer continues.
+    answer = Answer([part for one in turns[-1] if one["id"] == key["id"] for part in one["parts"]])
     chunks = generate(Context(db, key["conversation_id"], position, turns), turns[-1])
     await db.stream_into("messages", {**key, "status": "running"}, "chunks", answer.lines(chunks))
     await db.query(
@@ -560,44 +640,42 @@ def explain(error: Exception) -> str:
     return "The model is busy." if error.status_code == 429 else f"The model responded with status {error.status_code}."
 
 
-async def store_failure(db: AsyncClient, key: Row, charge_id: int, reason: str) -> None:
-    await db.query("DELETE FROM credit_entries WHERE id = $1", [charge_id])
-    update = f"UPDATE messages SET status = 'failed', error = $4, chunks = '' WHERE {ATTEMPT}"
-    try:
-        await db.query(update, [*key.values(), reason])
-    except KalamError as error:
-        if error.code != "QUOTA_EXCEEDED":
-            raise
-        await db.query(update, [*key.values(), None])
+async def store_failure(db: AsyncClient, key: Row, row: Row, reason: str) -> None:
+    async def write(content: Row) -> bool:
+        own, values = {**key, "status": "running"}, {**content, "status": "failed"}
+        try:
+            return await update(db, own, {**values, "error": reason})
+        except KalamError as error:
+            if error.code != "QUOTA_EXCEEDED":
+                raise
+            # Without the reason, the row does not grow.
+            return await update(db, own, values)
+
+    await keep_results(row, write)
 
 
 async def handle(event: Event) -> None:
     db, charge_id = service.as_user(event.user), event.row["_seq"]
     # The attempt's id keeps an earlier attempt from writing.
     key = {"conversation_id": event.row["conversation_id"], "id": event.row["id"], "attempt_id": secrets.token_hex(10)}
-    claimed = await db.query(
-        f"""UPDATE messages SET status = 'running', attempt_id = $3, chunks = '', error = NULL
-        WHERE {MESSAGE} AND status IN ('waiting', 'running', 'failed') RETURNING position""",
-        list(key.values()),
-    )
-    if not claimed.rows:
+    row, claim_error = await claim(db, key)
+    if not row:
         return
     try:
+        if claim_error:
+            raise claim_error
         if event.attempt > ATTEMPTS_MAX:
             raise PermanentError("The answer was interrupted.")
-        # A conversation has one attempt at a time, so an earlier `running` answer has no worker, as after a restore.
-        await db.query(
-            f"""UPDATE messages SET status = 'stopped' WHERE conversation_id = $1 AND status = 'running'
-            AND position < (SELECT position FROM messages WHERE {ATTEMPT})""",
-            list(key.values()),
-        )
-        await write_answer(db, key, claimed.rows[0]["position"], charge_id)
+        await stop_abandoned(db, key)
+        await write_answer(db, key, row["position"], charge_id)
     except Exception as error:
-        if not (await db.query(f"SELECT 1 FROM messages WHERE {ATTEMPT}", list(key.values()))).rows:
+        row = await db.query_one(f"SELECT parts, chunks FROM messages WHERE {ATTEMPT}", list(key.values()))
+        if not row:
             return  # The user has just stopped or deleted the answer, which has caused the error.
         delay = error.retry_after if isinstance(error, ModelAPIError) else None
         if is_permanent(error) or event.attempt >= ATTEMPTS_MAX or (delay or 0) > RETRY_SECONDS_MAX:
-            await store_failure(db, key, charge_id, explain(error))
+            await db.query("DELETE FROM credit_entries WHERE id = $1", [charge_id])
+            await store_failure(db, key, row, explain(error))
             if isinstance(error, Declined):
                 return
             raise PermanentError(str(error)) from error

@@ -162,21 +162,79 @@ async function checkReplies({ model, ask, check }: Setup) {
   await check("Unknown tool", { text: "Sorry" });
 }
 
+const FOUND = { type: "tool-search_conversations", state: "output-available" };
+
+/** A tool whose result is in the log does not run again. */
+async function checkToolResults({ model, ada, ask, approve, check }: Setup) {
+  const query = { query: "nothing" };
+  (await ask("Look up")).send("Wait.").callTool("search_conversations", query);
+  (await model.call("Look up", 1)).send("Hal").cutOff();
+  const resumed = await model.call("Look up", 2);
+  expect(resumed.prompt.slice(2)).toMatchObject([
+    { role: "assistant", content: "Wait.", tool_calls: [{ id: "call" }] },
+    { role: "tool", tool_call_id: "call" },
+  ]);
+  resumed.send("Whole").end();
+  await check("Look up", { text: "Wait.\n\nWhole" });
+
+  (await ask("Give up")).callTool("search_conversations", query);
+  (await model.call("Give up", 1)).fail(401, "wrong key");
+  await check("Give up", {
+    error: "The model responded with status 401.",
+    parts: [{ type: "step-start" }, FOUND],
+  });
+
+  (await ask("Rename", "renamed")).callTool("rename_conversation", {
+    title: "The model's",
+  });
+  await check("Rename", { text: "" });
+  await approve("Rename");
+  const approved = await model.call("Rename", 1);
+  await ada.update("conversations", { id: "renamed" }, { title: "The user's" });
+  approved.fail(503, "down", { "retry-after": "0" });
+  const retried = await model.call("Rename", 2);
+  expect(retried.prompt.at(-1)?.content).toContain("Renamed.");
+  retried.send("Done").end();
+  await check("Rename", { text: "Done" });
+  expect(
+    await rowsOf(ada, "SELECT title FROM conversations WHERE id = 'renamed'"),
+  ).toEqual([{ title: "The user's" }]);
+}
+
 /** A restore can bring back an answer that was running. */
 async function checkAbandoned({ ada, ask, check }: Setup) {
   await ada.insert("conversations", { id: "restored", title: "" });
-  await ada.insert("messages", {
+  const call = { toolCallId: "call", toolName: "search_conversations" };
+  const chunks = [
+    { type: "tool-input-start", ...call },
+    { type: "tool-input-available", ...call, input: {} },
+    { type: "tool-output-available", toolCallId: "call", output: [] },
+  ];
+  const old = {
     conversation_id: "restored",
-    id: "old",
     role: "assistant",
     parts: "[]",
     status: "running",
-  });
+  };
+  await ada.insert("messages", [
+    {
+      ...old,
+      id: "old",
+      chunks: chunks.map((one) => `${JSON.stringify(one)}\n`).join(""),
+    },
+    { ...old, id: "invalid", chunks: "{\n" },
+  ]);
   (await ask("Restored", "restored")).send("Again").end();
   await check("Restored", { text: "Again" });
   expect(
-    await ada.queryOne("SELECT status FROM messages WHERE id = 'old'"),
-  ).toEqual({ status: "stopped" });
+    await rowsOf(
+      ada,
+      "SELECT status, chunks, parts -> 0 ->> 'state' AS state FROM messages WHERE id IN ('old', 'invalid') ORDER BY id",
+    ),
+  ).toEqual([
+    { status: "stopped", chunks: "", state: null },
+    { status: "stopped", chunks: "", state: FOUND.state },
+  ]);
 }
 
 const TOO_LONG = "This model's maximum context length is 1024 tokens.";
@@ -378,6 +436,7 @@ test.each(["TypeScript", "Python"] as const)(
       [
         checkRetries,
         checkReplies,
+        checkToolResults,
         checkAbandoned,
         checkHistory,
         checkContextLimit,
@@ -385,20 +444,31 @@ test.each(["TypeScript", "Python"] as const)(
       ].map((run) => run(setup)),
     );
 
-    // The last attempt kills its worker.
+    // The last attempt kills its worker. Another answer continues after its tool result.
+    (await ask("Survive")).callTool("search_conversations", { query: "x" });
+    await model.call("Survive", 1);
+    await until(
+      async () =>
+        !!(await ada.queryOne(
+          "SELECT 1 FROM messages WHERE chunks LIKE '%tool-output-available%'",
+        )),
+      "the logged result",
+    );
     (await ask("Crash")).fail(503, "down", { "retry-after": "0" });
     (await model.call("Crash", 1)).fail(503, "down", { "retry-after": "0" });
     await model.call("Crash", 2);
     await killWorker();
     setup.startWorker();
     await check("Crash", { error: "The answer was interrupted." });
+    (await model.call("Survive", 2)).send("Alive").end();
+    await check("Survive", { parts: [{}, FOUND, {}, { text: "Alive" }] });
 
     // Only finished answers cost a credit.
     await isIdle();
     expect(await rowsOf(ada, "SELECT credits FROM balance")).toEqual([
-      { credits: 83n },
+      { credits: 79n },
     ]);
-    await ada.insert("credit_entries", { amount: -83 });
+    await ada.insert("credit_entries", { amount: -79 });
     const countFailures = () =>
       rowsOf(root, "SELECT count(*) AS n FROM system.failed_messages");
     const failures = await countFailures();
@@ -457,7 +527,8 @@ async function checkProvider(setup: Setup, name: keyof typeof PROVIDERS) {
   answers.cutOffs = 1;
   await submit(`Cut ${name} off`, name);
   await check(`Cut ${name} off`, { metadata: { finishReason: "stop" } });
-  expect(answers.sent, name).toBe(4);
+  // The retry continues after the tool results.
+  expect([answers.sent, requests.length], name).toEqual([4, 7]);
 
   // The reasoning and its signature survive in the row, until the user has approved the call.
   calls.splice(0, 1, { name: "rename_conversation", input: { title: "New" } });
