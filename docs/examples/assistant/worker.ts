@@ -18,7 +18,6 @@ import {
   type UIMessageChunk,
   wrapLanguageModel,
 } from "ai";
-import { convertToLanguageModelPrompt } from "ai/internal";
 import { Auth, createClient, KalamError, PermanentError } from "kalam-link";
 import { answerChats, type ChatRequest } from "kalam-link/ai";
 import { z } from "zod";
@@ -227,11 +226,7 @@ function addContext(
     specificationVersion: "v3",
     async wrapStream({ model, params }) {
       for (context ??= await build(budget); ; context = await build(budget)) {
-        const prompt = await convertToLanguageModelPrompt({
-          prompt: { messages: await convertToModelMessages(context) },
-          supportedUrls: {},
-          download: undefined,
-        });
+        const prompt = await toPrompt(context);
         try {
           return await model.doStream({
             ...params,
@@ -244,6 +239,21 @@ function addContext(
       }
     },
   };
+}
+
+type Prompt = Parameters<Model["doStream"]>[0]["prompt"];
+
+/** For the parts that `replay` keeps, a provider's prompt differs from model messages only in taking an image without its URL's prefix. */
+async function toPrompt(context: UIMessage[]): Promise<Prompt> {
+  const messages = context.map(({ role, parts }) => ({
+    role,
+    parts: parts.map((part) =>
+      part.type === "file"
+        ? { ...part, url: part.url.replace(IMAGE, "") }
+        : part,
+    ),
+  }));
+  return (await convertToModelMessages(messages)) as Prompt;
 }
 
 /** Returns the messages that precede the question, with about `budget` characters. Attachments get at least half if they need it. */
