@@ -12,7 +12,8 @@ import os
 import re
 import secrets
 import signal
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from collections import Counter
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from dataclasses import replace
 from typing import Annotated, Any, NoReturn
 
@@ -73,6 +74,9 @@ IMAGE_URL_LENGTH_MAX = 5_000_000
 IMAGE = re.compile("data:(image/(?:png|jpeg|webp));base64,")
 STEPS_MAX = 5
 ATTEMPTS_MAX = 3
+CONCURRENCY = 64
+# The remaining handlers stay free for other users.
+CONCURRENCY_PER_USER = 48
 # The number of times that a claim reads a row which changes before the claim's write.
 READS_MAX = 10
 # The longest `Retry-After` that a request waits for. Its conversation is blocked meanwhile, even after Stop.
@@ -654,6 +658,23 @@ async def store_failure(db: AsyncClient, key: Row, row: Row, reason: str) -> Non
     await keep_results(row, write)
 
 
+# The number of answers that this worker is writing for each user.
+active = Counter[str]()
+
+
+@contextlib.contextmanager
+def limit_concurrency(user: str) -> Iterator[None]:
+    if active[user] >= CONCURRENCY_PER_USER:
+        raise Declined("Too many of your answers are in progress.")
+    active[user] += 1
+    try:
+        yield
+    finally:
+        active[user] -= 1
+        if not active[user]:
+            del active[user]
+
+
 async def handle(event: Event) -> None:
     db, charge_id = service.as_user(event.user), event.row["_seq"]
     # The attempt's id keeps an earlier attempt from writing.
@@ -667,7 +688,8 @@ async def handle(event: Event) -> None:
         if event.attempt > ATTEMPTS_MAX:
             raise PermanentError("The answer was interrupted.")
         await stop_abandoned(db, key)
-        await write_answer(db, key, row["position"], charge_id)
+        with limit_concurrency(event.user):
+            await write_answer(db, key, row["position"], charge_id)
     except Exception as error:
         row = await db.query_one(f"SELECT parts, chunks FROM messages WHERE {ATTEMPT}", list(key.values()))
         if not row:
@@ -687,7 +709,7 @@ async def handle(event: Event) -> None:
 async def main() -> None:
     # The handler's task is cancelled when the user presses Stop or deletes the conversation.
     is_wanted = (f"SELECT id FROM messages WHERE {MESSAGE} AND status <> 'stopped'", ["conversation_id", "id"])
-    consumer = service.consume("requests", "assistant", handle, concurrency=64, run_while=is_wanted)
+    consumer = service.consume("requests", "assistant", handle, concurrency=CONCURRENCY, run_while=is_wanted)
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, consumer.stop)
     print(f"The worker uses {MODEL or 'the echo model, because MODEL is not set'}.", flush=True)

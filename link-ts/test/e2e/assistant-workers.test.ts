@@ -1,8 +1,16 @@
 // Checks that both workers of docs/examples/assistant handle a model's replies, and build their prompts, in the same way.
 // @tier slow
 import { randomUUID } from "node:crypto";
-import { expect, test, vi } from "vitest";
-import { type Language, rowsOf, startBackend } from "../support/assistant.js";
+import { join } from "node:path";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { Auth, createClient } from "../../dist/node.js";
+import {
+  type Language,
+  PASSWORD,
+  rowsOf,
+  startBackend,
+} from "../support/assistant.js";
+import { isLong } from "../support/form.js";
 import { type ModelCall, startMockModel } from "../support/mock-model.js";
 import {
   ANSWER,
@@ -10,6 +18,7 @@ import {
   REASONING,
   startMockProvider,
 } from "../support/mock-providers.js";
+import { FaultyProxy } from "../support/proxy.js";
 import { until } from "../support/server.js";
 
 vi.setConfig({ testTimeout: 600_000 });
@@ -103,7 +112,9 @@ type Setup = Awaited<ReturnType<typeof start>>;
 async function checkRetries({ model, ask, check }: Setup) {
   (await ask("Cut")).send("Hal").cutOff();
   (await ask("Down")).fail(503, "down");
-  (await ask("Closed")).fail(429, "come back later", { "retry-after": "3600" });
+  (await ask("Closed", "closed")).fail(429, "come back later", {
+    "retry-after": "3600",
+  });
   const busy = await ask("Busy");
   const rejectedAt = performance.now();
   busy.fail(429, "slow down", { "retry-after": "3" });
@@ -116,6 +127,8 @@ async function checkRetries({ model, ask, check }: Setup) {
   await check("Cut", { text: "Whole" });
   await check("Busy", { text: "Now" });
   await check("Closed", { error: "The model is busy." });
+  (await ask("Open again", "closed")).send("Yes").end();
+  await check("Open again", { text: "Yes" });
   await check("Down", { error: "The model responded with status 503." });
 }
 
@@ -466,9 +479,9 @@ test.each(["TypeScript", "Python"] as const)(
     // Only finished answers cost a credit.
     await isIdle();
     expect(await rowsOf(ada, "SELECT credits FROM balance")).toEqual([
-      { credits: 79n },
+      { credits: 78n },
     ]);
-    await ada.insert("credit_entries", { amount: -79 });
+    await ada.insert("credit_entries", { amount: -78 });
     const countFailures = () =>
       rowsOf(root, "SELECT count(*) AS n FROM system.failed_messages");
     const failures = await countFailures();
@@ -495,6 +508,130 @@ test.each(["TypeScript", "Python"] as const)(
 /** A PNG file in base64. */
 const PIXEL =
   "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNkYPhfDwAChwGA60e6kgAAAABJRU5ErkJggg==";
+
+async function checkRestoredFiles({
+  server,
+  root,
+  ada,
+  model,
+  ask,
+  submit,
+  check,
+}: Setup) {
+  await ada.insert("conversations", { id: "picture", title: "" });
+  const bytes = new Blob([Buffer.from(PIXEL, "base64")], { type: "image/png" });
+  const file = await ada.uploadFile("files", bytes, { name: "pixel.png" });
+  await ada.insert("files", { conversation_id: "picture", id: "pixel", file });
+  const image = {
+    type: "file",
+    mediaType: "image/png",
+    filename: "pixel.png",
+    url: "kalam-file:pixel",
+  };
+  await submit("Look", "picture", {}, [image]);
+  (await model.call("Look")).send("A pixel").end();
+  await check("Look", { text: "A pixel" });
+  const backups = join(server.folder, "backups");
+  await root.query(`BACKUP DATABASE TO '${backups}'`);
+  await ada.query("DELETE FROM conversations");
+  await root.query(`RESTORE USER 'ada' FROM '${backups}'`);
+  const restored = await ask("Restored", "picture");
+  expect(JSON.stringify(restored.prompt)).toContain(
+    `"data:image/png;base64,${PIXEL}"`,
+  );
+  restored.send("Still a pixel").end();
+
+  await ada.query("DELETE FROM files");
+  const deleted = await ask("Deleted", "picture");
+  expect(JSON.stringify(deleted.prompt[1])).toMatch(/\[(A|The) file .*\]/);
+  deleted.send("Gone").end();
+  await check("Deleted", { text: "Gone" });
+}
+
+async function checkLargeHistory(setup: Setup) {
+  const { ada, ask, check } = setup;
+  await seed(setup, "large", numbered(17));
+  const output = "result ".repeat(150_000);
+  const parts = JSON.stringify([search({ state: "output-available", output })]);
+  for (let position = 1; position < 34; position += 2)
+    await ada.update(
+      "messages",
+      { conversation_id: "large", id: `m${position}` },
+      { parts },
+    );
+  const call = await ask("Sum up", "large");
+  expect(contentsOf(call)).toContain("Q16");
+  expect(JSON.stringify(call.prompt).length).toBeLessThan(410_000);
+  call.send("Much").end();
+  await check("Sum up", { text: "Much" });
+}
+
+async function checkLargeAnswer({ server, ask, check }: Setup) {
+  const proxy = new FaultyProxy(server.url);
+  await proxy.start();
+  const device = createClient({
+    url: proxy.url,
+    auth: Auth.basic("ada", PASSWORD),
+  });
+  onTestFinished(() => device.disconnect().then(() => proxy.stop()));
+  const call = await ask("Write on", "essay");
+  const answer = device.live<{ chunks: string }>(
+    "SELECT * FROM ai.messages WHERE conversation_id = 'essay' ORDER BY position DESC LIMIT 50",
+  );
+  await answer.ready();
+  const append = (text: string) => {
+    call.send(text);
+    return until(() => !!answer.rows[0]?.chunks.includes(text), "an append");
+  };
+  await append("word ".repeat(120_000));
+  const before = proxy.bytes;
+  for (let word = 0; word < 5; word += 1) await append(` word${word}`);
+  expect(proxy.bytes - before).toBeLessThan(100_000);
+  call.end();
+  await check("Write on", { metadata: { finishReason: "stop" } });
+}
+
+/** One user asks as many questions as the worker has handlers, and the model answers none. */
+async function checkFairness({ root, model, submit }: Setup) {
+  for (let count = 0; count < 64; count += 1) await submit("Endless");
+  await model.call("Endless", 47);
+  await root.query(`CREATE USER ben WITH PASSWORD '${PASSWORD}'`);
+  const ben = root.as("ben");
+  await ben.insert("conversations", { id: "ben", title: "" });
+  const parts = JSON.stringify([{ type: "text", text: "My turn" }]);
+  await ben.insert("messages", [
+    {
+      conversation_id: "ben",
+      id: "question",
+      role: "user",
+      parts,
+      status: "done",
+    },
+    {
+      conversation_id: "ben",
+      id: "answer",
+      role: "assistant",
+      parts: "[]",
+      status: "waiting",
+    },
+  ]);
+  await model.call("My turn");
+  expect(model.questions().filter((one) => one === "Endless")).toHaveLength(48);
+}
+
+test.each(["TypeScript", "Python"] as const)(
+  "the %s worker handles restored files, large messages and a busy user",
+  async (language) => {
+    const setup = await start(language);
+    setup.startWorker();
+    await checkRestoredFiles(setup);
+    await checkLargeAnswer(setup);
+    if (!isLong) return;
+    await checkLargeHistory(setup);
+    await setup.isIdle();
+    await checkFairness(setup);
+  },
+);
 
 async function checkProvider(setup: Setup, name: keyof typeof PROVIDERS) {
   const { ada, submit, approve, check, isIdle } = setup;
@@ -549,6 +686,15 @@ async function checkProvider(setup: Setup, name: keyof typeof PROVIDERS) {
   expect(
     await ada.queryOne("SELECT title FROM conversations WHERE id = $1", [name]),
   ).toEqual({ title: "New" });
+
+  // The image is now in the history.
+  calls.shift();
+  const sent = requests.length;
+  await submit(`Look again with ${name}`, name);
+  await check(`Look again with ${name}`, { text: ANSWER });
+  expect(requests[sent]).toMatch(
+    new RegExp(`"(data:image/png;base64,)?${PIXEL}"`),
+  );
   await killWorker();
 }
 

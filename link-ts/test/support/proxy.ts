@@ -17,6 +17,8 @@ export class FaultyProxy {
   dropResponseWith: string | undefined;
   /** The maximum random delay of each chunk. A connection's chunks stay in order. */
   jitterMs = 0;
+  /** The bytes that the proxy has received, in both directions. */
+  bytes = 0;
   #isSilent = false;
   url = "";
 
@@ -68,6 +70,7 @@ export class FaultyProxy {
       this.#sockets.add(from);
       from.setNoDelay(true);
       from.on("data", (chunk) => {
+        this.bytes += chunk.length;
         const lost = this.dropResponseWith;
         if (from === upstream && lost !== undefined && chunk.includes(lost)) {
           this.dropResponseWith = undefined;
