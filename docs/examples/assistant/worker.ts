@@ -19,7 +19,7 @@ import {
   wrapLanguageModel,
 } from "ai";
 import { Auth, createClient, KalamError, PermanentError } from "kalam-link";
-import { answerChats, type ChatRequest } from "kalam-link/ai";
+import { answerChats, type ChatRequest, DeclinedError } from "kalam-link/ai";
 import { z } from "zod";
 
 if (existsSync(".env")) process.loadEnvFile();
@@ -117,10 +117,10 @@ async function answer(request: Request, model: Model | undefined) {
   const history = turnsOf(messages.map(checkFiles));
   const turn = history.pop() ?? [];
   const [question] = turn;
-  if (!question) return decline(request, "There is no question.");
-  if (sizeOf(turn) > TURN_CHARACTERS_MAX) return decline(request, TOO_LONG);
+  if (!question) throw new DeclinedError("There is no question.");
+  if (sizeOf(turn) > TURN_CHARACTERS_MAX) throw new DeclinedError(TOO_LONG);
   const [paid] = await db.call("charge", [seq], { signal });
-  if (!paid?.charge) return decline(request, "You have no credits left.");
+  if (!paid?.charge) throw new DeclinedError("You have no credits left.");
   const text = question.parts
     .map((part) => (part.type === "text" ? part.text : ""))
     .join("");
@@ -186,24 +186,6 @@ async function answer(request: Request, model: Model | undefined) {
     },
   });
   return result.toUIMessageStream().pipeThrough(checkAnswer(() => failure));
-}
-
-/**
- * Fails an answer for a reason that only its user can fix. The attempt has then ended, so its request is acknowledged
- * instead of listed in `system.failed_messages`, which would alert the operator.
- */
-async function decline(
-  { db, row, signal }: ChatRequest,
-  reason: string,
-): Promise<never> {
-  const { conversation_id, id, attempt_id } = row;
-  await db.update(
-    "messages",
-    { conversation_id, id, attempt_id, status: "running" },
-    { status: "failed", error: reason },
-    { signal },
-  );
-  throw new PermanentError(reason);
 }
 
 interface Question {
@@ -573,7 +555,8 @@ function isTooLong(error: unknown): boolean {
 
 /** Returns the reason that the user sees. A provider's own message can contain details of your account. */
 function explain(error: unknown): string {
-  if (error instanceof PermanentError) return error.message;
+  if (error instanceof PermanentError || error instanceof DeclinedError)
+    return error.message;
   if (error instanceof KalamError)
     return error.code === "QUOTA_EXCEEDED"
       ? "Your storage is full. Delete a conversation."

@@ -2,6 +2,7 @@
 import type { UIMessageChunk } from "ai";
 import { type Claim, claimOf, keepingResults } from "./claim.js";
 import { compact } from "./compaction.js";
+import { DeclinedError } from "./declined-error.js";
 import { ChatFiles } from "./files.js";
 import type { AttemptOptions, ChatHandler, ChatRequest } from "./handler.js";
 import { chunksOf } from "./output.js";
@@ -32,7 +33,7 @@ export interface AttemptFailure {
   isFinal: boolean;
 }
 
-/** Returns the attempt's failure, or `undefined` if the answer is done or stopped. Throws once the signal is aborted. */
+/** Returns the attempt's failure, or `undefined` if the answer is done, stopped or declined. Throws once the signal is aborted. */
 export async function runAttempt(
   { row, error: claimError }: Claim,
   context: Omit<ChatRequest, "row" | "body">,
@@ -89,7 +90,7 @@ export async function runAttempt(
         reason ?? (name === "PermanentError" ? message : FAILED),
       );
     }
-    return { error, isFinal };
+    if (!(error instanceof DeclinedError)) return { error, isFinal };
   }
 }
 

@@ -7,7 +7,7 @@ import {
   type UIMessageChunk,
 } from "ai";
 import { PermanentError } from "kalam-link";
-import { answerChats } from "kalam-link/ai";
+import { answerChats, DeclinedError } from "kalam-link/ai";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import {
   chatFactories,
@@ -110,6 +110,24 @@ test("large files stay out of the row, and reach the model and other devices", a
   expect(received[0]?.parts[0]).toEqual(file);
   for (const { parts } of await storedRows(client, "files"))
     expect(parts).toContain("kalam-file:");
+});
+
+test("a declined request fails with its reason, and is not reported", async () => {
+  const [calls, errors]: [string[], unknown[]] = [[], []];
+  work(
+    ({ messages, body }) => {
+      calls.push(body ? "declined" : "answered");
+      if (body) throw new DeclinedError("No credits.");
+      return generate(messages);
+    },
+    { onError: (error) => errors.push(error) },
+  );
+  const { chat } = await open("declined");
+  await chat.sendMessage({ text: "hello" }, { body: { isUnpaid: true } });
+  expect(chat.error?.message).toBe("No credits.");
+  // This request follows the end of the declined one.
+  await chat.sendMessage({ text: "again" });
+  expect([calls, errors]).toEqual([["declined", "answered"], []]);
 });
 
 test("a final failure has its reason on every device, until a retry replaces it", async () => {

@@ -73,7 +73,7 @@ function moduleOf(examples: Example[]): string {
     import type { ${names(entries[5] as string).join(", ")} } from "./src/entry/offline.js";
     import { YjsProvider, type YjsOptions } from "./src/yjs.js";
     import { AccountSession, parseLink, type AccountLink, type AccountOptions, type AccountUser } from "./src/accounts.js";
-    import { answerChats, answerRequest, loadMessages, type RouteOptions, chatKeys, KalamChatTransport, type AnswerOptions, type AttemptOptions, type ChatHandler, type ChatRequest, type ChatTransportOptions, type MessageRow } from "./src/ai.js";
+    import { answerChats, answerRequest, loadMessages, type RouteOptions, chatKeys, DeclinedError, KalamChatTransport, type AnswerOptions, type AttemptOptions, type ChatHandler, type ChatRequest, type ChatTransportOptions, type MessageRow } from "./src/ai.js";
     import { useChat } from "@ai-sdk/react";
     import { convertToModelMessages, streamText } from "ai";
     import * as Y from "yjs";
