@@ -517,12 +517,14 @@ def has_result(part: Part) -> bool:
 
 
 def checkpoint_of(row: Row) -> Row:
-    """Returns the columns with an unfinished answer up to the last tool result in its log, if the log has one."""
+    """Returns the columns that keep an answer's log up to its last tool result, or all of it after Stop."""
     before, answer = row["parts"], Answer(row["parts"])
     chunk: Chunk = {}
     for line in map(json.loads, row["chunks"].split("\n")[:-1]):
         chunk = {**chunk, "delta": line} if isinstance(line, str) else line
         answer.apply(chunk)
+    if row["status"] == "stopped":
+        return {"parts": answer.parts, "text": text_of(answer.parts)}
     known = {index for index, part in enumerate(before) if has_result(part)}
     results = {index for index, part in enumerate(answer.parts) if has_result(part)}
     if not results - known:
@@ -579,10 +581,15 @@ async def claim(db: AsyncClient, key: Row) -> tuple[Row | None, Exception | None
     raise RuntimeError("the answer's row keeps changing")
 
 
-async def stop_abandoned(db: AsyncClient, key: Row) -> None:
-    """A conversation has one attempt at a time, so an earlier `running` answer has no worker, as after a restore."""
+async def close_earlier_logs(db: AsyncClient, key: Row) -> None:
+    """Closes the logs of earlier answers.
+
+    A conversation has one attempt at a time, so an earlier `running` answer has no worker, as after a restore. A
+    `stopped` answer still has its log if its content was too large for the device's outbox.
+    """
     abandoned = await db.query(
-        f"""SELECT *, _seq FROM messages WHERE conversation_id = $1 AND status = 'running'
+        f"""SELECT *, _seq FROM messages WHERE conversation_id = $1
+        AND (status = 'running' OR (status = 'stopped' AND chunks <> ''))
         AND position < (SELECT position FROM messages WHERE {ATTEMPT})""",
         list(key.values()),
     )
@@ -687,11 +694,11 @@ async def handle(event: Event) -> None:
             raise claim_error
         if event.attempt > ATTEMPTS_MAX:
             raise PermanentError("The answer was interrupted.")
-        await stop_abandoned(db, key)
+        await close_earlier_logs(db, key)
         with limit_concurrency(event.user):
             await write_answer(db, key, row["position"], charge_id)
     except Exception as error:
-        row = await db.query_one(f"SELECT parts, chunks FROM messages WHERE {ATTEMPT}", list(key.values()))
+        row = await db.query_one(f"SELECT parts, chunks, status FROM messages WHERE {ATTEMPT}", list(key.values()))
         if not row:
             return  # The user has just stopped or deleted the answer, which has caused the error.
         delay = error.retry_after if isinstance(error, ModelAPIError) else None

@@ -214,6 +214,9 @@ async function checkToolResults({ model, ada, ask, approve, check }: Setup) {
   ).toEqual([{ title: "The user's" }]);
 }
 
+const logOf = (chunks: unknown[]) =>
+  chunks.map((one) => `${JSON.stringify(one)}\n`).join("");
+
 /** A restore can bring back an answer that was running. */
 async function checkAbandoned({ ada, ask, check }: Setup) {
   await ada.insert("conversations", { id: "restored", title: "" });
@@ -233,7 +236,7 @@ async function checkAbandoned({ ada, ask, check }: Setup) {
     {
       ...old,
       id: "old",
-      chunks: chunks.map((one) => `${JSON.stringify(one)}\n`).join(""),
+      chunks: logOf(chunks),
     },
     { ...old, id: "invalid", chunks: "{\n" },
   ]);
@@ -504,6 +507,27 @@ test.each(["TypeScript", "Python"] as const)(
     ]);
   },
 );
+
+test("the Python worker puts the log of a stopped answer into the prompt", async () => {
+  const setup = await start("Python");
+  setup.startWorker();
+  await seed(setup, "stopped", [["Count", []]]);
+  const chunks = [
+    { type: "text-start", id: "0" },
+    { type: "text-delta", id: "0", delta: "One" },
+    ", two",
+  ];
+  await setup.ada.update(
+    "messages",
+    { conversation_id: "stopped", id: "m1" },
+    { status: "stopped", chunks: logOf(chunks) },
+  );
+  expect(contentsOf(await setup.ask("Continue", "stopped"))).toEqual([
+    "Count",
+    "One, two",
+    "Continue",
+  ]);
+});
 
 /** A PNG file in base64. */
 const PIXEL =
