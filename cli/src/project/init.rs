@@ -17,7 +17,7 @@ include!(concat!(env!("OUT_DIR"), "/templates.rs"));
 
 /// The project's copy of `kalam-link`. It always matches the server, even in a build that no registry has.
 const PACKAGE_PATH: &str = "vendor/kalam-link.tgz";
-const GITIGNORE: &str = ".env\n.env.*\n.kalam\ndist\nnode_modules\n";
+const GITIGNORE: &str = ".env\n.env.*\n.kalam\n__pycache__\ndist\nnode_modules\n";
 /// The files of every new project, unless its template has its own.
 const DEFAULT_FILES: [(&str, &str); 3] = [
     (".gitignore", GITIGNORE),
@@ -83,9 +83,9 @@ fn files_of(Args { template, python }: &Args) -> Result<Files, ProjectError> {
     let mut manifest = String::from_utf8_lossy(&files[MANIFEST])
         .replace(r#""kalam-link": "file:../../../link-ts""#, &vendored);
     if !python {
-        files.retain(|path, _| path != PYTHON_WORKER && path != REQUIREMENTS);
+        files.retain(|path, _| !path.ends_with(".py") && path != REQUIREMENTS);
     } else if files.contains_key(PYTHON_WORKER) {
-        files.remove("worker.ts");
+        files.retain(|path, _| path != "worker.ts" && !path.starts_with("worker/"));
         let compose =
             String::from_utf8_lossy(&files[COMPOSE_FILE]).replace("node-worker", "python-worker");
         files.insert(COMPOSE_FILE.to_owned(), compose.into());

@@ -1,7 +1,8 @@
 //! Runs a project's worker for `kalam dev`, and restarts it when it exits or one of its files is saved.
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -12,6 +13,8 @@ use super::{VIRTUAL_ENVIRONMENT, print, service_key};
 use crate::error::Error;
 
 const SOURCES: [&str; 3] = ["worker.ts", "worker.py", ".env"];
+/// The directories with the modules of `worker.ts` and `worker.py`.
+const MODULE_DIRECTORIES: [&str; 2] = ["worker", "assistant"];
 const API_KEY: &str = "kalam-dev";
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
 
@@ -19,7 +22,7 @@ const RESTART_PAUSE: Duration = Duration::from_secs(5);
 pub(super) struct Worker {
     command: Command,
     state: State,
-    sources: [Option<Vec<u8>>; SOURCES.len()],
+    sources: BTreeMap<PathBuf, Vec<u8>>,
 }
 
 enum State {
@@ -77,6 +80,21 @@ impl Worker {
     }
 }
 
-fn read_sources() -> [Option<Vec<u8>>; SOURCES.len()] {
-    SOURCES.map(|path| fs::read(path).ok())
+/// Returns the content of each source file that exists.
+fn read_sources() -> BTreeMap<PathBuf, Vec<u8>> {
+    let modules = MODULE_DIRECTORIES
+        .into_iter()
+        .filter_map(|directory| fs::read_dir(directory).ok())
+        .flatten()
+        .filter_map(|entry| Some(entry.ok()?.path()))
+        .filter(|path| {
+            path.extension()
+                .is_some_and(|end| end == "ts" || end == "py")
+        });
+    SOURCES
+        .into_iter()
+        .map(PathBuf::from)
+        .chain(modules)
+        .filter_map(|path| fs::read(&path).ok().map(|content| (path, content)))
+        .collect()
 }

@@ -249,6 +249,7 @@ test("`--python` runs the Python worker with the client of this build", async ()
   const project = new Project({}, "assistant", "--python");
   expect(project.read("requirements.txt")).not.toContain("kalam-link");
   expect(project.read("docker-compose.yml")).toContain("target: python-worker");
+  expect(existsSync(join(project.directory, "worker"))).toBe(false);
   if (!isLong) {
     if (existsSync(packages))
       renameSync(packages, join(project.directory, "node_modules"));

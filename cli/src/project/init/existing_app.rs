@@ -95,7 +95,15 @@ impl ExistingApp {
             false => "import.meta.env.VITE_KALAM_URL",
         };
         let schema = files.remove("src/schema.ts").unwrap_or_default();
-        let backend = [MIGRATIONS, CONFIG, PACKAGE_PATH, "worker.", "requirements."];
+        let backend = [
+            MIGRATIONS,
+            CONFIG,
+            PACKAGE_PATH,
+            "worker.",
+            "worker/",
+            "assistant/",
+            "requirements.",
+        ];
         files.retain(|path, _| backend.iter().any(|start| path.starts_with(start)));
         files.extend([
             (client.clone(), CLIENT.replace("{URL}", url).into()),

@@ -17,6 +17,7 @@ COPY --from=build /app/dist /srv
 
 FROM packages AS node-worker
 COPY worker.ts ./
+COPY worker worker
 RUN ln -s /key/worker.env .env
 CMD ["node", "--import", "tsx", "worker.ts"]
 
@@ -26,5 +27,6 @@ COPY requirements.txt ./
 COPY vendor vendor
 RUN pip install --no-cache-dir vendor/kalam_link-*.whl --requirement requirements.txt
 COPY worker.py ./
+COPY assistant assistant
 RUN ln -s /key/worker.env .env
 CMD ["python", "worker.py"]

@@ -1,0 +1,98 @@
+// Charges for a request, and streams the model's answer.
+import {
+  convertToModelMessages,
+  stepCountIs,
+  streamText,
+  type UIMessage,
+  type UIMessageChunk,
+  wrapLanguageModel,
+} from "ai";
+import { PermanentError } from "kalam-link";
+import { type ChatRequest, DeclinedError } from "kalam-link/ai";
+import { addContext } from "./context";
+import { TOO_LONG } from "./failures";
+import { checkFiles, replay, sizeOf, turnsOf } from "./history";
+import { echo, type Model } from "./models";
+import { embedQuestion } from "./retrieval";
+import { toolsOf } from "./tools";
+
+/** The size of a question with its images and tool calls, which a user can write freely. */
+const TURN_CHARACTERS_MAX = 200_000;
+const STEPS_MAX = 5;
+const SILENCE_MS_MAX = 300_000;
+
+type Request = ChatRequest & { messages: UIMessage[] };
+
+/** Returns the answer's stream. Every step is idempotent, because a request is redelivered if its worker crashes. */
+export async function answer(request: Request, model: Model | undefined) {
+  const { db, seq, signal, messages } = request;
+  const history = turnsOf(messages.map(checkFiles));
+  const turn = history.pop() ?? [];
+  const [question] = turn;
+  if (!question) throw new DeclinedError("There is no question.");
+  if (sizeOf(turn) > TURN_CHARACTERS_MAX) throw new DeclinedError(TOO_LONG);
+  const [paid] = await db.call("charge", [seq], { signal });
+  if (!paid?.charge) throw new DeclinedError("You have no credits left.");
+  const text = question.parts
+    .map((part) => (part.type === "text" ? part.text : ""))
+    .join("");
+  if (!model) return echo(text);
+
+  let failure: unknown;
+  const result = streamText({
+    model: wrapLanguageModel({
+      model,
+      middleware: addContext(request, history.map(replay), {
+        id: question.id,
+        text,
+        meaning: await embedQuestion(request, text),
+      }),
+    }),
+    messages: await convertToModelMessages(turn, {
+      ignoreIncompleteToolCalls: true,
+    }),
+    tools: toolsOf(request),
+    stopWhen: stepCountIs(STEPS_MAX),
+    prepareStep: ({ stepNumber }) => ({
+      toolChoice: stepNumber < STEPS_MAX - 1 ? "auto" : "none",
+    }),
+    // The database has the conversation, so OpenAI need not store it.
+    providerOptions: { openai: { store: false } },
+    abortSignal: signal,
+    timeout: { chunkMs: SILENCE_MS_MAX },
+    // The topic retries a request, so the library must not.
+    maxRetries: 0,
+    onError: ({ error }) => {
+      failure ??= error;
+    },
+    onStepFinish: ({ finishReason, rawFinishReason }) => {
+      if (finishReason === "other" && !rawFinishReason)
+        failure ??= new Error(
+          "the model's stream ended without a finish reason",
+        );
+    },
+  });
+  return result.toUIMessageStream().pipeThrough(checkAnswer(() => failure));
+}
+
+/** Fails a blank or incomplete answer, and records why the model has finished. An error chunk has only text, so `failure` returns the error. */
+function checkAnswer(failure: () => unknown) {
+  let isBlank = true;
+  return new TransformStream<UIMessageChunk, UIMessageChunk>({
+    transform(chunk, output) {
+      if (chunk.type === "error") throw failure() ?? new Error(chunk.errorText);
+      if (
+        (chunk.type === "text-delta" && chunk.delta.trim()) ||
+        chunk.type === "tool-approval-request"
+      )
+        isBlank = false;
+      if (chunk.type !== "finish") return output.enqueue(chunk);
+      if (failure()) throw failure();
+      if (isBlank) throw new PermanentError("The model returned no answer.");
+      output.enqueue({
+        ...chunk,
+        messageMetadata: { finishReason: chunk.finishReason },
+      });
+    },
+  });
+}

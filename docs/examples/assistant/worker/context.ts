@@ -1,0 +1,85 @@
+// Builds the part of the prompt that precedes the question.
+import {
+  convertToModelMessages,
+  type LanguageModelMiddleware,
+  type UIMessage,
+} from "ai";
+import type { ChatRequest } from "kalam-link/ai";
+import { isTooLong } from "./failures";
+import { fitHistory, IMAGE, sizeOf, type Turn, textPart } from "./history";
+import type { Model } from "./models";
+import { type Question, readAttachments } from "./retrieval";
+import { PROMPT_CHARACTERS } from "./settings";
+
+const PROMPT_CHARACTERS_MIN = 1_000;
+const INSTRUCTIONS = "You are a helpful assistant.";
+
+/** Puts the instructions, attachments and history before the question, and halves them until the model accepts them. */
+export function addContext(
+  request: ChatRequest,
+  history: Turn[],
+  question: Question,
+): LanguageModelMiddleware {
+  const build = (budget: number) =>
+    buildContext(request, history, question, budget);
+  let context: UIMessage[] | undefined;
+  let budget = PROMPT_CHARACTERS;
+  return {
+    specificationVersion: "v3",
+    async wrapStream({ model, params }) {
+      for (context ??= await build(budget); ; context = await build(budget)) {
+        const prompt = await toPrompt(context);
+        try {
+          return await model.doStream({
+            ...params,
+            prompt: [...prompt, ...params.prompt],
+          });
+        } catch (error) {
+          budget = Math.floor(Math.min(budget, sizeOf(context)) / 2);
+          if (!isTooLong(error) || budget < PROMPT_CHARACTERS_MIN) throw error;
+        }
+      }
+    },
+  };
+}
+
+type Prompt = Parameters<Model["doStream"]>[0]["prompt"];
+
+/** For the parts that `replay` keeps, a provider's prompt differs from model messages only in taking an image without its URL's prefix. */
+async function toPrompt(context: UIMessage[]): Promise<Prompt> {
+  const messages = context.map(({ role, parts }) => ({
+    role,
+    parts: parts.map((part) =>
+      part.type === "file"
+        ? { ...part, url: part.url.replace(IMAGE, "") }
+        : part,
+    ),
+  }));
+  return (await convertToModelMessages(messages)) as Prompt;
+}
+
+/** Returns the messages that precede the question, with about `budget` characters. Attachments get at least half if they need it. */
+async function buildContext(
+  request: ChatRequest,
+  history: Turn[],
+  question: Question,
+  budget: number,
+): Promise<UIMessage[]> {
+  const { db, row, signal } = request;
+  const room = Math.max(budget / 2, budget - sizeOf(history.flat()));
+  const sources = await readAttachments(request, question, room);
+  const kept = fitHistory(history, budget - sources.join("").length);
+  // The handler's messages can lack the oldest ones too.
+  const asked = await db.queryOne(
+    "SELECT count(*) AS count FROM messages WHERE conversation_id = $1 AND position < $2 AND role = 'user'",
+    [row.conversation_id, row.position],
+    { signal },
+  );
+  const omitted = Number(asked?.count) - 1 - kept.length;
+  const note = `[The first ${omitted} questions of this conversation and their answers are omitted.]`;
+  const text = [INSTRUCTIONS, ...(omitted > 0 ? [note] : []), ...sources];
+  return [
+    { id: "", role: "system", parts: [textPart(text.join("\n\n"))] },
+    ...kept.flat(),
+  ];
+}
