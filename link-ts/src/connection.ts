@@ -115,6 +115,7 @@ export class Connection {
 
   async connect(signal: AbortSignal | undefined): Promise<void> {
     signal?.throwIfAborted();
+    if (this.#isClosedByApp) this.#options.tokens.expectOtherUser();
     this.#isClosedByApp = false;
     this.#isOpenedByApp = true;
     this.#options.tokens.allowPassword();
@@ -328,7 +329,7 @@ export class Connection {
   async #getToken(need: TokenNeed): Promise<string | undefined> {
     try {
       this.#tokenError = undefined;
-      this.#token = await this.#options.tokens.get(need, this.#token);
+      this.#token = await this.#options.tokens.getForSocket(need, this.#token);
       return this.#token;
     } catch (error) {
       this.#tokenError = toKalamError(error);

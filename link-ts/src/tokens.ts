@@ -19,6 +19,8 @@ export class TokenSource {
   readonly #auth: AuthKind | (AuthProvider & Partial<SessionProvider>);
   #machine: TokenMachine | undefined;
   #renewal: Promise<string | undefined> | undefined;
+  /** The renewal that was in flight when the application reconnected, which may belong to the previous user. */
+  #outdated: Promise<unknown> | undefined;
   /** The credentials and the sign-in that were requested while the core was loading. */
   #early: [Promise<AuthKind>, Promise<LoginResponse | undefined>] | undefined;
   /** The error of the last sign-in or refresh. */
@@ -37,6 +39,13 @@ export class TokenSource {
   /** Allows a rejected password to be sent again. */
   allowPassword(): void {
     this.#machine?.allowPassword();
+  }
+
+  /** Makes the next connection call the `auth` function, even if the result of an earlier call is still in flight. */
+  expectOtherUser(): void {
+    if (typeof this.#auth !== "function") return;
+    this.#outdated = this.#renewal;
+    this.#early = undefined;
   }
 
   /** Starts the first sign-in, so that it overlaps with loading the core. */
@@ -61,6 +70,16 @@ export class TokenSource {
       this.#renewal = undefined;
     });
     return this.#renewal;
+  }
+
+  /** Like `get`, but never returns the result of an outdated renewal. */
+  async getForSocket(need: number, last?: string): Promise<string | undefined> {
+    const token = this.get(need, last);
+    const renewal = this.#renewal;
+    await token.catch(() => {});
+    return renewal && renewal === this.#outdated
+      ? this.getForSocket(CONNECT, last)
+      : token;
   }
 
   /** Sends a request with a token. If the server rejects the token, sends it once more with a new one. */

@@ -218,6 +218,34 @@ describe("queries", () => {
   });
 });
 
+test("a switch to another user replaces a sign-in that is in flight", async () => {
+  for (const name of ["erin", "frank"])
+    await client.query(`CREATE USER ${name} WITH PASSWORD 'Secret-123!'`);
+  let user = "erin";
+  let release: (() => void) | undefined;
+  const link = createClient({
+    url: server.url,
+    auth: async () => {
+      const auth = Auth.basic(user, "Secret-123!");
+      if (user === "erin")
+        await new Promise<void>((resolve) => {
+          release = resolve;
+        });
+      return auth;
+    },
+  });
+  const live = link.live("SELECT CURRENT_USER() AS name");
+  await until(() => !!release, "the first call of the function");
+  await link.splitStatements("SELECT 'the core is loaded'");
+  await link.disconnect();
+  user = "frank";
+  const connected = link.connect();
+  release?.();
+  await connected;
+  expect(await live.ready()).toMatchObject([{ name: "frank" }]);
+  await link.disconnect();
+});
+
 test("the auth function can switch the client to another user", async () => {
   await client.query(
     "CREATE TABLE chat.private (id BIGINT PRIMARY KEY) WITH (TYPE='USER')",
