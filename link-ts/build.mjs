@@ -179,6 +179,7 @@ const common = {
     "kalam-link",
     "ws",
     "react",
+    "vue",
     "@tanstack/db",
     "yjs",
     "y-protocols",
@@ -230,7 +231,9 @@ async function bundle() {
   });
   prepend("offline.cjs", JSDOM_GLOBALS);
   const parts = {
+    store: "store.ts",
     react: "react.tsx",
+    vue: "vue.ts",
     "tanstack-db": "tanstack-db.ts",
     yjs: "yjs.ts",
     accounts: "accounts.ts",

@@ -139,6 +139,11 @@ export class AccountSession {
     if (isPage) addEventListener("storage", () => this.#publish());
   }
 
+  /** @internal Keeps Vue from wrapping the object in a proxy. */
+  get [Symbol.toStringTag](): string {
+    return "AccountSession";
+  }
+
   /**
    * The signed-in user. It is the same object until one of its fields changes. It is `null` after a sign-out, or once the
    * server has rejected the session.

@@ -107,6 +107,11 @@ export class BrowserSession {
     void logOut();
   }
 
+  /** @internal Keeps Vue from wrapping the object in a proxy. */
+  get [Symbol.toStringTag](): string {
+    return "BrowserSession";
+  }
+
   /** The current sign-in state. */
   get state(): SessionState {
     return this.#tab.state;

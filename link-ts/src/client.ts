@@ -210,6 +210,11 @@ export class KalamClient<D = any> extends Queries<D> {
     });
   }
 
+  /** @internal Keeps Vue from wrapping the object in a proxy. */
+  override get [Symbol.toStringTag](): string {
+    return "KalamClient";
+  }
+
   /**
    * Opens the WebSocket. This is optional, because live queries and subscriptions open it on demand. An open WebSocket
    * keeps a Node process running. In Node, the client therefore closes it with the last subscription, unless this method

@@ -105,6 +105,11 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
     this.#owner = owner;
   }
 
+  /** @internal Keeps Vue from wrapping the object in a proxy. */
+  get [Symbol.toStringTag](): string {
+    return "LiveQuery";
+  }
+
   /** The current rows, sorted by ORDER BY or else by primary key. Every change creates a new array. */
   get rows(): readonly T[] {
     this.#snapshot ??= this.#rows.slice();

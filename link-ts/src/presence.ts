@@ -59,6 +59,11 @@ export class Presence {
     );
   }
 
+  /** @internal Keeps Vue from wrapping the object in a proxy. */
+  get [Symbol.toStringTag](): string {
+    return "Presence";
+  }
+
   /** Replaces the row. Does nothing after `close()`. */
   set(row: object): void {
     if (!this.#row) return;

@@ -109,6 +109,11 @@ export class Queries<D = any> {
     this.#impersonation = impersonation;
   }
 
+  /** @internal Without a tag, Vue wraps the object in a proxy, which cannot read private fields. */
+  get [Symbol.toStringTag](): string {
+    return "Queries";
+  }
+
   /**
    * Runs one or more SQL statements, with `params` as the values of `$1`, `$2`, … When impersonating a user, it accepts
    * only one statement, and rejects anything else with `INVALID_INPUT`. Use `transaction` to run several.

@@ -1,12 +1,5 @@
 // The `kalam-link/react` entry point: a context provider and hooks.
-import type {
-  KalamClient,
-  KalamError,
-  LiveOptions,
-  LiveQuery,
-  LiveStatus,
-  Row,
-} from "kalam-link";
+import type { KalamClient, KalamError, Row } from "kalam-link";
 import {
   createContext,
   type ReactNode,
@@ -20,13 +13,27 @@ import {
 } from "react";
 import type { ChatHelpers, ChatSource, StoredChat } from "./ai/store.js";
 import {
-  LiveList,
   type LiveListOptions,
+  type LiveListPages,
   type LiveListState,
-} from "./live-list.js";
+  listKey,
+  listStore,
+} from "./store/live-list.js";
+import {
+  type LiveQueryOptions,
+  type LiveQueryState,
+  queryStore,
+} from "./store/query-store.js";
 import { toParams } from "./values.js";
 
-export type { LiveListOptions, LiveListState, StoredChat };
+export type {
+  LiveListOptions,
+  LiveListPages,
+  LiveListState,
+  LiveQueryOptions,
+  LiveQueryState,
+  StoredChat,
+};
 
 const Client = createContext<KalamClient | undefined>(undefined);
 
@@ -67,46 +74,8 @@ export function useKalam(): KalamClient {
 }
 
 /**
- * The return value of {@link useLiveQuery}.
- *
- * @example
- * ```ts
- * const count = ({ rows, status }: LiveQueryState<Message>) => `${rows.length} (${status})`;
- * ```
- */
-export interface LiveQueryState<T> {
-  rows: readonly T[];
-  status: LiveStatus;
-  error: KalamError | undefined;
-}
-
-/**
- * Options for {@link useLiveQuery}. `optimistic` and `persist` are read when the query or its parameters change.
- *
- * @example
- * ```ts
- * const fromServer = (initialRows: Message[]): LiveQueryOptions<Message> => ({ initialRows });
- * ```
- */
-export interface LiveQueryOptions<T>
-  extends Pick<LiveOptions<T>, "optimistic" | "persist"> {
-  /** The rows to return during server rendering and hydration, and until the initial snapshot is complete. */
-  initialRows?: readonly T[];
-  /**
-   * Whether to keep the previous rows while a changed query loads. Defaults to true. Rows from a different client are
-   * never kept.
-   */
-  keepPrevious?: boolean;
-}
-
-const LOADING: LiveQueryState<never> = {
-  rows: [],
-  status: "loading",
-  error: undefined,
-};
-
-/**
- * Returns the rows of a live query and re-renders when they change. The query is closed on unmount.
+ * Returns the rows of a live query and re-renders when they change. Components with equal SQL and parameters share one
+ * subscription, which is closed when the last of them unmounts. `null` as `sql` skips the query.
  *
  * @example
  * ```tsx
@@ -114,7 +83,7 @@ const LOADING: LiveQueryState<never> = {
  * ```
  */
 export function useLiveQuery<T = Row>(
-  sql: string,
+  sql: string | null,
   params: readonly unknown[] = [],
   { initialRows, keepPrevious = true, ...offline }: LiveQueryOptions<T> = {},
 ): LiveQueryState<T> {
@@ -122,24 +91,28 @@ export function useLiveQuery<T = Row>(
   const stable = useStable(params);
   // biome-ignore lint/correctness/useExhaustiveDependencies: callers pass new options on every render.
   const store = useMemo(
-    () => new LiveStore<T>(() => client.live<T>(sql, stable, offline)),
+    // React subscribes again when a hidden Activity is shown.
+    () => queryStore<T>(client, sql, stable, { ...offline, keepsRows: true }),
     [client, sql, stable],
   );
   const state = useSyncExternalStore(
     store.subscribe,
-    store.state,
-    store.loading,
+    store.get,
+    store.getInitial,
   );
   const shown = useRef<{
     client: KalamClient;
-    store: LiveStore<T>;
+    store: object;
     rows: readonly T[];
   }>(undefined);
   // If the same query is loading again, the user has changed and must not see the previous user's rows.
   const isFirstLoad =
-    state.status === "loading" && shown.current?.store !== store;
+    state.status === "loading" &&
+    !state.isSkipped &&
+    shown.current?.store !== store;
   useEffect(() => {
-    if (!isFirstLoad) shown.current = { client, store, rows: state.rows };
+    if (state.isSkipped) shown.current = undefined;
+    else if (!isFirstLoad) shown.current = { client, store, rows: state.rows };
   });
   const previous =
     keepPrevious && shown.current?.client === client
@@ -150,12 +123,8 @@ export function useLiveQuery<T = Row>(
 }
 
 /**
- * Returns a paginated live list for infinite scroll. `loadMore` adds a page, and all loaded pages stay live.
- *
- * The list splits n pages across about log₂ n live queries, so it can briefly show part of a commit. It can page through
- * more than 10,000 rows of a view, but fails with `SUBSCRIPTION_FAILED` if new rows push one of its live queries over
- * that limit. When the user's permissions change, it reloads as many rows as it had, at least one page, and updates
- * `hasMore`.
+ * Returns a paginated live list for infinite scroll. `loadMore` and `loadPrevious` add a page, and all loaded pages stay
+ * live. `null` skips the list. It has the restrictions of `liveList`.
  *
  * @example
  * ```tsx
@@ -165,13 +134,13 @@ export function useLiveQuery<T = Row>(
  * ```
  */
 export function useLiveList<T = Row>(
-  options: LiveListOptions<T>,
-): LiveListState<T> {
+  options: LiveListOptions<T> | null,
+): LiveListPages<T> {
   const client = useKalam();
-  const text = JSON.stringify({ ...options, params: toParams(options.params) });
-  // biome-ignore lint/correctness/useExhaustiveDependencies: `text` is the serialized options.
-  const list = useMemo(() => new LiveList(client, options), [client, text]);
-  return useSyncExternalStore(list.subscribe, list.state, list.state);
+  const key = listKey(options);
+  // biome-ignore lint/correctness/useExhaustiveDependencies: `key` is the serialized options.
+  const list = useMemo(() => listStore(client, options), [client, key]);
+  return useSyncExternalStore(list.subscribe, list.get, list.getInitial);
 }
 
 /**
@@ -200,52 +169,6 @@ export function useSyncedChat<C extends ChatHelpers, R>(
   const error = chat.error ?? state.error;
   const status = chat.status === "ready" ? idleStatus : chat.status;
   return { ...chat, ...state, error, status };
-}
-
-/** An external store that keeps a live query open while it has subscribers. */
-class LiveStore<T> {
-  readonly #open: () => LiveQuery<T>;
-  #query: LiveQuery<T> | undefined;
-  #state: LiveQueryState<T> = LOADING;
-  #subscribers = 0;
-
-  constructor(open: () => LiveQuery<T>) {
-    this.#open = open;
-  }
-
-  readonly subscribe = (listener: () => void): (() => void) => {
-    this.#subscribers += 1;
-    this.#query ??= this.#open();
-    const query = this.#query;
-    const end = query.onRows((rows, status) => {
-      // Keep the previous rows instead of showing a partial snapshot.
-      if (status === "loading" && this.#state.status === "catching_up") return;
-      this.#state = { rows, status, error: query.error };
-      listener();
-    });
-    return () => {
-      end();
-      this.#subscribers -= 1;
-      if (this.#subscribers > 0) return;
-      query.close();
-      this.#query = undefined;
-      this.#markStale();
-    };
-  };
-
-  /** Marks the rows as stale. React may subscribe again, for example when a hidden Activity is shown. */
-  #markStale(): void {
-    const { rows, status } = this.#state;
-    const isComplete = status !== "loading" && status !== "failed";
-    this.#state = isComplete
-      ? { rows, status: "catching_up", error: undefined }
-      : LOADING;
-  }
-
-  readonly state = (): LiveQueryState<T> => this.#state;
-
-  /** The state for server rendering, where no live query runs. */
-  readonly loading = (): LiveQueryState<T> => LOADING;
 }
 
 /**

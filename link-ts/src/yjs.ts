@@ -149,6 +149,11 @@ export class YjsProvider {
     if (presenceTable) this.#shareAwareness(checkTableName(presenceTable));
   }
 
+  /** @internal Keeps Vue from wrapping the object in a proxy. */
+  get [Symbol.toStringTag](): string {
+    return "YjsProvider";
+  }
+
   /**
    * Calls `listener` with each error. A rejected update stops the provider. Without a listener, an error is an uncaught
    * exception. Returns a function that removes the listener.

@@ -101,6 +101,11 @@ export class StoredOutbox implements Outbox {
     );
   }
 
+  /** @internal Keeps Vue from wrapping the object in a proxy. */
+  get [Symbol.toStringTag](): string {
+    return "Outbox";
+  }
+
   async insert(
     table: string,
     rows: object | readonly object[],

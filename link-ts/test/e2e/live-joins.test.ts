@@ -1,8 +1,8 @@
 // Tests live queries with aliases, expressions, joins and aggregates in each API, against a real server.
 import { createCollection } from "@tanstack/db";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { liveList } from "../../dist/store.js";
 import { kalamCollectionOptions } from "../../dist/tanstack-db.js";
-import { LiveList } from "../../src/live-list.js";
 import { clientFactories } from "../support/clients.js";
 import { TestServer } from "../support/server.js";
 
@@ -122,7 +122,7 @@ test("a list over a view grows beyond the limit of one result, and stays live", 
   const client = connect();
   await client.query(`INSERT INTO people VALUES ('dee', 'Dee');
     INSERT INTO posts (room, id, author) SELECT 'long', value, CASE WHEN value = 1 THEN 'dee' ELSE 'ann' END FROM generate_series(1, 10010)`);
-  const list = new LiveList<Post & { name: string }>(client, {
+  const list = liveList<Post & { name: string }>(client, {
     table: "signed",
     where: "room = 'long'",
     by: "id",
@@ -130,14 +130,14 @@ test("a list over a view grows beyond the limit of one result, and stays live", 
   });
   onTestFinished(list.subscribe(() => {}));
   const state = () => {
-    const { rows, hasMore, status, isLoadingMore } = list.state();
+    const { rows, hasMore, status, isLoadingMore } = list.get();
     return [rows.length, hasMore, status, isLoadingMore];
   };
   await becomes(state).toEqual([6_000, true, "live", false]);
-  list.state().loadMore();
+  list.get().loadMore();
   await becomes(state).toEqual([10_010, false, "live", false]);
   await client.update("people", { id: "dee" }, { name: "Delia" });
-  await becomes(() => list.state().rows[0]?.name).toBe("Delia");
+  await becomes(() => list.get().rows[0]?.name).toBe("Delia");
 });
 
 test("a collection whose condition has a subquery supports optimistic writes", async () => {

@@ -7,8 +7,8 @@ import {
   type KalamClient,
   type KalamError,
 } from "../../dist/node.js";
+import { type LiveListOptions, liveList } from "../../dist/store.js";
 import { kalamCollectionOptions } from "../../dist/tanstack-db.js";
-import { LiveList, type LiveListOptions } from "../../src/live-list.js";
 import { FaultyProxy } from "../support/proxy.js";
 import { TestServer, until } from "../support/server.js";
 
@@ -160,18 +160,18 @@ test("a collection rolls back writes that no policy allows", async () => {
 });
 
 function watch(client: KalamClient, options: Partial<LiveListOptions<Note>>) {
-  const list = new LiveList<Note>(client, {
+  const list = liveList<Note>(client, {
     table: "app.notes",
     by: "id",
     pageSize: 10,
     ...options,
   });
   const lengths: number[] = [];
-  onTestFinished(list.subscribe(() => lengths.push(list.state().rows.length)));
+  onTestFinished(list.subscribe(() => lengths.push(list.get().rows.length)));
   const has = (count: number, hasMore: boolean) =>
     becomes(() => ({
-      ...list.state(),
-      rows: list.state().rows.length,
+      ...list.get(),
+      rows: list.get().rows.length,
     })).toMatchObject({
       rows: count,
       hasMore,
@@ -191,7 +191,7 @@ test("a list loads one page of a joined room, and has no more pages after leavin
   await join("long");
   await has(10, true);
   for (const count of [20, 30]) {
-    list.state().loadMore();
+    list.get().loadMore();
     await has(count, true);
   }
   await leave("long");
@@ -207,17 +207,17 @@ test("a list of several rooms keeps its length when another is joined", async ()
   await join("long");
   const { list, lengths, has } = watch(client, {});
   await has(10, true);
-  list.state().loadMore();
+  list.get().loadMore();
   await has(20, true);
   lengths.length = 0;
   await join("a");
-  await until(() => list.state().rows[0]?.id === 1, "the other room");
+  await until(() => list.get().rows[0]?.id === 1, "the other room");
   await has(20, true);
   expect(new Set(lengths)).toEqual(new Set([20]));
-  list.state().loadMore();
+  list.get().loadMore();
   await has(30, true);
   const long = Array.from({ length: 28 }, (_, index) => 101 + index);
-  expect(list.state().rows.map(({ id }) => id)).toEqual([1, 2, ...long]);
+  expect(list.get().rows.map(({ id }) => id)).toEqual([1, 2, ...long]);
 });
 
 test("presence survives changes to other rooms, and is removed when its own room is left", async () => {

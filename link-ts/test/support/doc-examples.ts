@@ -8,11 +8,13 @@ import * as tanstackDb from "@tanstack/db";
 import * as standardWebhooks from "standardwebhooks";
 import ts from "typescript";
 import * as link from "../../dist/node.js";
+import * as stores from "../../dist/store.js";
 import * as collections from "../../dist/tanstack-db.js";
 import type { TestServer } from "./server.js";
 
 const modules: Record<string, unknown> = {
   "kalam-link": link,
+  "kalam-link/store": stores,
   "kalam-link/tanstack-db": collections,
   "@tanstack/db": tanstackDb,
   "node:crypto": crypto,

@@ -17,6 +17,8 @@ const entries = [
   "src/yjs.ts",
   "src/accounts.ts",
   "src/ai.ts",
+  "src/store.ts",
+  "src/vue.ts",
 ].map((name) => join(directory, name));
 
 const { options } = ts.parseJsonConfigFileContent(
@@ -30,6 +32,7 @@ const { options } = ts.parseJsonConfigFileContent(
 interface Example {
   name: string;
   code: string;
+  entry: string;
 }
 
 /** Collects the examples of all exports. Exports without an example are listed in `missing`. */
@@ -52,7 +55,7 @@ function collect(): { examples: Example[]; missing: string[] } {
       for (const { text } of tags) {
         const code = ts.displayPartsToString(text);
         const [, block = ""] = /```tsx?\n(.*)```/s.exec(code) ?? [];
-        examples.push({ name: symbol.name, code: block });
+        examples.push({ name: symbol.name, code: block, entry });
       }
     }
   }
@@ -68,6 +71,10 @@ function moduleOf(examples: Example[]): string {
     import { Auth, createClient, BrowserSession, KalamError, PermanentError, RetryError } from "./src/entry/browser.js";
     import type { ${names(entries[0] as string).join(", ")} } from "./src/entry/browser.js";
     import { KalamProvider, useKalam, useLiveQuery, useQuery, type LiveQueryState, type QueryState, useLiveList, type LiveListOptions, type LiveListState, type LiveQueryOptions, useSyncedChat, type StoredChat } from "./src/react.js";
+    import { liveList, liveStore, type LiveListPages, type LiveStoreOptions, type Store } from "./src/store.js";
+    import { createApp } from "vue";
+    import * as composables from "./src/vue.js";
+    import { kalamPlugin, type LiveListRefs, type LiveQueryRefs } from "./src/vue.js";
     import { kalamCollectionOptions, type KalamCollectionConfig, type RowKey } from "./src/tanstack-db.js";
     import { createOfflineClient, isPending } from "./src/entry/offline.js";
     import type { ${names(entries[5] as string).join(", ")} } from "./src/entry/offline.js";
@@ -87,14 +94,18 @@ function moduleOf(examples: Example[]): string {
     declare function freshToken(): Promise<string>;
     declare function render(rows: readonly Message[]): void;
     declare function Chat(): ReactNode;`;
-  const functions = examples.map(({ name, code }, index) => {
+  const functions = examples.map(({ name, code, entry }, index) => {
     const body = code
       .split("\n")
       .filter((line) => !line.startsWith("import "))
       .join("\n")
       // This example is the return value of a component.
       .replace(/^<KalamProvider/m, "void <KalamProvider");
-    return `async function ${name}_${index}() {\n${body}\n}`;
+    // Vue's composables have the names of React's hooks.
+    const scope = entry.endsWith("vue.ts")
+      ? "const { useKalam, useLiveList, useLiveQuery } = composables;"
+      : "";
+    return `async function ${name}_${index}() {${scope}\n${body}\n}`;
   });
   return [prelude, ...functions].join("\n");
 }
@@ -161,7 +172,9 @@ test("the API reference is current, and lists every export and every public clas
   const program = ts.createProgram(entries, options);
   const page = renderReference(program, {
     "kalam-link": join(directory, "src/entry/browser.ts"),
+    "kalam-link/store": join(directory, "src/store.ts"),
     "kalam-link/react": join(directory, "src/react.tsx"),
+    "kalam-link/vue": join(directory, "src/vue.ts"),
     "kalam-link/accounts": join(directory, "src/accounts.ts"),
     "kalam-link/ai": join(directory, "src/ai.ts"),
     "kalam-link/offline": join(directory, "src/entry/offline.ts"),
