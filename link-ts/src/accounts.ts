@@ -1,10 +1,12 @@
 // The `kalam-link/accounts` entry point: sign-up, sign-in and account changes, with a session that survives reloads.
+
 import type { AuthProvider } from "kalam-link";
 import { AccountRoutes } from "./account-routes.js";
 import { Auth, type SessionProvider } from "./auth.js";
 import { guarded, type KalamError } from "./errors.js";
 import { ignoreUnauthorized, type LoginResponse } from "./http.js";
 import { dropResults, eraseUser } from "./offline/device-data.js";
+import { globalFetch } from "./platform.js";
 import { newRequestId } from "./request-id.js";
 
 /**
@@ -132,7 +134,7 @@ export class AccountSession {
   constructor({ url, storage, name, fetch }: AccountOptions) {
     const isPage = typeof document !== "undefined";
     const urls = [url].flat();
-    this.#routes = new AccountRoutes(urls, fetch ?? globalThis.fetch);
+    this.#routes = new AccountRoutes(urls, fetch ?? globalFetch);
     this.#key = `kalam-account:${name ?? urls[0]}`;
     this.#storage = storage ?? (isPage ? localStorage : undefined);
     this.#publish();

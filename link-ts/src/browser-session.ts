@@ -1,4 +1,5 @@
 // A cookie-based session for web apps that are served from the server's own origin.
+
 import {
   Auth,
   type AuthKind,
@@ -9,6 +10,7 @@ import { invalid } from "./build-statements.js";
 import { guarded, type KalamError } from "./errors.js";
 import { Http, ignoreUnauthorized, type LoginResponse } from "./http.js";
 import { dropResults } from "./offline/device-data.js";
+import { globalFetch } from "./platform.js";
 import { newRequestId } from "./request-id.js";
 
 /**
@@ -81,7 +83,7 @@ export class BrowserSession {
     const isPage = typeof document !== "undefined";
     this.#key = name ? `kalam-session:${name}` : "kalam-session";
     const query = name ? `?session=${name}` : "";
-    this.#http = new Http(isPage ? [location.origin] : [], globalThis.fetch, {
+    this.#http = new Http(isPage ? [location.origin] : [], globalFetch, {
       query,
     });
     if (!isPage) return;

@@ -140,3 +140,16 @@ export function parseTableName(table: string, namespace = "default"): string[] {
 export function invalid(message: string): KalamError {
   return new KalamError({ code: "INVALID_INPUT", message });
 }
+
+/** Describes the type of an invalid argument. The value itself could be a secret. */
+export function typeName(value: unknown): string {
+  return value === null || value === undefined
+    ? String(value)
+    : `of type ${typeof value}`;
+}
+
+/** Rejects SQL that is not a string, which the core cannot read. */
+export function checkSql(sql: string): void {
+  if (typeof sql !== "string")
+    throw invalid(`the SQL must be a string, but is ${typeName(sql)}`);
+}

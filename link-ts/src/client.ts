@@ -12,7 +12,7 @@ import { FollowedChanges } from "./follow-changes.js";
 import { type Envelope, Http, httpAddress } from "./http.js";
 import { InteractiveTransactions } from "./interactive-transactions.js";
 import type { LiveQuery } from "./live-query.js";
-import type { Platform } from "./platform.js";
+import { globalFetch, type Platform } from "./platform.js";
 import { Presence } from "./presence.js";
 import { Queries, type QueryContext } from "./query-methods.js";
 import { newRequestId } from "./request-id.js";
@@ -129,7 +129,7 @@ export class KalamClient<D = any> extends Queries<D> {
       bigint: options.bigint,
     };
     const load = () => loadCore(platform.loadModule);
-    const http = new Http(urls, options.fetch ?? globalThis.fetch, {
+    const http = new Http(urls, options.fetch ?? globalFetch, {
       loadCore: load,
     });
     const tokens = new TokenSource(http, authOf(options));
@@ -410,9 +410,8 @@ export class KalamClient<D = any> extends Queries<D> {
   }
 
   /**
-   * Subscribes to the protocol events of a whole table. Resolves to a function that unsubscribes.
-   *
-   * @deprecated Use {@link live}, {@link follow} or {@link subscribeWithSql}.
+   * Subscribes to the protocol events of a whole table. Resolves to a function that unsubscribes. The events are those
+   * of {@link subscribeWithSql}. To keep the current rows instead, use {@link live}.
    */
   async subscribe<T = Row>(
     table: string,

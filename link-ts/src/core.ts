@@ -47,6 +47,9 @@ export {
 /** A platform's way to obtain the WebAssembly module. */
 export type LoadModule = () => Promise<WebAssembly.Module>;
 
+/** Matches the errors with which Chromium, Firefox and Safari block WebAssembly under a Content-Security-Policy. */
+const BLOCKED = /\bCSP\b|Content.Security.Policy/i;
+
 let loading: Promise<void> | undefined;
 
 /** Initializes the core, which {@link Link} requires. All clients in a process share one instance. */
@@ -60,7 +63,9 @@ export function loadCore(load: LoadModule): Promise<void> {
       throw new KalamError({
         code: "UNSUPPORTED",
         message: `cannot load WebAssembly: ${String(cause)}`,
-        hint: "a Content-Security-Policy must have 'wasm-unsafe-eval' in `script-src`",
+        hint: BLOCKED.test(String(cause))
+          ? "a Content-Security-Policy must have 'wasm-unsafe-eval' in `script-src`"
+          : undefined,
         cause,
       });
     });

@@ -1,5 +1,6 @@
 // SQL, file and authentication requests over HTTP. `failover.ts` chooses the server.
 import { fromBase64 } from "./base64.js";
+import { typeName } from "./build-statements.js";
 import { KalamError } from "./errors.js";
 import { type HttpRequest, type RawResponse, Servers } from "./failover.js";
 import { newRequestId } from "./request-id.js";
@@ -49,6 +50,12 @@ const SCHEME = /^(?:(?:http|ws)(s?):\/\/)?(?!\w+:\/\/|\/|$)/i;
 
 /** Returns the base URL of the HTTP API. Also accepts a WebSocket URL or `host:port`. */
 export function httpAddress(url: string): string {
+  if (typeof url !== "string")
+    throw new KalamError({
+      code: "INVALID_INPUT",
+      message: `\`url\` must be a string, but is ${typeName(url)}`,
+      hint: "if it comes from an environment variable, check that the variable is set",
+    });
   return url
     .trim()
     .replace(/\/+$/, "")

@@ -23,6 +23,9 @@ export function globalSocket(): SocketConstructor | undefined {
   return globalThis.WebSocket as unknown as SocketConstructor | undefined;
 }
 
+/** Calls the global `fetch`. It is looked up for each request, so that a mock applies to an existing client. */
+export const globalFetch: typeof fetch = (url, init) => fetch(url, init);
+
 /** Compiles a WebAssembly module that is deflated and base64-encoded. */
 export async function unpack(packed: string): Promise<WebAssembly.Module> {
   const bytes = fromBase64(packed);

@@ -1,6 +1,7 @@
 // The query methods that the client and `client.as(user)` share.
 import {
   callRoutine,
+  checkSql,
   deleteFrom,
   insertInto,
   invalid,
@@ -135,6 +136,7 @@ export class Queries<D = any> {
     params?: readonly unknown[],
     options?: QueryOptions,
   ): Promise<QueryAnswer> {
+    checkSql(sql);
     const encoded = toCheckedParams(params);
     const total = params?.length ?? 0;
     // All calls wait for the same promise, so they reach the queue in their order.

@@ -1,6 +1,6 @@
 // Tracks a client's subscriptions and live queries, and routes the core's events to them.
 
-import { invalid, qualified } from "./build-statements.js";
+import { checkSql, invalid, qualified } from "./build-statements.js";
 import {
   type Link,
   type SubscriptionCoreEvent,
@@ -252,6 +252,7 @@ export class Subscriptions {
     signal: AbortSignal | undefined,
     handlers: Omit<Entry, "info" | "release">,
   ): Entry & { id: string } {
+    checkSql(sql);
     this.#number += 1;
     const id = `s${this.#number}`;
     const end = () => this.end(id);

@@ -1,6 +1,6 @@
 // Performs the steps of the core's token machine: calls the `auth` function, signs in and refreshes.
 import type { AuthKind, AuthProvider, SessionProvider } from "./auth.js";
-import { invalid } from "./build-statements.js";
+import { invalid, typeName } from "./build-statements.js";
 import { Login, TokenMachine, TokenNeed, TokenStep } from "./core.js";
 import { KalamError, unlessAborted } from "./errors.js";
 import type { RawResponse } from "./failover.js";
@@ -51,7 +51,7 @@ export class TokenSource {
   /** Starts the first sign-in, so that it overlaps with loading the core. */
   begin(): void {
     if (this.#machine || this.#early) return;
-    const auth = this.#provided(undefined);
+    const auth = this.#provided(undefined).then(checked);
     this.#early = [auth, auth.then((known) => this.#signIn(known))];
     // The first renewal receives the error.
     this.#early[1].catch(() => {});
@@ -73,12 +73,15 @@ export class TokenSource {
   }
 
   /** Like `get`, but never returns the result of an outdated renewal. */
-  async getForSocket(need: number, last?: string): Promise<string | undefined> {
+  async getForSocket(
+    need: TokenNeed,
+    last?: string,
+  ): Promise<string | undefined> {
     const token = this.get(need, last);
     const renewal = this.#renewal;
     await token.catch(() => {});
     return renewal && renewal === this.#outdated
-      ? this.getForSocket(CONNECT, last)
+      ? this.getForSocket(TokenNeed.Connect, last)
       : token;
   }
 
@@ -125,12 +128,8 @@ export class TokenSource {
     const stale = machine.isStale(need, Date.now())
       ? machine.token()
       : undefined;
-    const auth = await (early ?? this.#provided(stale));
+    const auth = await (early ?? this.#provided(stale).then(checked));
     const login = LOGINS[auth.kind];
-    if (login === undefined)
-      throw invalid(
-        "`auth` must be Auth.basic, Auth.jwt, Auth.exchange or Auth.none",
-      );
     const text = auth.kind === "jwt" ? auth.token : JSON.stringify(auth);
     let step = machine.renew(need, login, text, Date.now());
     while (step === TokenStep.Refresh || step === TokenStep.SignIn) {
@@ -189,4 +188,23 @@ export class TokenSource {
       });
     }
   }
+}
+
+/** Validates credentials on use, so that a module can create a client in a build that lacks its secrets. */
+function checked(auth: AuthKind): AuthKind {
+  if (!(auth?.kind in LOGINS))
+    throw invalid(
+      "`auth` must be Auth.basic, Auth.jwt, Auth.exchange or Auth.none",
+    );
+  if (auth.kind === "none") return auth;
+  const fields =
+    auth.kind === "basic"
+      ? { user: auth.user, password: auth.password }
+      : { token: auth.token };
+  for (const [name, value] of Object.entries(fields))
+    if (typeof value !== "string")
+      throw invalid(
+        `the ${name} of Auth.${auth.kind} must be a string, but is ${typeName(value)}`,
+      );
+  return auth;
 }

@@ -2,6 +2,7 @@
 // @tier slow
 import { execFileSync } from "node:child_process";
 import {
+  cpSync,
   mkdirSync,
   mkdtempSync,
   readdirSync,
@@ -196,6 +197,25 @@ for (const [name, build] of [
     );
     expect(await titleOf(app)).toBe("hello");
   });
+
+test("a Content-Security-Policy that blocks WebAssembly is named in the hint", async () => {
+  const app = join(directory, "policy-app");
+  mkdirSync(app);
+  cpSync(
+    join(directory, "node_modules/kalam-link/dist/browser.js"),
+    join(app, "browser.js"),
+  );
+  writeFileSync(
+    join(app, "index.html"),
+    `<!doctype html><meta http-equiv="Content-Security-Policy" content="script-src 'self'"><script type="module" src="/main.js"></script>`,
+  );
+  writeFileSync(
+    join(app, "main.js"),
+    `import { createClient } from "./browser.js";
+     createClient({ url: "${server.url}" }).query("SELECT 1").then(() => "loaded", ({ hint }) => String(hint)).then(${PAGE});`,
+  );
+  expect(await titleOf(app)).toContain("wasm-unsafe-eval");
+});
 
 test("a worker of a page built with Vite", async () => {
   const app = join(directory, "worker-app");
