@@ -189,17 +189,38 @@ const common = {
   silent: true,
 };
 
+/** A shim for Jest's jsdom, which hides Node's `fetch`. That function is in no module, and accepts only Node's own signals. */
+const JSDOM_FETCH = `"use strict";
+var nodeGlobal = (name, from = "vm") => module.require(from).runInThisContext(name);
+var fetch = async (url, init) => {
+  if (globalThis.fetch) return globalThis.fetch(url, init);
+  const signal = init?.signal, request = new (nodeGlobal("AbortController"))(), abort = () => request.abort(signal.reason);
+  if (signal?.aborted) abort();
+  signal?.addEventListener("abort", abort);
+  return nodeGlobal("fetch")(url, { ...init, signal: request.signal });
+};`;
+
 /**
  * A shim for jsdom, which selects the browser build but hides these Node globals. The module names are in a variable so
  * that bundlers do not resolve them.
  */
-const JSDOM_GLOBALS = `"use strict";
+const JSDOM_GLOBALS = `${JSDOM_FETCH}
+var Response = globalThis.Response ?? nodeGlobal("Response");
 var [TextEncoder, TextDecoder, DecompressionStream] = [["TextEncoder", "util"], ["TextDecoder", "util"], ["DecompressionStream", "stream/web"]]
   .map(([name, from]) => globalThis[name] ?? module.require(from)[name]);`;
 
 function prepend(name, code) {
   const file = join(dist, name);
   writeFileSync(file, `${code}\n${readFileSync(file, "utf8")}`);
+}
+
+/** Makes the CommonJS bundle require `ws`, because Jest rejects `import()` unless Node runs with an experimental flag. */
+function requireSocketPackage() {
+  const file = join(dist, "node.cjs");
+  const code = readFileSync(file, "utf8");
+  const replaced = code.replace(/await import\(["']ws["']\)/, 'require("ws")');
+  if (replaced === code) throw new Error("node.cjs does not import `ws`");
+  writeFileSync(file, replaced);
 }
 
 async function bundle() {
@@ -222,6 +243,7 @@ async function bundle() {
     // Size does not matter on a server, and stack traces keep their names.
     minify: false,
   });
+  requireSocketPackage();
   await build({ ...common, format: ["esm"], entry: entry("workerd") });
   await build({
     ...common,
@@ -245,6 +267,14 @@ async function bundle() {
       format: ["esm", "cjs"],
       entry: { [name]: join(here, "src", file) },
     });
+  await build({
+    ...common,
+    format: ["esm", "cjs"],
+    entry: { testing: join(here, "src/testing.ts") },
+    platform: "node",
+    minify: false,
+  });
+  prepend("accounts.cjs", JSDOM_FETCH);
   // Bundling drops directives.
   for (const name of ["react.js", "react.cjs"]) prepend(name, '"use client";');
   mkdirSync(join(dist, "wasm"), { recursive: true });

@@ -81,10 +81,12 @@ export class FileTransfers {
       fetch: (url, init) => {
         const send = this.#customFetch ?? fetch;
         const isStreamed = onProgress || total > SMALL_BYTES_MAX;
+        const hasXhr = !this.#customFetch && !!globalThis.XMLHttpRequest;
+        // jsdom's Blob has no `stream`, and Node's `fetch` would upload the string "[object Blob]" instead.
+        if (hasXhr && !blob.stream) return postWithXhr(url, init, blob, report);
         if (isStreamed && this.#platform.streamsUploads)
           return send(url, streamedRequest(init, blob, report));
-        if (onProgress && !this.#customFetch && globalThis.XMLHttpRequest)
-          return postWithXhr(url, init, blob, report);
+        if (hasXhr && onProgress) return postWithXhr(url, init, blob, report);
         return send(url, { ...init, body: blob });
       },
     });

@@ -8,15 +8,17 @@ import {
   readdirSync,
   readFileSync,
   rmSync,
+  statSync,
   writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { delimiter, dirname, join } from "node:path";
 import type { Browser } from "playwright-core";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { blocksOf } from "../support/doc-examples.js";
 import { isLong } from "../support/form.js";
 import { launch, open, Pages } from "../support/pages.js";
-import { TestServer } from "../support/server.js";
+import { binary, TestServer } from "../support/server.js";
 import { startWorkerd } from "../support/workerd.js";
 
 const repository = join(import.meta.dirname, "../../..");
@@ -52,6 +54,7 @@ beforeAll(async () => {
     "workerd@1",
     "jest@30",
     "jest-environment-jsdom@30",
+    "vitest@4",
   ]);
   server = await TestServer.start();
   browser = await launch();
@@ -352,6 +355,98 @@ test("core", () => expect(createClient({ url: "${server.url}" }).transaction([["
     "--json",
   ]);
   expect(JSON.parse(report).numPassedTests).toBe(1);
+});
+
+/** The features that depend on the globals that a test environment replaces. */
+const ENVIRONMENT_TEST = `
+test("signals, files and accounts", async () => {
+  const root = createClient({ url: server.url, auth: Auth.basic("root", server.password) });
+  const stop = new AbortController();
+  const { signal } = stop;
+  await root.query("CREATE USER TABLE files (id INT PRIMARY KEY, file FILE)", [], { signal });
+  const file = await root.uploadFile("files", new File(["hello"], "a.txt"));
+  await root.insert("files", { id: 1, file });
+  expect(await (await root.downloadFile("files", file)).text()).toBe("hello");
+  const aborted = root.query("SELECT 1", [], { signal });
+  stop.abort("stopped");
+  await expect(aborted).rejects.toBe("stopped");
+  await new AccountSession({ url: server.url }).signUp("ada@example.com");
+}, 60_000);`;
+
+test.each(["jest", "vitest"])(
+  "the testing guide's test passes in the notes template under %s, also with jsdom",
+  (runner) => {
+    const app = join(directory, `${runner}-notes`);
+    for (const name of ["migrations", "server.toml"])
+      cpSync(join(repository, "docs/examples/notes", name), join(app, name), {
+        recursive: true,
+      });
+    writeFileSync(join(app, "package.json"), "{}");
+    const module = `${ESM}
+    import { AccountSession } from "kalam-link/accounts";
+    ${blocksOf("docs/sdk/testing.md", "js")[0]}${ENVIRONMENT_TEST}`;
+    const code =
+      runner === "jest"
+        ? module.replaceAll(
+            /import (.*) from (".*");/g,
+            "const $1 = require($2);",
+          )
+        : module;
+    for (const environment of ["node", "jsdom"])
+      writeFileSync(
+        join(app, `${environment}.test.js`),
+        `/** @${runner}-environment ${environment} */\n${code}`,
+      );
+    const args =
+      runner === "jest"
+        ? ["--json", "--runInBand"]
+        : ["run", "--globals", "--reporter=json"];
+    const PATH = dirname(binary) + delimiter + process.env.PATH;
+    const report = execFileSync(
+      join(directory, "node_modules/.bin", runner),
+      args,
+      {
+        cwd: app,
+        encoding: "utf8",
+        env: { ...process.env, PATH },
+      },
+    );
+    expect(JSON.parse(report)).toMatchObject({
+      numPassedTests: 4,
+      success: true,
+    });
+  },
+);
+
+test("the installation page has the size of the package, to within a fifth", () => {
+  const page = readFileSync(
+    join(repository, "docs/getting-started/install.md"),
+    "utf8",
+  );
+  const [, download, installed] =
+    /`kalam-link` for npm \| (\S+) \| (\S+) \|/.exec(page) ?? [];
+  const megabytes = (place: string, names: string[]) =>
+    names
+      .map((name) => statSync(join(place, name)))
+      .reduce((sum, file) => sum + (file.isFile() ? file.size : 0), 0) / 1e6;
+  const place = join(directory, "node_modules/kalam-link");
+  const tarballs = readdirSync(directory).filter((name) =>
+    name.endsWith(".tgz"),
+  );
+  for (const [stated, real] of [
+    [download, megabytes(directory, tarballs)],
+    [
+      installed,
+      megabytes(
+        place,
+        readdirSync(place, { recursive: true, encoding: "utf8" }),
+      ),
+    ],
+  ] as const)
+    expect(
+      Math.abs(Number(stated) / real - 1),
+      `${stated} MB instead of ${real}`,
+    ).toBeLessThan(0.2);
 });
 
 test("the React entry point has the use client directive", () => {

@@ -19,6 +19,7 @@ const entries = [
   "src/ai.ts",
   "src/store.ts",
   "src/vue.ts",
+  "src/testing.ts",
 ].map((name) => join(directory, name));
 
 const { options } = ts.parseJsonConfigFileContent(
@@ -72,6 +73,7 @@ function moduleOf(examples: Example[]): string {
     import type { ${names(entries[0] as string).join(", ")} } from "./src/entry/browser.js";
     import { KalamProvider, useKalam, useLiveQuery, useQuery, type LiveQueryState, type QueryState, useLiveList, type LiveListOptions, type LiveListState, type LiveQueryOptions, useSyncedChat, type StoredChat } from "./src/react.js";
     import { liveList, liveStore, type LiveListPages, type LiveStoreOptions, type Store } from "./src/store.js";
+    import { startServer, type TestClientOptions, type TestServer, type TestServerOptions } from "./src/testing.js";
     import { createApp } from "vue";
     import * as composables from "./src/vue.js";
     import { kalamPlugin, type LiveListRefs, type LiveQueryRefs } from "./src/vue.js";
@@ -190,6 +192,7 @@ test("the API reference is current, and lists every export and every public clas
     "kalam-link/ai": join(directory, "src/ai.ts"),
     "kalam-link/offline": join(directory, "src/entry/offline.ts"),
     "kalam-link/tanstack-db": join(directory, "src/tanstack-db.ts"),
+    "kalam-link/testing": join(directory, "src/testing.ts"),
     "kalam-link/yjs": join(directory, "src/yjs.ts"),
   });
   if (process.env.KALAMDB_UPDATE_REFERENCE) writeFileSync(path, page);

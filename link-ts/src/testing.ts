@@ -1,0 +1,116 @@
+// The `kalam-link/testing` entry point: a temporary server for an application's tests.
+import { randomUUID } from "node:crypto";
+import {
+  Auth,
+  type ClientOptions,
+  createClient,
+  type KalamClient,
+} from "kalam-link";
+import { ServerProcess } from "./testing/server-process.js";
+
+/**
+ * Options for {@link startServer}. Relative paths start at the working directory.
+ *
+ * @example
+ * ```ts
+ * const options: TestServerOptions = { migrations: "migrations", config: "server.toml" };
+ * ```
+ */
+export interface TestServerOptions {
+  /** The directory of the migrations to apply. By default, the database is empty. */
+  migrations?: string;
+  /** A configuration file. The server overrides its address, data directory and root password, and writes mail to files. */
+  config?: string;
+  /** Settings as environment variables. The server does not inherit `KALAMDB_*` variables, which could be those of production. */
+  env?: Record<string, string>;
+  /** The directory that contains `kalamdb-server` and `kalam`. By default, they must be on the `PATH`. */
+  binaryDirectory?: string;
+}
+
+/**
+ * Options for {@link TestServer.clientFor}.
+ *
+ * @example
+ * ```ts
+ * const worker: TestClientOptions = { role: "service", namespace: "chat" };
+ * ```
+ */
+export interface TestClientOptions
+  extends Omit<ClientOptions, "url" | "auth" | "username" | "password"> {
+  /** The role of the account, if the call creates it. Defaults to `user`. */
+  role?: "user" | "service" | "dba";
+}
+
+/**
+ * A running server, created by {@link startServer}.
+ *
+ * @example
+ * ```ts
+ * const signIn = (server: TestServer) => createClient({ url: server.url, auth: Auth.basic("root", server.password) });
+ * ```
+ */
+export interface TestServer extends AsyncDisposable {
+  url: string;
+  /** The password of `root`, and of every account that `clientFor` has returned a client for. */
+  password: string;
+  /** The directory to which the server writes its mail, such as sign-up links. */
+  mailDirectory: string;
+  /** Returns a new client that is signed in as `user`, and creates the account if necessary. `root` is the administrator. */
+  // biome-ignore lint/suspicious/noExplicitAny: without a schema, tables and rows are not checked.
+  clientFor<D = any>(
+    user: string,
+    options?: TestClientOptions,
+  ): Promise<KalamClient<D>>;
+  /** Disconnects the clients of `clientFor`, stops the server and deletes its data. `await using` calls it too. */
+  stop(): Promise<void>;
+}
+
+/**
+ * Starts an installed `kalamdb-server` on a free port, with a temporary data directory. It rejects with `UNSUPPORTED` if
+ * KalamDB is not installed, and with `INVALID_INPUT` if the configuration or a migration fails.
+ *
+ * @example
+ * ```ts
+ * await using server = await startServer({ migrations: "migrations" });
+ * const ada = await server.clientFor("ada");
+ * await ada.insert("chat.messages", { body: "Hello" });
+ * ```
+ */
+export async function startServer(
+  options: TestServerOptions = {},
+): Promise<TestServer> {
+  const password = `Test-${randomUUID()}`;
+  const server = new ServerProcess(options, password);
+  const url = await server.start();
+  const root = createClient({ url, auth: Auth.basic("root", password) });
+  const clients = [root];
+  const accounts = new Map<string, unknown>([["root", "exists"]]);
+
+  const createAccount = async (user: string, role: string) => {
+    const name = `'${user.replaceAll("'", "''")}'`;
+    await root.query(
+      `CREATE USER IF NOT EXISTS ${name} WITH INTERNAL ROLE ${role}`,
+    );
+    // A migration may have created the account, with another password.
+    await root.query(`ALTER USER ${name} SET PASSWORD '${password}'`);
+  };
+  const stop = async () => {
+    await Promise.all(clients.map((client) => client.disconnect()));
+    await server.stop();
+  };
+  return {
+    url,
+    password,
+    mailDirectory: server.mailDirectory,
+    async clientFor(user, { role = "user", ...others } = {}) {
+      if (!accounts.has(user)) accounts.set(user, createAccount(user, role));
+      await accounts.get(user);
+      const auth = Auth.basic(user, password);
+      const client = createClient({ ...others, url, auth });
+      clients.push(client);
+      return client;
+    },
+    stop,
+    [Symbol.asyncDispose]: stop,
+  };
+}

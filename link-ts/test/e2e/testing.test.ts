@@ -1,0 +1,95 @@
+// Tests `kalam-link/testing`. The packaging tests run it under Jest and Vitest.
+import {
+  existsSync,
+  mkdtempSync,
+  readdirSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { tmpdir } from "node:os";
+import { dirname, join } from "node:path";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { AccountSession } from "../../dist/accounts.js";
+import { startServer } from "../../dist/testing.js";
+import { binary, until } from "../support/server.js";
+
+const binaryDirectory = dirname(binary);
+
+function temporaryDirectory(files: Record<string, string> = {}): string {
+  const directory = mkdtempSync(join(tmpdir(), "kalam-link-testing-"));
+  onTestFinished(() => rmSync(directory, { recursive: true, force: true }));
+  for (const [name, text] of Object.entries(files))
+    writeFileSync(join(directory, name), text);
+  return directory;
+}
+
+function setVariable(name: string, value: string): void {
+  vi.stubEnv(name, value);
+  onTestFinished(() => void vi.unstubAllEnvs());
+}
+
+test("clients sign in to new and existing accounts, and stop removes everything", async () => {
+  setVariable("KALAMDB_DURABILITY", "a value that the server rejects");
+  setVariable("KALAMDB_WEBSOCKET_SUBSCRIPTIONS_MAX", "another one");
+  setVariable("KALAM_TOKEN", "a token that the server rejects");
+  const migrations = temporaryDirectory({
+    "0001_users.sql": `CREATE USER mailer WITH INTERNAL ROLE service;
+      CREATE USER ann WITH PASSWORD 'Secret-123!';`,
+  });
+  const server = await startServer({ binaryDirectory, migrations });
+  onTestFinished(server.stop);
+  const names = ["mailer", "ann", "ada", "ada"];
+  const clients = await Promise.all(
+    names.map((name) => server.clientFor(name)),
+  );
+  clients.push(await server.clientFor("worker", { role: "service" }));
+  for (const client of clients) await client.connect();
+  const root = await server.clientFor("root");
+  const users = await root.query(
+    "SELECT username || ' ' || role AS text FROM system.users ORDER BY 1",
+  );
+  expect(users.rows().map(({ text }) => text)).toEqual(
+    expect.arrayContaining(["ada user", "mailer service", "worker service"]),
+  );
+
+  await server[Symbol.asyncDispose]();
+  expect(clients.filter((client) => client.isConnected())).toEqual([]);
+  expect(existsSync(dirname(server.mailDirectory))).toBe(false);
+});
+
+test("the configuration and the settings apply, and mail goes to files", async () => {
+  const directory = temporaryDirectory({
+    "server.toml": "[accounts]\nself_service = true\n",
+  });
+  const server = await startServer({
+    binaryDirectory,
+    config: join(directory, "server.toml"),
+    env: { KALAMDB_ACCOUNTS_SIGN_UP: "true" },
+  });
+  onTestFinished(server.stop);
+  const { url, mailDirectory } = server;
+  await new AccountSession({ url }).signUp("ada@example.com");
+  await until(
+    () => existsSync(mailDirectory) && readdirSync(mailDirectory).length > 0,
+    "the mail",
+  );
+});
+
+test("a failed start explains its cause, and leaves no directory", async () => {
+  const migrations = temporaryDirectory({
+    "0001_bad.sql": "DELETE FROM nothing;",
+  });
+  const empty = temporaryDirectory();
+  setVariable("TMPDIR", empty);
+  await expect(startServer({ binaryDirectory: empty })).rejects.toMatchObject({
+    code: "UNSUPPORTED",
+    hint: expect.stringContaining("install KalamDB"),
+  });
+  await expect(
+    startServer({ binaryDirectory, env: { KALAMDB_DURABILITY: "never" } }),
+  ).rejects.toThrow(/`kalamdb-server` failed.*durability/is);
+  await expect(startServer({ binaryDirectory, migrations })).rejects.toThrow(
+    /0001_bad.*nothing/s,
+  );
+  expect(readdirSync(empty)).toEqual([]);
+});
