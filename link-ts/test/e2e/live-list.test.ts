@@ -142,6 +142,35 @@ test.each(sequence(0, byForm(3, 29, 299)))(
   },
 );
 
+test("a write neither hides nor reveals another row", async () => {
+  const random = new Random(1);
+  const client = connect();
+  await client.query(`CREATE SHARED TABLE sparse (id INT PRIMARY KEY);
+    INSERT INTO sparse SELECT 2 * value FROM generate_series(1, 40)`);
+  const list = watch(client, {
+    table: "sparse",
+    by: "id",
+    pageSize: 4,
+    startAt: 41,
+  });
+  // The third page of each direction is half of its range.
+  for (const _ of [1, 2]) await list.load("loadMore");
+  for (const _ of [1, 2, 3]) await list.load("loadPrevious");
+  const stored = new Set(sequence(1, 40).map((value) => 2 * value));
+  for (let step = 0; step < 60; step += 1) {
+    const id = 1 + random.below(80);
+    const others = () => list.ids().filter((other) => other !== id);
+    const before = others();
+    if (stored.delete(id))
+      await client.delete("sparse", { id }, { sync: true });
+    else {
+      stored.add(id);
+      await client.insert("sparse", { id }, { sync: true });
+    }
+    expect(others()).toEqual(before);
+  }
+});
+
 test("a chat opens at any message, pages both ways, and downloads at most 1.3 times its rows", async () => {
   await connect().query(`CREATE SHARED TABLE messages (room TEXT, id BIGINT, body TEXT, PRIMARY KEY (room, id));
     INSERT INTO messages SELECT 'lobby', value, 'Message ' || value FROM generate_series(1, 3200)`);
