@@ -14,8 +14,9 @@ use std::process::ExitCode;
 use clap::{Subcommand, ValueEnum};
 use kalam_link::{Client, Json, json};
 
-use crate::shell::describe_queries::real_namespace;
-use crate::shell::describe_routines;
+use crate::catalog::real_namespace;
+use crate::catalog::routines;
+use crate::error::SubcommandError;
 pub use scan::source_paths;
 use statements::Statements;
 
@@ -44,6 +45,19 @@ pub enum Error {
     Read { name: String, source: io::Error },
     #[error("cannot write {name}: {source}")]
     Write { name: String, source: io::Error },
+}
+
+impl SubcommandError for Error {
+    fn link(&self) -> Option<&kalam_link::Error> {
+        match self {
+            Self::Link(error) => Some(error),
+            _ => None,
+        }
+    }
+
+    fn is_broken_pipe(&self) -> bool {
+        matches!(self, Self::Write { source, .. } if source.kind() == io::ErrorKind::BrokenPipe)
+    }
 }
 
 /// Generate code from the schema
@@ -115,7 +129,7 @@ pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
     let Language::Ts(options) = args.language;
     let namespace = real_namespace(client, &options.namespace).await?;
     let tables = tables(client, &namespace).await?;
-    let mut routines = describe_routines::read(client).await?;
+    let mut routines = routines::read(client).await?;
     routines.retain(|one| one.namespace == namespace && one.returns != "TRIGGER");
     if tables.is_empty() && routines.is_empty() {
         return Err(Error::NoTables { namespace });

@@ -7,10 +7,11 @@ use std::process::ExitCode;
 use kalam_link::Client;
 use kalam_link::core::quote;
 
+use crate::catalog::names;
 use crate::error::Error;
 use crate::migrate::is_history_namespace;
 use crate::output::escape_for_terminal;
-use crate::shell::{OutputSink, Pager, names};
+use crate::shell::{OutputSink, Pager};
 
 /// The statements that would act on imported rows.
 const POST_DATA: [&str; 3] = ["CREATE TRIGGER ", "CREATE SCHEDULE ", "ALTER SCHEDULE "];

@@ -14,6 +14,36 @@ pub const NO_CONNECTION: u8 = 3;
 /// Exit code after Ctrl-C: 128 + SIGINT.
 pub const INTERRUPTED: u8 = 130;
 
+/// An error type of one subcommand.
+pub trait SubcommandError: std::error::Error + Send + Sync + 'static {
+    /// Returns advice on how to fix the error.
+    fn hint(&self) -> Option<String> {
+        None
+    }
+
+    /// Returns the underlying client error, if this is a server or network error.
+    fn link(&self) -> Option<&kalam_link::Error> {
+        None
+    }
+
+    /// Returns whether the reader of the output closed the pipe.
+    fn is_broken_pipe(&self) -> bool {
+        false
+    }
+}
+
+impl std::error::Error for Box<dyn SubcommandError> {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        (**self).source()
+    }
+}
+
+impl<E: SubcommandError> From<E> for Error {
+    fn from(error: E) -> Self {
+        Self::Subcommand(Box::new(error))
+    }
+}
+
 /// An error from any `kalam` command.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -23,15 +53,7 @@ pub enum Error {
     #[error("{0}")]
     Located(Box<kalam_link::Error>, Box<ErrorFields>),
     #[error(transparent)]
-    Transfer(#[from] crate::import_export::Error),
-    #[error(transparent)]
-    Import(#[from] crate::postgres_import::ImportError),
-    #[error(transparent)]
-    Generate(#[from] crate::codegen::Error),
-    #[error(transparent)]
-    Migrate(#[from] crate::migrate::MigrateError),
-    #[error(transparent)]
-    Project(#[from] crate::project::ProjectError),
+    Subcommand(Box<dyn SubcommandError>),
     #[cfg(target_os = "linux")]
     #[error("`kalam-bench` was not found next to `kalam` or on the PATH")]
     BenchNotFound,
@@ -133,6 +155,15 @@ impl Error {
         }
     }
 
+    /// Returns the subcommand's own error, if it has the type `E`.
+    #[must_use]
+    pub fn downcast_ref<E: SubcommandError>(&self) -> Option<&E> {
+        match self {
+            Self::Subcommand(error) => (&**error as &dyn std::error::Error).downcast_ref(),
+            _ => None,
+        }
+    }
+
     /// Returns advice on how to fix the error.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
@@ -153,10 +184,7 @@ impl Error {
             });
         }
         Some(match self {
-            Self::Transfer(error) => error.hint()?,
-            Self::Migrate(error) => error.hint()?.to_owned(),
-            Self::Project(error) => error.hint()?,
-            Self::Import(error) => error.hint()?,
+            Self::Subcommand(error) => error.hint()?,
             Self::FileExists { .. } => {
                 "choose another name with `-o FILE`, or replace the file with `-o FILE --force`"
                     .to_owned()
@@ -196,9 +224,8 @@ impl Error {
     #[must_use]
     pub fn link(&self) -> Option<&kalam_link::Error> {
         match self {
-            Self::Link(error)
-            | Self::Transfer(crate::import_export::Error::Link(error))
-            | Self::Generate(crate::codegen::Error::Link(error)) => Some(error),
+            Self::Link(error) => Some(error),
+            Self::Subcommand(error) => error.link(),
             Self::Located(error, _) => Some(error),
             _ => None,
         }
@@ -225,10 +252,7 @@ impl Error {
     pub fn is_broken_pipe(&self) -> bool {
         match self {
             Self::Output(error) => error.kind() == io::ErrorKind::BrokenPipe,
-            Self::Transfer(error) => error.is_broken_pipe(),
-            Self::Generate(crate::codegen::Error::Write { source, .. }) => {
-                source.kind() == io::ErrorKind::BrokenPipe
-            }
+            Self::Subcommand(error) => error.is_broken_pipe(),
             _ => false,
         }
     }

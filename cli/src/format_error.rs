@@ -2,7 +2,9 @@
 //! context in a routine, and a hint.
 
 use std::fmt::Write as _;
+use std::io::{self, IsTerminal as _, Write as _};
 
+use kalam_cli_common::color::{Color as ColorChoice, color_mode};
 use kalam_cli_common::text::with_causes;
 use kalam_link::core::diagnostics::Position;
 use nu_ansi_term::{Color, Style as Ansi};
@@ -10,6 +12,19 @@ use unicode_width::UnicodeWidthStr as _;
 
 use crate::error::Error;
 use crate::output::{ColorMode, escape_for_terminal};
+
+/// Prints an error that no statement has caused, unless it has been printed already.
+pub fn print_error(error: &Error, color: ColorChoice) {
+    if matches!(
+        error,
+        Error::Reported | Error::ConnectionLost | Error::Interrupted
+    ) {
+        return;
+    }
+    let colors = color_mode(color, io::stderr().is_terminal());
+    let text = render(error, None, Origin::NONE, colors);
+    let _ = io::stderr().lock().write_all(text.as_bytes());
+}
 
 /// The source location of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -33,9 +33,7 @@ mod target_columns;
 pub(crate) mod target_table;
 mod value_encoding;
 
-pub use convert::is_number;
 pub use copy_command::copy;
-pub use error::Error;
 pub use file_format::Location;
 pub use file_writer::{ExportTarget, IfExists, is_written_atomically};
 pub use input_options::word_for;

@@ -1,10 +1,40 @@
 //! `kalam`, the command-line client for KalamDB. This module dispatches to a command and turns its outcome into an exit
 //! code.
+//!
+//! The modules are layers, listed from top to bottom. A module may import only the modules below it.
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `args` | Defines the command line. |
+//! | `panic_hook` | Restores the terminal after a panic. |
+//! | `bench` | Starts `kalam-bench`. |
+//! | `doctor` | Checks a server. |
+//! | `login` | Saves and removes logins. |
+//! | `man_and_completions` | Generates the manual page and shell completions. |
+//! | `postgres_import` | Imports a PostgreSQL database. |
+//! | `project` | Creates and runs a web app. |
+//! | `dump` | Writes a schema as SQL. |
+//! | `file` | Uploads and downloads files. |
+//! | `run_sql` | Runs scripts, or starts the prompt. |
+//! | `repl` | Provides the interactive prompt. |
+//! | `shell` | Runs statements and meta-commands. |
+//! | `migrate` | Applies migrations. |
+//! | `codegen` | Generates TypeScript types. |
+//! | `import_export` | Imports and exports data files. |
+//! | `catalog` | Reads the names and signatures of database objects. |
+//! | `connection` | Chooses the server and the credentials. |
+//! | `script_parser` | Splits a script into statements and meta-commands. |
+//! | `sql_file` | Decodes SQL files. |
+//! | `format_error` | Formats errors. |
+//! | `output` | Formats query results. |
+//! | `terminal` | Reads the terminal's settings. |
+//! | `error` | Defines the error type. |
 
 mod args;
 // The benchmark needs epoll and /proc.
 #[cfg(target_os = "linux")]
 mod bench;
+mod catalog;
 mod codegen;
 mod connection;
 mod doctor;
@@ -25,17 +55,16 @@ mod run_sql;
 mod script_parser;
 mod shell;
 mod sql_file;
+mod terminal;
 
-use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 
 use clap::CommandFactory as _;
-use kalam_cli_common::color::{Color, color_mode};
 
 use crate::args::{Args, Command};
 use crate::connection::connect;
 use crate::error::Error;
-use crate::format_error::Origin;
+use crate::format_error::print_error;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -93,16 +122,4 @@ async fn dispatch(args: Args, sources: Vec<run_sql::Source>) -> Result<ExitCode,
         }
         Some(Command::Man(man)) => man_and_completions::man_page(&man, Args::command())?,
     })
-}
-
-fn print_error(error: &Error, color: Color) {
-    if matches!(
-        error,
-        Error::Reported | Error::ConnectionLost | Error::Interrupted
-    ) {
-        return;
-    }
-    let colors = color_mode(color, io::stderr().is_terminal());
-    let text = format_error::render(error, None, Origin::NONE, colors);
-    let _ = io::stderr().lock().write_all(text.as_bytes());
 }

@@ -11,13 +11,21 @@ use std::borrow::Cow;
 use std::io::{self, Write};
 
 use clap::ValueEnum;
-use kalam_link::{Field, Json, QueryResult};
+use kalam_link::{DataType, Field, Json, QueryResult};
 use unicode_width::UnicodeWidthStr as _;
 
 pub use cell::{display_text, text};
 pub use json::distinct_names;
 pub use kalam_cli_common::color::ColorMode;
 pub use kalam_cli_common::text::{escape_for_terminal, pluralize};
+
+pub const fn is_number(data_type: DataType) -> bool {
+    use DataType as D;
+    matches!(
+        data_type,
+        D::SmallInt | D::Int | D::BigInt | D::Float | D::Double | D::Decimal { .. }
+    )
+}
 
 /// The output format of query results.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]

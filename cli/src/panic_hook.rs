@@ -4,7 +4,8 @@
 //! in raw mode.
 
 use std::io::Write as _;
-use std::mem::MaybeUninit;
+
+use crate::terminal::terminal_settings;
 
 /// Escape sequences that show the cursor and turn off bracketed paste.
 const RESET_TERMINAL: &[u8] = b"\x1b[?25h\x1b[?2004l";
@@ -23,13 +24,4 @@ pub fn restore_terminal_on_panic() {
         let _ = std::io::stderr().write_all(RESET_TERMINAL);
         report(panic);
     }));
-}
-
-/// Returns the settings of the terminal on standard input.
-pub fn terminal_settings() -> Option<libc::termios> {
-    let mut settings = MaybeUninit::uninit();
-    // SAFETY: the pointer is valid for writing a `termios`.
-    let status = unsafe { libc::tcgetattr(libc::STDIN_FILENO, settings.as_mut_ptr()) };
-    // SAFETY: the structure is initialised if the call succeeded.
-    (status == 0).then(|| unsafe { settings.assume_init() })
 }

@@ -155,7 +155,7 @@ async fn import(
             Err(error) => {
                 let object = format!("table {}", table.name);
                 // PostgreSQL's message does not name the table.
-                if let Error::Import(ImportError::Source(_)) = &error {
+                if let Some(ImportError::Source(_)) = error.downcast_ref() {
                     report.lose(&object, error.to_string());
                 }
                 report.lose_for(&object, error)?;

@@ -15,6 +15,7 @@ use std::process::ExitStatus;
 use serde::de::DeserializeOwned;
 
 use crate::error::Error;
+use crate::error::SubcommandError;
 
 const MANIFEST: &str = "package.json";
 const CONFIG: &str = "server.toml";
@@ -60,8 +61,8 @@ pub enum ProjectError {
     },
 }
 
-impl ProjectError {
-    pub fn hint(&self) -> Option<String> {
+impl SubcommandError for ProjectError {
+    fn hint(&self) -> Option<String> {
         let hint = match self {
             Self::NotEmpty { .. } => "run `mkdir my-app && cd my-app` first",
             Self::Exists { .. } => {

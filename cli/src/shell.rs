@@ -2,12 +2,11 @@
 //! prompt and scripts both use it.
 
 mod ctrl_c;
-pub mod describe_queries;
-pub mod describe_routines;
+mod describe_queries;
+mod describe_routines;
 mod describe_tables;
 pub mod live;
 pub mod meta_command;
-pub mod name_pattern;
 mod output_sink;
 mod run_meta_command;
 mod spinner;
@@ -30,7 +29,6 @@ use crate::shell::meta_command::MetaCommand;
 use crate::shell::spinner::Spinner;
 
 pub use ctrl_c::Interrupts;
-pub use describe_queries::names;
 pub use output_sink::{OutputSink, terminal_size};
 pub use transaction::TransactionBlock;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::{BigInts, Column, Error, Tables, Timestamps, TypeScript};
-use crate::shell::describe_routines::{Parameter, Routine};
+use crate::catalog::routines::{Parameter, Routine};
 
 /// The type of a FILE value. It is inline, so that it needs no import and cannot collide with a table's interface.
 const FILE_TYPE: &str = "{

@@ -4,7 +4,7 @@ use std::io::{ErrorKind, IsTerminal as _};
 use std::mem::MaybeUninit;
 
 use crate::error::Error;
-use crate::panic_hook::terminal_settings;
+use crate::terminal::terminal_settings;
 
 /// Reads a password without echoing it.
 ///

@@ -6,6 +6,7 @@ mod numeric_time;
 mod time;
 mod typed_values;
 
+pub use crate::output::is_number;
 use std::borrow::Cow;
 
 use kalam_link::core::cell::value_from_cell;
@@ -287,14 +288,6 @@ pub fn is_integer(data_type: DataType) -> bool {
         data_type,
         DataType::SmallInt | DataType::Int | DataType::BigInt
     )
-}
-
-pub fn is_number(data_type: DataType) -> bool {
-    is_integer(data_type)
-        || matches!(
-            data_type,
-            DataType::Float | DataType::Double | DataType::Decimal { .. }
-        )
 }
 
 pub fn is_time(data_type: DataType) -> bool {

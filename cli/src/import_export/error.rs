@@ -10,6 +10,7 @@ use parquet::errors::ParquetError;
 use super::file_format::Format;
 use super::format_inference::Ambiguity;
 use super::print_warnings::format_list;
+use crate::error::SubcommandError;
 
 /// An error that aborts an import or export.
 #[derive(Debug, thiserror::Error)]
@@ -175,26 +176,8 @@ pub enum Error {
     Copy { problem: String },
 }
 
-impl Error {
-    /// Returns the conversion for a failed read of `name`.
-    pub fn reading(name: impl Display) -> impl FnOnce(io::Error) -> Self {
-        move |source| Self::Read {
-            name: name.to_string(),
-            source,
-        }
-    }
-
-    /// Returns the conversion for a failed write of `name`.
-    pub fn writing(name: impl Display) -> impl FnOnce(io::Error) -> Self {
-        move |source| Self::Write {
-            name: name.to_string(),
-            source,
-        }
-    }
-
-    /// Returns advice on how to fix the error.
-    #[must_use]
-    pub fn hint(&self) -> Option<String> {
+impl SubcommandError for Error {
+    fn hint(&self) -> Option<String> {
         Some(match self {
             Self::Link(error) => error.hint()?.to_owned(),
             Self::AmbiguousFormat { question, .. } => question.hint(),
@@ -226,6 +209,35 @@ impl Error {
             Self::NoSheet { sheets, .. } => format!("its sheets are {}", format_list(sheets)),
             other => other.fixed_hint()?.to_owned(),
         })
+    }
+
+    fn is_broken_pipe(&self) -> bool {
+        matches!(self, Self::Write { source, .. } if source.kind() == io::ErrorKind::BrokenPipe)
+    }
+
+    fn link(&self) -> Option<&kalam_link::Error> {
+        match self {
+            Self::Link(error) => Some(error),
+            _ => None,
+        }
+    }
+}
+
+impl Error {
+    /// Returns the conversion for a failed read of `name`.
+    pub fn reading(name: impl Display) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self::Read {
+            name: name.to_string(),
+            source,
+        }
+    }
+
+    /// Returns the conversion for a failed write of `name`.
+    pub fn writing(name: impl Display) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self::Write {
+            name: name.to_string(),
+            source,
+        }
     }
 
     fn fixed_hint(&self) -> Option<&'static str> {
@@ -285,12 +297,6 @@ impl Error {
             }
             _ => return None,
         })
-    }
-
-    /// Returns whether the reader of the output closed the pipe.
-    #[must_use]
-    pub fn is_broken_pipe(&self) -> bool {
-        matches!(self, Self::Write { source, .. } if source.kind() == io::ErrorKind::BrokenPipe)
     }
 }
 

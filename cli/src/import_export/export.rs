@@ -21,6 +21,7 @@ use super::progress_tracker::bar;
 use super::target_table::table_name;
 use super::{Completion, Direction, Report, value_encoding};
 use crate::error::INTERRUPTED;
+use crate::error::SubcommandError as _;
 
 const EXAMPLES: &str = "\
 Examples:

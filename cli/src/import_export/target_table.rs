@@ -10,8 +10,8 @@ use kalam_link::{Client, ErrorCode, Field, Json, json};
 use super::arrow_batches;
 use super::error::Error;
 use super::row_source::Params;
-use crate::shell::describe_queries::real_namespace;
-use crate::shell::name_pattern::NamePattern;
+use crate::catalog::name_pattern::NamePattern;
+use crate::catalog::real_namespace;
 
 /// The target table, as described by the server.
 #[derive(Clone, Debug)]

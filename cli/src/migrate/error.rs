@@ -1,5 +1,7 @@
 //! The errors of `kalam migrate`, and their hints.
 
+use crate::error::SubcommandError;
+
 /// A problem with the migration files or their history. A `place` has the form `file:line`.
 #[derive(Debug, thiserror::Error)]
 pub enum MigrateError {
@@ -45,8 +47,14 @@ pub enum MigrateError {
     History { namespace: String },
 }
 
+impl SubcommandError for MigrateError {
+    fn hint(&self) -> Option<String> {
+        self.advice().map(str::to_owned)
+    }
+}
+
 impl MigrateError {
-    pub fn hint(&self) -> Option<&'static str> {
+    fn advice(&self) -> Option<&'static str> {
         Some(match self {
             Self::NoDirectory { .. } => {
                 "create the first file with `kalam migrate new NAME`, or pass `--dir`"

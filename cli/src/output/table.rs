@@ -7,7 +7,7 @@ use comfy_table::{Cell, CellAlignment, Table};
 use nu_ansi_term::{Color, Style as Ansi};
 use unicode_width::UnicodeWidthStr as _;
 
-use crate::import_export::is_number;
+use super::is_number;
 use crate::output::{Header, Rows, Style, display_text};
 
 // A `comfy_table` preset, in which a space omits a border. It draws a line under the header and between columns.

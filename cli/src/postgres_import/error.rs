@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use tokio_postgres::error::SqlState;
 
+use crate::error::SubcommandError;
+
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     #[error("PostgreSQL: {}", describe(.0))]
@@ -41,8 +43,8 @@ pub enum ImportError {
     SourceChanged { what: String },
 }
 
-impl ImportError {
-    pub fn hint(&self) -> Option<String> {
+impl SubcommandError for ImportError {
+    fn hint(&self) -> Option<String> {
         let hint = match self {
             Self::Source(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
                 "connect as a role that can read all tables and has BYPASSRLS"

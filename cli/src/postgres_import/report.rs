@@ -163,12 +163,13 @@ pub(super) fn is_rejection(error: &Error) -> bool {
             matches!(error.code.http_status(), 400 | 404 | 409 | 413 | 422 | 501)
                 && error.code != kalam_link::ErrorCode::Conflict
         }
-        Error::Import(error) => matches!(
-            error,
-            ImportError::Infinite { .. }
-                | ImportError::RowCount { .. }
-                | ImportError::Checksum { .. }
+        _ => matches!(
+            error.downcast_ref(),
+            Some(
+                ImportError::Infinite { .. }
+                    | ImportError::RowCount { .. }
+                    | ImportError::Checksum { .. }
+            )
         ),
-        _ => false,
     }
 }

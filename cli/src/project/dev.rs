@@ -20,8 +20,8 @@ use super::{CONFIG, MANIFEST, MIGRATIONS, ProjectError, mailbox, print, read_jso
 use crate::codegen::{self, BigInts, Language, Timestamps, TypeScript};
 use crate::connection::{ConnectionArgs, DEV_DATA as DATA, connect};
 use crate::error::Error;
+use crate::format_error::print_error;
 use crate::migrate::{self, Notices};
-use crate::print_error;
 
 const HOST: &str = "127.0.0.1";
 const ROOT_CREDENTIAL: &str = ".kalam/data/root-credential";
@@ -312,7 +312,10 @@ async fn update(client: &Client, notices: Option<Notices>, color: Color) {
     };
     if let Err(error) = update.await {
         print_error(&error, color);
-        if !matches!(error, Error::Generate(codegen::Error::InvalidSql { .. })) {
+        if !matches!(
+            error.downcast_ref(),
+            Some(codegen::Error::InvalidSql { .. })
+        ) {
             print(
                 "Save a correction to try again. `kalam dev --reset` starts from an empty database.",
             );

@@ -8,8 +8,8 @@ use std::time::Duration;
 use kalam_link::core::quote;
 use kalam_link::{Client, Error};
 
+use crate::catalog::names;
 use crate::script_parser::qualified_name;
-use crate::shell::names;
 
 /// Number of statements per request.
 const BATCH: usize = 100;

@@ -1,55 +1,16 @@
-//! Reads the signatures of functions and procedures, for `\df` and `kalam gen`.
+//! Lists functions and procedures for `\df`.
 
 use kalam_link::core::quote;
-use kalam_link::{Client, DataType, Field, Json, json};
+use kalam_link::{DataType, Field, Json, json};
 
-use super::describe_queries::real_namespace;
-use super::describe_tables::{Detail, cell, no_match, write_text};
-use super::name_pattern::{NamePattern, matches};
-use super::{Shell, names};
+use super::Shell;
+use super::describe_tables::{Detail, no_match, write_text};
+use crate::catalog::name_pattern::{NamePattern, matches};
+use crate::catalog::routines::{Parameter, Routine, read};
+use crate::catalog::{names, real_namespace};
 use crate::error::Error;
 use crate::output::Rows;
 use crate::script_parser::{qualified_name, substitute};
-
-/// A routine, as described by `information_schema`.
-pub struct Routine {
-    pub namespace: String,
-    pub name: String,
-    /// A SQL type, `VOID`, `TRIGGER` or `RECORD`. It is empty for a procedure.
-    pub returns: String,
-    pub returns_set: bool,
-    pub arguments: Vec<Parameter>,
-    /// The columns of a `RECORD`.
-    pub columns: Vec<Parameter>,
-    kind: String,
-    security: String,
-}
-
-/// An argument or a result column. A missing name or default is empty.
-pub struct Parameter {
-    pub name: String,
-    pub kind: String,
-    pub default: String,
-}
-
-/// Returns the routines that the caller may call, ordered by namespace and name.
-pub async fn read(client: &Client) -> Result<Vec<Routine>, kalam_link::Error> {
-    let sql = "SELECT routine_schema, routine_name, r.data_type, returns_set, routine_type, security_type, \
-            parameter_mode, parameter_name, p.data_type AS parameter_type, parameter_default \
-        FROM information_schema.routines r \
-        LEFT JOIN information_schema.parameters p USING (specific_schema, specific_name) \
-        ORDER BY routine_schema, routine_name, ordinal_position";
-    let results = match client.query(sql, &[]).await {
-        // The server is older than routines.
-        Err(error) if error.code() == Some("TABLE_NOT_FOUND") => return Ok(Vec::new()),
-        response => response?.results,
-    };
-    let rows = Vec::from_iter(results.into_iter().filter_map(|one| one.rows).flatten());
-    Ok(rows
-        .chunk_by(|a, b| a.get(..2) == b.get(..2))
-        .map(Routine::from_rows)
-        .collect())
-}
 
 /// Lists the routines that match a pattern, or prints their definitions.
 pub async fn list(shell: &mut Shell, text: Option<&str>, detail: Detail) -> Result<(), Error> {
@@ -83,7 +44,7 @@ pub async fn list(shell: &mut Shell, text: Option<&str>, detail: Detail) -> Resu
         });
         return shell.write_rows(Rows {
             schema: &Vec::from_iter(schema),
-            rows: &Vec::from_iter(found.iter().map(Routine::summary)),
+            rows: &Vec::from_iter(found.iter().map(summary)),
         });
     }
     for one in found {
@@ -98,53 +59,24 @@ pub async fn list(shell: &mut Shell, text: Option<&str>, detail: Detail) -> Resu
     Ok(())
 }
 
-impl Routine {
-    fn from_rows(rows: &[Vec<Json>]) -> Self {
-        let text = |index| cell(&rows[0], index).to_owned();
-        let parameters = |mode: &str| {
-            let rows = rows
-                .iter()
-                .filter(|row| [mode, "INOUT"].contains(&cell(row, 6)));
-            Vec::from_iter(rows.map(|row| {
-                let [name, kind, default] = [7, 8, 9].map(|index| cell(row, index).to_owned());
-                Parameter {
-                    name,
-                    kind,
-                    default,
-                }
-            }))
-        };
-        Self {
-            namespace: text(0),
-            name: text(1),
-            returns: text(2),
-            returns_set: text(3) == "YES",
-            kind: text(4),
-            security: text(5),
-            arguments: parameters("IN"),
-            columns: parameters("OUT"),
-        }
-    }
-
-    fn summary(&self) -> Vec<Json> {
-        let returns = match (self.returns.as_str(), self.returns_set) {
-            ("RECORD", true) => format!("TABLE ({})", declarations(&self.columns)),
-            ("RECORD", false) => format!("ROW ({})", declarations(&self.columns)),
-            (scalar, true) => format!("SETOF {scalar}"),
-            (other, false) => other.to_owned(),
-        };
-        let arguments = declarations(&self.arguments);
-        [
-            &self.namespace,
-            &self.name,
-            &self.kind,
-            &arguments,
-            &returns,
-            &self.security,
-        ]
-        .map(|text| json!(text))
-        .into()
-    }
+fn summary(routine: &Routine) -> Vec<Json> {
+    let returns = match (routine.returns.as_str(), routine.returns_set) {
+        ("RECORD", true) => format!("TABLE ({})", declarations(&routine.columns)),
+        ("RECORD", false) => format!("ROW ({})", declarations(&routine.columns)),
+        (scalar, true) => format!("SETOF {scalar}"),
+        (other, false) => other.to_owned(),
+    };
+    let arguments = declarations(&routine.arguments);
+    [
+        &routine.namespace,
+        &routine.name,
+        &routine.kind,
+        &arguments,
+        &returns,
+        &routine.security,
+    ]
+    .map(|text| json!(text))
+    .into()
 }
 
 fn declarations(parameters: &[Parameter]) -> String {

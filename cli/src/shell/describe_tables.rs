@@ -5,11 +5,13 @@ use std::fmt::Write as _;
 use kalam_link::core::quote;
 use kalam_link::{Field, Json};
 
+use crate::catalog::cell;
+use crate::catalog::name_pattern::{NamePattern, has_wildcard, matches};
+use crate::catalog::names;
 use crate::error::Error;
 use crate::output::{self, Header, Rows, escape_for_terminal};
 use crate::script_parser::{qualified_name, substitute};
-use crate::shell::name_pattern::{NamePattern, has_wildcard, matches};
-use crate::shell::{Shell, names};
+use crate::shell::Shell;
 
 const DEFAULT_NAMESPACE: &str = "default";
 /// The number of namespaces per request, which is below the server's limit on statements.
@@ -241,10 +243,6 @@ fn section(text: &mut String, title: &str, rows: &[Vec<Json>], line: impl Fn(&[J
 pub fn write_text(shell: &mut Shell, text: &str) -> Result<(), Error> {
     let text = escape_for_terminal(text);
     shell.sink.write(text.as_bytes(), shell.pager)
-}
-
-pub fn cell(row: &[Json], index: usize) -> &str {
-    row.get(index).and_then(Json::as_str).unwrap_or_default()
 }
 
 pub fn no_match(pattern: &str) -> Error {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use kalam_link::Json;
 use kalam_link::core::value::{DataType, Field};
 
+use crate::catalog::name_pattern::NamePattern;
 use crate::connection::{self, ConnectionArgs, ConnectionDefaults};
 use crate::error::Error;
 use crate::import_export::{self, word_for};
@@ -13,7 +14,6 @@ use crate::output::{Format, Header, Rows};
 use crate::shell::describe_tables::{self, Detail, Listed};
 use crate::shell::live;
 use crate::shell::meta_command::{Expansion, MetaCommand, Setting, Switch};
-use crate::shell::name_pattern::NamePattern;
 use crate::shell::output_sink::configured_program;
 use crate::shell::{
     Flow, Messages, OutputSink, Pager, ScriptInput, Shell, Timing, WATCH_SECONDS, describe_queries,

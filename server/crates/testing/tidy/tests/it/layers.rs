@@ -1,6 +1,6 @@
 //! Checks that the top-level modules of a layered crate import only from the modules below them.
 //!
-//! The table in the module comment of the crate's `lib.rs` lists its modules from top to bottom. Test code is exempt.
+//! The table in the module comment of the crate's `lib.rs` or `main.rs` lists its modules from top to bottom. Test code is exempt.
 
 use std::collections::BTreeMap;
 
@@ -28,9 +28,9 @@ const LAYERED_CRATES: [&str; 14] = [
 #[test]
 fn modules_import_only_from_lower_layers() {
     let sources = files(&["rs"]);
-    let violations =
-        LAYERED_CRATES.map(|name| violations(&format!("server/crates/{name}/src/"), &sources));
-    check(&violations.concat());
+    let of_server = |name| violations(&format!("server/crates/{name}/src/"), "lib", &sources);
+    check(&LAYERED_CRATES.map(of_server).concat());
+    check(&violations("cli/src/", "main", &sources));
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn upward_imports_are_found_in_every_spelling() {
             path: format!("src/{path}"),
             text: text.to_owned(),
         });
-        violations("src/", &sources).len()
+        violations("src/", "lib", &sources).len()
     };
     for (path, text, expected) in [
         ("low.rs", "use crate::high::Run;", 1),
@@ -63,8 +63,8 @@ fn upward_imports_are_found_in_every_spelling() {
     }
 }
 
-fn violations(directory: &str, sources: &[File]) -> Vec<String> {
-    let lib_path = format!("{directory}lib.rs");
+fn violations(directory: &str, root: &str, sources: &[File]) -> Vec<String> {
+    let lib_path = format!("{directory}{root}.rs");
     let Some(lib) = sources.iter().find(|file| file.path == lib_path) else {
         return vec![format!("{lib_path} does not exist")];
     };
@@ -75,7 +75,7 @@ fn violations(directory: &str, sources: &[File]) -> Vec<String> {
             continue;
         };
         let modules: Vec<&str> = module_path.trim_end_matches(".rs").split('/').collect();
-        if modules == ["lib"] || modules.contains(&"tests") {
+        if modules == [root] || modules.contains(&"tests") {
             continue;
         }
         let Some(own_rank) = ranks.get(modules[0]) else {
