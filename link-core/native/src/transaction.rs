@@ -137,16 +137,9 @@ impl Transaction {
             }
             Err(error) => (Err(error), None),
         };
-        let result = result.map_err(|error| {
-            let outcome = match &error {
-                // The request's earlier statements belong to the transaction, so they have not committed by themselves.
-                Error::Server { error, .. } => Outcome::of_error(error, 0),
-                other => other.outcome(),
-            };
-            match outcome {
-                Outcome::Unknown if is_commit => Error::CommitUnknown,
-                _ => error,
-            }
+        let result = result.map_err(|error| match outcome_in_transaction(&error) {
+            Outcome::Unknown if is_commit => Error::CommitUnknown,
+            _ => error,
         });
         let mut progress = shared.progress();
         progress.has_transient_failure |= result.as_ref().is_err_and(retry::is_transient);
@@ -224,6 +217,14 @@ impl Drop for Shared {
             let _ = client.request_in(id, request("ROLLBACK", &[])).await;
             drop(slot);
         });
+    }
+}
+
+/// Works like [`Error::outcome`], but the request's earlier statements have not committed by themselves.
+fn outcome_in_transaction(error: &Error) -> Outcome {
+    match error {
+        Error::Server { error, .. } => Outcome::of_error(error, 0),
+        other => other.outcome(),
     }
 }
 

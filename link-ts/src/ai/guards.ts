@@ -6,8 +6,7 @@ import { BY_KEY, isUnfinished, MESSAGES, type MessageRow } from "./rows.js";
 
 const MARK = "conversation_changed";
 const REASON = "another device has changed the conversation";
-/** The name is qualified, because an application can have its own `assert_true`. */
-const ASSERT = "pg_catalog.assert_true";
+const ASSERT = "assert_true";
 const FAILURE = `'${MARK}: ${REASON}'`;
 
 /** The first statement of a guarded transaction. Without it, a concurrent insert can pass a guard. */

@@ -155,7 +155,8 @@ test("only one of two concurrent regenerations succeeds", async () => {
   const two = await open("race");
   await Promise.all([one.chat.regenerate(), two.chat.regenerate()]);
   const errors = () => [one, two].flatMap(({ state }) => state().error ?? []);
-  await eventually(errors).toMatchObject([CONFLICT]);
+  const cause = { kind: "assert_failure" };
+  await eventually(errors).toMatchObject([{ ...CONFLICT, cause }]);
   await eventually(() => storedLines("race", one.client)).toEqual([
     "hello",
     "About hello",

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kalam_link_core::retry::{Outcome, TEMPORARY_CODES, TRANSACTION_BACKOFF};
 
-use super::{Transaction, TransactionOptions};
+use super::{Transaction, TransactionOptions, outcome_in_transaction};
 use crate::client::Client;
 use crate::error::Error;
 
@@ -76,11 +76,12 @@ async fn finish<T, E: From<Error>>(
     transaction: Transaction,
 ) -> Result<T, Failure<E>> {
     match result {
-        Ok(value) => transaction
-            .commit()
-            .await
-            .map(|()| value)
-            .map_err(|error| Failure::new(error.outcome() == Outcome::NotApplied, error.into())),
+        Ok(value) => transaction.commit().await.map(|()| value).map_err(|error| {
+            Failure::new(
+                outcome_in_transaction(&error) == Outcome::NotApplied,
+                error.into(),
+            )
+        }),
         Err(error) => {
             let is_transient = transaction.0.progress().has_transient_failure;
             // Nothing is committed even if this fails.
