@@ -1,11 +1,10 @@
 // Tests the branches of a conversation, also against a tree in memory. `KALAMDB_CHAT_SEEDS=7..20` selects other seeds.
-import { readFileSync } from "node:fs";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import {
-  chatFactories,
+  chatSuite,
   eventually,
   type MountedChat,
-  startChatServer,
+  migration,
   storedRows,
 } from "../support/ai-chat.js";
 import { generate } from "../support/ai-model.js";
@@ -13,25 +12,16 @@ import { Device } from "../support/chat-simulation/device.js";
 import { contentOf } from "../support/chat-simulation/oracle.js";
 import { byForm } from "../support/form.js";
 import { Random } from "../support/random.js";
-import type { TestServer } from "../support/server.js";
 
 const STEPS = 25;
 const [first = 0, end = byForm(1, 30, 300)] =
   process.env.KALAMDB_CHAT_SEEDS?.split("..").map(Number) ?? [];
 
-let server: TestServer;
-beforeAll(async () => {
-  server = await startChatServer();
-  server.shell(
-    "-c",
-    `ALTER TABLE ai.messages ADD COLUMN language TEXT;
-     ${readFileSync(new URL("../../ai/branches.sql", import.meta.url), "utf8")}
-     ALTER TABLE ai.branch_messages ADD COLUMN language TEXT`,
-  );
-});
-afterAll(() => server.dispose());
-
-const { signIn, work, open } = chatFactories(() => server);
+const { server, signIn, work, open } = chatSuite(
+  `ALTER TABLE ai.messages ADD COLUMN language TEXT;
+   ${migration("branches")}
+   ALTER TABLE ai.branch_messages ADD COLUMN language TEXT`,
+);
 const OPTIONS = { branches: true, pageSize: 100 };
 
 /** Returns each message's first words and its version, such as `About one 2/3`, and the chat's status. */

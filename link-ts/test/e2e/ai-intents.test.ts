@@ -1,35 +1,26 @@
 // Tests that a device stores only what its user intends, however outdated its view is.
 import { Chat } from "@ai-sdk/react";
-import { isToolUIPart, type UIMessage } from "ai";
+import type { UIMessage } from "ai";
 import type { KalamClient } from "kalam-link";
 import { KalamChatTransport } from "kalam-link/ai";
-import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import {
-  chatFactories,
+  chatSuite,
   eventually,
   mount,
   newChat,
-  startChatServer,
+  respond,
   storedMessages,
   storedRows,
 } from "../support/ai-chat.js";
-import { generate, LARGE } from "../support/ai-model.js";
+import { LARGE } from "../support/ai-model.js";
 import { Device } from "../support/chat-simulation/device.js";
 import { contentOf } from "../support/chat-simulation/oracle.js";
-import type { TestServer } from "../support/server.js";
 
-let server: TestServer;
-beforeAll(async () => {
-  server = await startChatServer();
-  server.shell(
-    "-c",
-    `ALTER TABLE ai.messages ADD CONSTRAINT polite CHECK (text <> 'rude');
-     ALTER TABLE ai.messages ADD COLUMN asked_at TIMESTAMP`,
-  );
-});
-afterAll(() => server.dispose());
-
-const { connect, signIn, work, open } = chatFactories(() => server);
+const { server, connect, signIn, work, recordPrompts, open } = chatSuite(
+  `ALTER TABLE ai.messages ADD CONSTRAINT polite CHECK (text <> 'rude');
+   ALTER TABLE ai.messages ADD COLUMN asked_at TIMESTAMP`,
+);
 const CONFLICT = { code: "CONFLICT", details: "CONVERSATION_CHANGED" };
 
 /** Returns the first text or tool call of each message, up to a colon. */
@@ -42,17 +33,6 @@ const say = (id: string, role: UIMessage["role"]): UIMessage => ({
   role,
   parts: [{ type: "text", text: id }],
 });
-
-/** Starts a worker, and returns the lines of its prompts. */
-function recordPrompts(id: string) {
-  const prompts: unknown[][] = [];
-  work(({ row, messages }) => {
-    // An earlier test's request can be redelivered.
-    if (row.conversation_id === id) prompts.push(linesOf(messages));
-    return generate(messages);
-  });
-  return prompts;
-}
 
 async function startDevice(id: string, hasOutbox: boolean) {
   const device = await Device.start("laptop", id, server.url, { hasOutbox });
@@ -67,11 +47,6 @@ function fill(client: KalamClient, id: string, count: number) {
     SELECT '${id}', n::TEXT, n, CASE WHEN n % 2 = 1 THEN 'user' ELSE 'assistant' END,
       ('[{"type":"text","text":"' || n || '"}]')::JSON
     FROM generate_series(1, ${count}) AS numbers (n)`);
-}
-
-function respond(chat: Chat<UIMessage>, approved: boolean) {
-  const id = chat.lastMessage?.parts.find(isToolUIPart)?.approval?.id ?? "";
-  return chat.addToolApprovalResponse({ id, approved });
 }
 
 function mask(chat: Chat<UIMessage>, id: string, text = "masked"): void {
@@ -232,7 +207,7 @@ test.each([true, false])(
     await askWith(greeting, "one");
     const chat = await askWith([...greeting, say("deleted", "user")], "two");
     const all = ["welcome", "one", "About one", "two"];
-    expect(prompts).toEqual([all.slice(0, 2), all]);
+    expect(prompts.map(linesOf)).toEqual([all.slice(0, 2), all]);
     await eventually(() => linesOf(chat.messages)).toEqual([
       "rules",
       ...all,
@@ -252,7 +227,7 @@ test("a rejected question is not sent again, but one that did not arrive is", as
   await chat.sendMessage({ text: "one" });
   device.setNetwork("online");
   await chat.sendMessage({ text: "two" });
-  expect(prompts).toEqual([["one", "two"]]);
+  expect(prompts.map(linesOf)).toEqual([["one", "two"]]);
   await eventually(() => linesOf(chat.messages)).toEqual([
     "one",
     "two",
@@ -283,7 +258,10 @@ test("changed messages reach the prompt, even after they have left the page", as
   mask(chat, question);
   await chat.sendMessage({ text: "three" });
   const all = ["masked", "masked", "two", "About two", "three"];
-  expect(prompts.slice(1)).toEqual([["4111 1111", "masked", "two"], all]);
+  expect(prompts.slice(1).map(linesOf)).toEqual([
+    ["4111 1111", "masked", "two"],
+    all,
+  ]);
   await client.sync();
   await eventually(() => linesOf(chat.messages)).toEqual([
     ...all,
@@ -300,7 +278,7 @@ test("a message with a large file can be changed before its row arrives", async 
   void chat.sendMessage({ id: "card", parts: [file, ...parts] });
   mask(chat, "card");
   void chat.sendMessage({ text: "next" });
-  await eventually(() => prompts[1]?.[0]).toBe("masked");
+  await eventually(() => prompts.map(linesOf)[1]?.[0]).toBe("masked");
   expect(state().error).toBeUndefined();
 });
 
@@ -330,7 +308,7 @@ test("an empty list also removes the messages that are not loaded", async () => 
   const { chat } = await open("clear");
   chat.messages = [];
   await chat.sendMessage({ text: "new" });
-  expect(prompts).toEqual([["new"]]);
+  expect(prompts.map(linesOf)).toEqual([["new"]]);
   expect(await storedLines("clear")).toEqual(["new", "About new"]);
 });
 

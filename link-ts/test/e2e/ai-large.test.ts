@@ -7,25 +7,18 @@ import {
   type UIMessage,
   type UIMessageChunk,
 } from "ai";
-import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import {
-  chatFactories,
+  chatSuite,
   eventually,
-  startChatServer,
+  respond,
   storedMessages,
 } from "../support/ai-chat.js";
-import { generate, LARGE } from "../support/ai-model.js";
+import { LARGE } from "../support/ai-model.js";
 import { Device } from "../support/chat-simulation/device.js";
 import { byForm, isLong } from "../support/form.js";
-import type { TestServer } from "../support/server.js";
 
-let server: TestServer;
-beforeAll(async () => {
-  server = await startChatServer();
-});
-afterAll(() => server.dispose());
-
-const { connect, signIn, work, open } = chatFactories(() => server);
+const { server, connect, signIn, work, recordPrompts, open } = chatSuite();
 
 const FILE = {
   type: "file",
@@ -40,19 +33,6 @@ const outputSizes = (messages: UIMessage[]) =>
   messages.flatMap(({ parts }) =>
     parts.filter(isToolUIPart).map(({ output }) => String(output).length),
   );
-
-function recordPrompts(id: string) {
-  const prompts: UIMessage[][] = [];
-  work(
-    ({ row, messages }) => {
-      // An earlier test's request can be redelivered.
-      if (row.conversation_id === id) prompts.push(messages);
-      return generate(messages);
-    },
-    { historyMessages: 200 },
-  );
-  return prompts;
-}
 
 /** Appends `count` questions, each with an answer that has a tool result of 1 MB. */
 async function addResults(id: string, count: number): Promise<void> {
@@ -74,7 +54,7 @@ async function addResults(id: string, count: number): Promise<void> {
 test("a chat whose page exceeds 16 MB opens, and continues on every device", async () => {
   const count = byForm(17, 50);
   const sizes = Array(count).fill(MEGABYTE.length);
-  const prompts = recordPrompts("results");
+  const prompts = recordPrompts("results", { historyMessages: 200 });
   await addResults("results", 1);
   // The page of this device grows beyond the limit while it is open.
   const { chat, state, client } = await open("results", signIn(), {
@@ -112,8 +92,7 @@ test("a chat whose page exceeds 16 MB opens, and continues on every device", asy
   await eventually(
     () => chat.lastMessage?.metadata === MEGABYTE && chat.status,
   ).toBe("ready");
-  const id = chat.lastMessage?.parts.find(isToolUIPart)?.approval?.id ?? "";
-  await chat.addToolApprovalResponse({ id, approved: true });
+  await respond(chat, true);
   await bothShow(/fine.*About pay.* end.* ready$/);
   for (const { chat: one, state: stateOf } of [{ chat, state }, laptop.hook]) {
     expect(one.lastMessage?.metadata === MEGABYTE).toBe(true);
@@ -122,7 +101,7 @@ test("a chat whose page exceeds 16 MB opens, and continues on every device", asy
 });
 
 test.runIf(isLong)("the handler receives the newest 64 MB", async () => {
-  const prompts = recordPrompts("history");
+  const prompts = recordPrompts("history", { historyMessages: 200 });
   await addResults("history", 70);
   const { chat } = await open("history", signIn(), { pageSize: 1 });
   await chat.sendMessage({ text: "hello" });

@@ -1,11 +1,11 @@
 // Tests that an answer's tool results survive its failed attempts.
-import { isToolUIPart, simulateReadableStream, type UIMessageChunk } from "ai";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { simulateReadableStream, type UIMessageChunk } from "ai";
+import { expect, test } from "vitest";
 import {
-  chatFactories,
+  chatSuite,
   eventually,
   newChat,
-  startChatServer,
+  respond,
   storedMessages,
   storedRows,
   withoutIds,
@@ -13,15 +13,8 @@ import {
 import { generate } from "../support/ai-model.js";
 import { isAiSdk7 } from "../support/ai-sdk.js";
 import { contentOf } from "../support/chat-simulation/oracle.js";
-import type { TestServer } from "../support/server.js";
 
-let server: TestServer;
-beforeAll(async () => {
-  server = await startChatServer();
-});
-afterAll(() => server.dispose());
-
-const { connect, signIn, work, open } = chatFactories(() => server);
+const { connect, signIn, work, open } = chatSuite();
 
 const RESULT = "weather output-available fine";
 const OVERLOADED = Object.assign(new Error("overloaded"), {
@@ -68,8 +61,7 @@ test("an approved tool runs once", async () => {
   const runs = failAfterTool(1);
   const { chat } = await open("approved");
   await chat.sendMessage({ text: "pay" });
-  const id = chat.lastMessage?.parts.find(isToolUIPart)?.approval?.id ?? "";
-  await chat.addToolApprovalResponse({ id, approved: true });
+  await respond(chat, true);
   await eventually(() => chat.messages.map(contentOf)[1]).toEqual([
     "pay output-available fine",
     expect.stringMatching(/ end$/),

@@ -8,27 +8,21 @@ import {
 } from "ai";
 import { PermanentError } from "kalam-link";
 import { answerChats, DeclinedError } from "kalam-link/ai";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import {
-  chatFactories,
+  chatSuite,
   eventually,
   newChat,
   PASSWORD,
-  startChatServer,
+  respond,
   storedMessages,
   storedRows,
   withoutIds,
 } from "../support/ai-chat.js";
 import { generate, LARGE } from "../support/ai-model.js";
-import { type TestServer, until } from "../support/server.js";
+import { until } from "../support/server.js";
 
-let server: TestServer;
-beforeAll(async () => {
-  server = await startChatServer();
-});
-afterAll(() => server.dispose());
-
-const { connect, signIn, work, open } = chatFactories(() => server);
+const { server, connect, signIn, work, open } = chatSuite();
 const lastOf = (chat: Chat<UIMessage>) =>
   JSON.stringify(chat.lastMessage ?? "");
 const answered = (chat: Chat<UIMessage>) =>
@@ -51,8 +45,7 @@ test("the rows and two devices have the messages that the HTTP transport returns
   const pay = (approved: boolean) => async (chat: Chat<UIMessage>) => {
     await chat.sendMessage({ text: "pay" });
     await eventually(() => lastOf(chat)).toContain("approval-requested");
-    const id = chat.lastMessage?.parts.find(isToolUIPart)?.approval?.id ?? "";
-    await chat.addToolApprovalResponse({ id, approved });
+    await respond(chat, approved);
   };
   const steps: ((chat: Chat<UIMessage>) => unknown)[] = [
     (chat) => chat.sendMessage({ text: "weather", metadata: { mood: 1 } }),

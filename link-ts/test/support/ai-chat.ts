@@ -4,6 +4,7 @@ import { Chat } from "@ai-sdk/react";
 import {
   type ChatTransport,
   DefaultChatTransport,
+  isToolUIPart,
   lastAssistantMessageIsCompleteWithApprovalResponses,
   lastAssistantMessageIsCompleteWithToolCalls,
   type UIMessage,
@@ -19,7 +20,7 @@ import {
 import { useSyncedChat } from "kalam-link/react";
 import { createElement } from "react";
 import { renderToString } from "react-dom/server";
-import { expect, onTestFinished } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished } from "vitest";
 import { type MessageRow, toMessage } from "../../src/ai/rows.js";
 import { generate } from "./ai-model.js";
 import { clientFactories } from "./clients.js";
@@ -27,20 +28,32 @@ import { TestServer, until } from "./server.js";
 
 export const PASSWORD = "Chat-secret-123";
 
-export async function startChatServer(): Promise<TestServer> {
-  const server = await TestServer.start();
-  const migration = readFileSync(
-    new URL("../../ai/migration.sql", import.meta.url),
-    "utf8",
-  );
+export const migration = (name: string) =>
+  readFileSync(new URL(`../../ai/${name}.sql`, import.meta.url), "utf8");
+
+/** Starts a server with the chat's tables and three users, and runs `sql`. */
+export async function startChatServer(
+  server = new TestServer(),
+  sql = "",
+): Promise<TestServer> {
+  await server.start();
   server.shell(
     "-c",
     `CREATE USER ada WITH PASSWORD '${PASSWORD}' ROLE user;
      CREATE USER ben WITH PASSWORD '${PASSWORD}' ROLE user;
      CREATE USER worker WITH PASSWORD '${PASSWORD}' ROLE service;
-     ${migration}`,
+     ${migration("migration")}
+     ${sql}`,
   );
   return server;
+}
+
+/** Runs one chat server for all tests of a file or a suite. Returns it with its `chatFactories`. */
+export function chatSuite(sql = "") {
+  const server = new TestServer();
+  beforeAll(async () => void (await startChatServer(server, sql)));
+  afterAll(() => server.dispose());
+  return { server, ...chatFactories(() => server) };
 }
 
 const overHttp = new DefaultChatTransport({
@@ -119,6 +132,17 @@ export function chatFactories(getServer: () => TestServer) {
     });
   }
 
+  /** Starts a worker with the scripted model, and returns the prompts of one conversation. */
+  function recordPrompts(id: string, options?: AnswerOptions) {
+    const prompts: UIMessage[][] = [];
+    work(({ row, messages }) => {
+      // An earlier test's request can be redelivered.
+      if (row.conversation_id === id) prompts.push(messages);
+      return generate(messages);
+    }, options);
+    return prompts;
+  }
+
   async function open(
     id: string,
     client: KalamClient = signIn(),
@@ -135,7 +159,7 @@ export function chatFactories(getServer: () => TestServer) {
     return { ...hook, client, statuses };
   }
 
-  return { connect, proxiedClient, signIn, work, open };
+  return { connect, proxiedClient, signIn, work, recordPrompts, open };
 }
 
 export async function storedRows(db: Queries, id: string) {
@@ -146,6 +170,12 @@ export async function storedRows(db: Queries, id: string) {
 
 export async function storedMessages(db: Queries, id: string) {
   return (await storedRows(db, id)).map(toMessage);
+}
+
+/** Responds to the approval request in a chat's last message. */
+export function respond(chat: Chat<UIMessage>, approved: boolean) {
+  const id = chat.lastMessage?.parts.find(isToolUIPart)?.approval?.id ?? "";
+  return chat.addToolApprovalResponse({ id, approved });
 }
 
 /** Removes the ids of messages and approvals, which are random. */
