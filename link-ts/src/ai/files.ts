@@ -12,6 +12,10 @@ const INLINE_LENGTH_MAX = 100_000;
 const LINK_SECONDS = 86_400;
 /** The age at which a link is replaced: half of its lifetime. */
 const LINK_AGE_MS_MAX = LINK_SECONDS * 500;
+const CONCURRENT_DOWNLOADS = 8;
+/** The size that a file counts at least, so that a limit on bytes also limits the requests. Smaller files stay in their messages. */
+const COUNTED_BYTES_MIN = INLINE_LENGTH_MAX * 0.75;
+const OMITTED = "is omitted, because the conversation's files are too large";
 
 /** How this device shows a stored file. A file that does not exist has no `url`. */
 interface Link {
@@ -100,17 +104,47 @@ export class ChatFiles {
     return { ...part, url: this.#links.get(storedUrl)?.url ?? part.url };
   }
 
-  /** Returns the part with a data URL, because a model's provider may be unable to reach the server. */
+  /**
+   * Returns the messages with data URLs, because a model's provider may be unable to reach the server. The newest files
+   * take precedence, and notes replace those that do not fit into `bytesMax`.
+   */
   async download(
-    part: FileUIPart,
+    messages: UIMessage[],
+    bytesMax: number,
     signal: AbortSignal,
-  ): Promise<FileUIPart | TextUIPart> {
-    if (!part.url.startsWith(SCHEME)) return part;
-    const file = await this.#find(part.url, { signal });
-    if (!file) return noteOf(part);
-    const response = await this.#db.downloadFile(FILES, file, { signal });
-    const data = toBase64(new Uint8Array(await response.arrayBuffer()));
-    return { ...part, url: `data:${part.mediaType};base64,${data}` };
+  ): Promise<UIMessage[]> {
+    const stored = messages
+      .flatMap(({ parts }) => parts)
+      .flatMap((part) =>
+        part.type === "file" && part.url.startsWith(SCHEME) ? part : [],
+      );
+    const results = new Map<FileUIPart, FileUIPart | TextUIPart>();
+    let bytesLeft = bytesMax;
+    const add = async (part: FileUIPart, file: FileInfo | undefined) => {
+      const fits = (file?.size ?? 0) <= bytesLeft;
+      bytesLeft -= Math.max((fits && file?.size) || 0, COUNTED_BYTES_MIN);
+      if (!file) results.set(part, noteOf(part));
+      else if (fits) {
+        const response = await this.#db.downloadFile(FILES, file, { signal });
+        const data = toBase64(new Uint8Array(await response.arrayBuffer()));
+        const url = `data:${part.mediaType};base64,${data}`;
+        results.set(part, { ...part, url });
+      }
+    };
+    while (stored.length > 0 && bytesLeft > 0) {
+      const parts = stored.splice(-CONCURRENT_DOWNLOADS).reverse();
+      const files = await Promise.all(
+        parts.map(({ url }) => this.#find(url, { signal })),
+      );
+      await Promise.all(parts.map((part, index) => add(part, files[index])));
+    }
+    return messages.map((message) =>
+      replaceFiles(message, (part) =>
+        part.url.startsWith(SCHEME)
+          ? (results.get(part) ?? noteOf(part, OMITTED))
+          : part,
+      ),
+    );
   }
 
   /** A stored URL names a row, whose file has another id after `RESTORE USER`. A copied message names another conversation's. */
@@ -144,7 +178,20 @@ export async function mapFiles(
   return { ...message, parts: await Promise.all(parts) };
 }
 
-function noteOf({ filename }: FileUIPart): TextUIPart {
+export function replaceFiles(
+  message: UIMessage,
+  replace: (part: FileUIPart) => FileUIPart | TextUIPart,
+): UIMessage {
+  const parts = message.parts.map((part) =>
+    part.type === "file" ? replace(part) : part,
+  );
+  return { ...message, parts };
+}
+
+function noteOf(
+  { filename }: FileUIPart,
+  reason = "has been deleted",
+): TextUIPart {
   const name = filename ? `The file ${filename}` : "A file";
-  return { type: "text", text: `[${name} has been deleted.]` };
+  return { type: "text", text: `[${name} ${reason}.]` };
 }

@@ -28,9 +28,11 @@ export interface ChatRequest {
 }
 
 /**
- * A function that returns the result of `streamText`, or a stream of chunks that includes `finish`. It runs again after a
- * failure or a crash, and `messages` then ends with the tool results so far. If you create the stream yourself, pass `onError` to `toUIMessageStream` or
- * `createUIMessageStream`. An error chunk has only text, which does not tell whether or when to retry.
+ * A function that returns the result of `streamText`, or a stream of chunks. It runs again after a failure or a crash, and
+ * `messages` then ends with the tool results so far.
+ *
+ * If you create the stream yourself, pass `onError` to `toUIMessageStream` or `createUIMessageStream`, and `onStepFinish` to
+ * `streamText`. Chunks do not tell whether or when to retry an error, or whether a model's response has been cut off.
  *
  * @example
  * ```ts
@@ -42,8 +44,15 @@ export type ChatHandler = (
   request: ChatRequest & {
     messages: UIMessage[];
     onError: (error: unknown) => string;
+    onStepFinish: (step: StepEnd) => void;
   },
 ) => ChatOutput | Promise<ChatOutput>;
+
+/** @inline */
+export type StepEnd = {
+  finishReason: string;
+  rawFinishReason?: string | undefined;
+};
 
 /** @inline */
 export type ChatOutput =
@@ -65,6 +74,8 @@ export type ChatOutput =
 export interface AttemptOptions {
   /** The number of recent messages that the handler receives at most. Defaults to 100. Older ones beyond 64 MB are left out. */
   historyMessages?: number;
+  /** The total size of the stored files that the handler receives at most. Defaults to 64 MB. Notes replace older files. */
+  historyFileBytes?: number;
   /** The pause between the writes of an answer, in milliseconds, as in `streamInto`. Defaults to 50. */
   pauseMs?: number;
   /** The number of attempts before an answer fails. Defaults to 3. In a worker, keep it below the topic's `MAX_ATTEMPTS`. */

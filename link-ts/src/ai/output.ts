@@ -1,58 +1,121 @@
 // Reads a handler's output, and detects an answer that has failed or is incomplete.
 import type { UIMessageChunk } from "ai";
 import { unlessAborted } from "../errors.js";
-import type { ChatOutput } from "./handler.js";
+import type { ChatOutput, StepEnd } from "./handler.js";
 
 /** The finish reasons of an incomplete answer. `interrupted` is new in AI SDK 7. */
 const INCOMPLETE: unknown[] = ["error", "interrupted"];
 const CUT_OFF = "the model's stream ended before the answer was complete";
+/** The AI SDK's default text for an error. Users see it if a tool fails. */
+const HIDDEN_ERROR = "An error occurred.";
 
-/** Yields the output's chunks, and throws its errors. `finish` comes once and last, so a reader can tell that it has all. */
-export async function* chunksOf(
-  output: ChatOutput,
-  signal: AbortSignal,
-  reported: () => unknown,
-): AsyncGenerator<UIMessageChunk> {
-  let cause: unknown;
-  const stream =
-    "toUIMessageStream" in output
-      ? output.toUIMessageStream({
-          sendSources: true,
-          // This callback sees the model's original parts. Passing `onError` would change the text of tool errors.
-          messageMetadata: ({ part }) => {
-            if (part.type === "error") cause ??= part.error;
-            if (
-              part.type === "finish" &&
-              part.finishReason === "other" &&
-              !part.rawFinishReason
-            )
-              cause ??= new Error(CUT_OFF);
-          },
-        })
-      : output;
-  const reader = stream.getReader();
-  let finish: (UIMessageChunk & { type: "finish" }) | undefined;
-  try {
-    for (;;) {
-      const { value: chunk } = await unlessAborted(reader.read(), signal);
-      if (!chunk) break;
-      // `cause` can be set while earlier chunks are unread, and a tool result among them must be logged.
-      if (chunk.type === "error")
-        throw cause ?? reported() ?? new Error(chunk.errorText);
-      if (chunk.type !== "finish") yield chunk;
-      else {
-        const { messageMetadata, ...rest } = chunk;
-        if (messageMetadata)
-          yield { type: "message-metadata", messageMetadata };
-        finish = rest;
+type Finish = UIMessageChunk & { type: "finish" };
+
+/** The reader of one attempt's output. */
+export class OutputReader {
+  /** The model's failure, which chunks describe only as text, or not at all. */
+  #cause: unknown;
+  /** The last error that the handler has reported. It may belong to a tool, whose failure does not end the answer. */
+  #reported: unknown;
+  /** The streamed parts that have started, but not ended. */
+  readonly #openParts = new Set<string>();
+  #lastStep: "none" | "open" | "finished" = "none";
+  #isEmpty = true;
+
+  readonly onError = (error: unknown): string => {
+    this.#reported = error;
+    return HIDDEN_ERROR;
+  };
+
+  /** The reason is also `other` if a provider sends one that the AI SDK does not know. Only the raw reason differs. */
+  readonly onStepFinish = (step: StepEnd): void => {
+    if (step.finishReason === "other" && !step.rawFinishReason)
+      this.#cause ??= new Error(CUT_OFF);
+  };
+
+  /** Yields the output's chunks, and throws its errors. `finish` comes once and last, so a reader can tell that it has all. */
+  async *read(
+    output: ChatOutput,
+    signal: AbortSignal,
+  ): AsyncGenerator<UIMessageChunk> {
+    const reader = this.#streamOf(output).getReader();
+    let finish: Finish | undefined;
+    try {
+      for (;;) {
+        const { value: chunk } = await unlessAborted(reader.read(), signal);
+        if (!chunk) break;
+        // `#cause` can be set while earlier chunks are unread, and a tool result among them must be logged.
+        if (chunk.type === "error")
+          throw this.#cause ?? this.#reported ?? new Error(chunk.errorText);
+        if (chunk.type === "abort") throw new Error(CUT_OFF);
+        this.#track(chunk);
+        if (chunk.type !== "finish") yield chunk;
+        else {
+          const { messageMetadata, ...rest } = chunk;
+          if (messageMetadata)
+            yield { type: "message-metadata", messageMetadata };
+          finish = rest;
+        }
       }
+    } finally {
+      // A stream that has failed rejects this call with the same error.
+      reader.cancel().catch(() => {});
     }
-  } finally {
-    // A stream that has failed rejects this call with the same error.
-    reader.cancel().catch(() => {});
+    if (this.#cause) throw this.#cause;
+    if (!this.#isComplete(finish)) throw new Error(CUT_OFF);
+    yield finish ?? { type: "finish" };
   }
-  if (cause) throw cause;
-  if (!finish || INCOMPLETE.includes(finish.finishReason))
-    throw new Error(CUT_OFF);
-  yield finish;
+
+  #streamOf(output: ChatOutput): ReadableStream<UIMessageChunk> {
+    if (!("toUIMessageStream" in output)) return output;
+    return output.toUIMessageStream({
+      sendSources: true,
+      // This callback sees the model's original parts. Passing `onError` would change the text of tool errors.
+      messageMetadata: ({ part }) => {
+        if (part.type === "error") this.#cause ??= part.error;
+        if (part.type === "finish") this.onStepFinish(part);
+      },
+    });
+  }
+
+  #track(chunk: UIMessageChunk): void {
+    this.#isEmpty &&= chunk.type === "start";
+    switch (chunk.type) {
+      case "start-step":
+        this.#lastStep = "open";
+        break;
+      case "finish-step":
+        this.#lastStep = "finished";
+        break;
+      case "text-start":
+      case "reasoning-start":
+        this.#openParts.add(chunk.type.replace("start", chunk.id));
+        break;
+      case "text-end":
+      case "reasoning-end":
+        this.#openParts.delete(chunk.type.replace("end", chunk.id));
+        break;
+      case "tool-input-start":
+        this.#openParts.add(chunk.toolCallId);
+        break;
+      case "tool-input-available":
+      case "tool-input-error":
+        this.#openParts.delete(chunk.toolCallId);
+        break;
+      default:
+        // This chunk of AI SDK 7 removes the step's parts.
+        if (String(chunk.type) === "reset-step") this.#openParts.clear();
+    }
+  }
+
+  #isComplete(finish: Finish | undefined): boolean {
+    const hasEndedParts = this.#openParts.size === 0;
+    // `createUIMessageStream` adds no `finish`, and `useChat` needs none.
+    if (!finish)
+      return hasEndedParts && this.#lastStep !== "open" && !this.#isEmpty;
+    const { finishReason = "other" } = finish;
+    if (finishReason !== "other") return !INCOMPLETE.includes(finishReason);
+    // Without steps, the handler has written the parts itself, and its `finish` ends them.
+    return hasEndedParts || this.#lastStep === "none";
+  }
 }

@@ -1,6 +1,6 @@
 // Loads the messages that a handler receives.
 import { isToolUIPart, type UIMessage } from "ai";
-import { ChatFiles, mapFiles } from "./files.js";
+import { ChatFiles } from "./files.js";
 import type { ChatRequest } from "./handler.js";
 import { loadRows } from "./load-messages.js";
 import { toMessage } from "./rows.js";
@@ -10,6 +10,7 @@ const NO_RESULT = "The call was interrupted. The tool may or may not have run.";
 export async function loadPrompt(
   { db, row, signal }: ChatRequest,
   limit: number,
+  fileBytesMax: number,
 ): Promise<UIMessage[]> {
   // One row more is loaded, because the answer's own may be empty.
   const { rows, isPartial } = await loadRows(db, row, limit + 1, { signal });
@@ -24,11 +25,7 @@ export async function loadPrompt(
   if (isPartial && messages[1] && messages[0]?.role !== "user")
     messages.shift();
   const files = new ChatFiles(db, row.conversation_id);
-  return Promise.all(
-    messages.map((message) =>
-      mapFiles(message, (part) => files.download(part, signal)),
-    ),
-  );
+  return files.download(messages, fileBytesMax, signal);
 }
 
 /**

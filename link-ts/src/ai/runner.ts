@@ -5,7 +5,7 @@ import { compact } from "./compaction.js";
 import { DeclinedError } from "./declined-error.js";
 import { ChatFiles } from "./files.js";
 import type { AttemptOptions, ChatHandler, ChatRequest } from "./handler.js";
-import { chunksOf } from "./output.js";
+import { OutputReader } from "./output.js";
 import { loadPrompt } from "./prompt.js";
 import { isRetryable } from "./retries.js";
 import {
@@ -18,9 +18,8 @@ import {
 } from "./rows.js";
 
 const HISTORY_MESSAGES = 100;
+const HISTORY_FILE_BYTES = 64 * 2 ** 20;
 const ATTEMPTS_MAX = 3;
-/** The AI SDK's default text for an error. Users see it if a tool fails. */
-const HIDDEN_ERROR = "An error occurred.";
 
 interface RunOptions extends AttemptOptions {
   /** Runs before the prompt is loaded. */
@@ -40,6 +39,7 @@ export async function runAttempt(
   {
     attemptsMax = ATTEMPTS_MAX,
     historyMessages = HISTORY_MESSAGES,
+    historyFileBytes = HISTORY_FILE_BYTES,
     pauseMs,
     onFailure,
     prepare,
@@ -58,23 +58,20 @@ export async function runAttempt(
     if (attempt > attemptsMax)
       throw new Error("the last attempt was interrupted");
     await prepare?.(request);
-    const messages = await loadPrompt(request, historyMessages);
-    let cause: unknown;
-    const onError = (error: unknown) => {
-      cause = error;
-      return HIDDEN_ERROR;
-    };
+    const messages = await loadPrompt(
+      request,
+      historyMessages,
+      historyFileBytes,
+    );
+    const reader = new OutputReader();
     const output = await handler({
       ...request,
       messages,
-      onError,
+      onError: reader.onError,
+      onStepFinish: reader.onStepFinish,
       signal: failed.signal,
     });
-    await store(
-      request,
-      chunksOf(output, signal, () => cause),
-      pauseMs,
-    );
+    await store(request, reader.read(output, signal), pauseMs);
   } catch (error) {
     failed.abort();
     signal.throwIfAborted();

@@ -1,6 +1,6 @@
 // Shows rows as the messages of one `useChat`, and remembers which rows those were. Intents are relative to that view.
 import { isToolUIPart, type UIMessage } from "ai";
-import type { ChatFiles } from "./files.js";
+import { type ChatFiles, replaceFiles } from "./files.js";
 import type { Step } from "./intents.js";
 import { type MessageRow, toMessage } from "./rows.js";
 import type { ChatHelpers } from "./store.js";
@@ -264,9 +264,6 @@ export class ChatView {
   }
 
   #withLinks(message: UIMessage): UIMessage {
-    const parts = message.parts.map((part) =>
-      part.type === "file" ? this.#files.known(part) : part,
-    );
-    return { ...message, parts };
+    return replaceFiles(message, (part) => this.#files.known(part));
   }
 }

@@ -5,7 +5,7 @@ import { quoted, updateSet } from "../build-statements.js";
 import type { OfflineClient, Patch } from "../offline/types.js";
 import { newRequestId } from "../request-id.js";
 import { archive, prune, restore } from "./branch-moves.js";
-import { type ChatFiles, mapFiles } from "./files.js";
+import { type ChatFiles, mapFiles, replaceFiles } from "./files.js";
 import {
   asConflict,
   expectTail,
@@ -214,8 +214,8 @@ export class ChatWrites {
   /** A row that this device has only assumed still has the URLs of its screen. */
   #withStoredUrls(row: MessageRow): MessageRow {
     if (row._seq) return row;
-    const parts = toMessage(row).parts.map((part) =>
-      part.type === "file" ? this.#files.stored(part) : part,
+    const { parts } = replaceFiles(toMessage(row), (part) =>
+      this.#files.stored(part),
     );
     return { ...row, parts: toJson(parts) as string };
   }
@@ -230,9 +230,7 @@ export class ChatWrites {
     const question = steps
       .flatMap((step) => ("message" in step && step.message) || [])
       .find(({ role }) => role === "user");
-    const title = [...(question ? contentOf(question).text : "")]
-      .slice(0, TITLE_LENGTH)
-      .join("");
+    const title = question ? titleOf(question) : "";
     const key = { id: this.#id };
     return [
       [
@@ -308,4 +306,10 @@ export class ChatWrites {
     const { sql, params } = updateSet(MESSAGES, key, values);
     return [`${sql} AND ${condition}`, params];
   }
+}
+
+/** Returns the start of a question, as one line. */
+function titleOf(question: UIMessage): string {
+  const line = contentOf(question).text.replace(/\s+/g, " ").trim();
+  return [...line].slice(0, TITLE_LENGTH).join("");
 }

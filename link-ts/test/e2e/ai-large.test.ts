@@ -158,6 +158,28 @@ test("a note replaces a deleted file", async () => {
   );
 });
 
+test("the handler receives the newest files that fit into `historyFileBytes`", async () => {
+  const historyFileBytes = 2.5 * atob(LARGE).length;
+  const prompts = recordPrompts("many", { historyFileBytes });
+  const { chat } = await open("many");
+  const huge = { ...FILE, url: `data:text/plain;base64,${btoa(MEGABYTE)}` };
+  await chat.sendMessage({ files: Array(10).fill(FILE) });
+  await chat.sendMessage({ files: [FILE] });
+  await chat.sendMessage({ files: [huge] });
+  const note = {
+    type: "text",
+    text: "[The file notes.txt is omitted, because the conversation's files are too large.]",
+  };
+  const questions = prompts.map((messages) =>
+    messages.flatMap(({ role, parts }) => (role === "user" ? parts : [])),
+  );
+  expect(questions).toEqual([
+    [...Array(8).fill(note), FILE, FILE],
+    [...Array(9).fill(note), FILE, FILE],
+    [...Array(10).fill(note), FILE, note],
+  ]);
+});
+
 test("an open chat renews its links", async () => {
   work();
   await (await open("links")).chat.sendMessage({

@@ -1,11 +1,14 @@
 // Tests `kalam-link/ai` with the AI SDK's `Chat` in Node. ai-browser.test.ts covers the hook.
 import type { Chat } from "@ai-sdk/react";
 import {
+  createUIMessageStream,
   isToolUIPart,
   simulateReadableStream,
+  streamText,
   type UIMessage,
   type UIMessageChunk,
 } from "ai";
+import { MockLanguageModelV3 } from "ai/test";
 import { PermanentError } from "kalam-link";
 import { answerChats, DeclinedError } from "kalam-link/ai";
 import { expect, test } from "vitest";
@@ -268,6 +271,90 @@ test("an answer with the finish reason `interrupted` fails", async () => {
   const { chat, statuses } = await open("interrupted");
   await chat.sendMessage({ text: "hello" });
   expect(statuses()).toBe("done,failed");
+});
+
+const STARTED: UIMessageChunk[] = [
+  { type: "text-start", id: "0" },
+  { type: "text-delta", id: "0", delta: "Text" },
+];
+const ENDED: UIMessageChunk[] = [...STARTED, { type: "text-end", id: "0" }];
+const stepOf = (chunks: UIMessageChunk[]): UIMessageChunk[] => [
+  { type: "start-step" },
+  ...chunks,
+  { type: "finish-step" },
+];
+const OTHER = { type: "finish", finishReason: "other" } as const;
+
+test.each<[string, string, UIMessageChunk[]]>([
+  ["ended parts and no `finish`", "done", ENDED],
+  ["an ended step and no `finish`", "done", stepOf(ENDED)],
+  [
+    "an open part and its own `finish`",
+    "done",
+    [...STARTED, { type: "finish" }],
+  ],
+  ["an ended step and an unknown reason", "done", [...stepOf(ENDED), OTHER]],
+  ["no content", "failed", [{ type: "start" }]],
+  ["an open part and no `finish`", "failed", STARTED],
+  ["an open step and no `finish`", "failed", stepOf(ENDED).slice(0, -1)],
+  [
+    "a model's open part and no reason",
+    "failed",
+    [...stepOf(STARTED), { type: "finish" }],
+  ],
+  [
+    "a model's open part and an unknown reason",
+    "failed",
+    [...stepOf(STARTED), OTHER],
+  ],
+  ["an `abort` chunk", "failed", [...stepOf(ENDED), { type: "abort" }]],
+])("a handler's own stream with %s is %s", async (id, status, chunks) => {
+  work(() => simulateReadableStream({ chunks }), {
+    attemptsMax: 1,
+    onError: () => {},
+  });
+  const { chat, statuses } = await open(id);
+  await chat.sendMessage({ text: "hello" });
+  await eventually(statuses).toMatch(/^done,(done|failed)$/);
+  expect(statuses()).toBe(`done,${status}`);
+});
+
+test.each([
+  [undefined, "failed"],
+  ["eos", "done"],
+])(
+  "with `onStepFinish`, a handler's own stream with the raw finish reason %s is %s",
+  async (raw, status) => {
+    const finishReason = { unified: "other", raw };
+    const usage = { inputTokens: {}, outputTokens: {} };
+    // OpenAI's and Google's providers end their parts even if the response is cut off.
+    const chunks = [...ENDED, { type: "finish", finishReason, usage }] as never;
+    const model = new MockLanguageModelV3({
+      doStream: async () => ({ stream: simulateReadableStream({ chunks }) }),
+    });
+    work(
+      ({ onStepFinish }) => {
+        const result = streamText({ model, prompt: "hello", onStepFinish });
+        return createUIMessageStream({
+          execute: ({ writer }) => writer.merge(result.toUIMessageStream()),
+        });
+      },
+      { attemptsMax: 1, onError: () => {} },
+    );
+    const { chat, statuses } = await open(`raw ${raw}`);
+    await chat.sendMessage({ text: "hello" });
+    expect(statuses()).toBe(`done,${status}`);
+  },
+);
+
+test("a conversation's title is the start of its first question, on one line", async () => {
+  work();
+  const { chat, client } = await open("title");
+  await chat.sendMessage({ text: `\n Fix:\r\n\tthis ${"😀".repeat(60)}` });
+  const sql = "SELECT title FROM ai.conversations WHERE id = 'title'";
+  expect(await client.queryOne(sql)).toEqual({
+    title: `Fix: this ${"😀".repeat(50)}`,
+  });
 });
 
 test.each(["wrong key", "rate limit"])(
