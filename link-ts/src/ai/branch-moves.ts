@@ -28,7 +28,7 @@ export function archive(
     [
       `INSERT INTO ${BRANCH_MESSAGES}
         SELECT $3::TEXT, (SELECT coalesce(max(position), 0) FROM ${OF_CONVERSATION} AND position < ${START}), m.*
-        FROM ${MESSAGES} m WHERE ${FROM_START} AND EXISTS (SELECT 1 FROM ${MESSAGES} WHERE ${FROM_START} AND parts::TEXT <> '[]')`,
+        FROM ${MESSAGES} m WHERE ${FROM_START} AND EXISTS (SELECT 1 FROM ${MESSAGES} WHERE ${FROM_START} AND (parts::TEXT <> '[]' OR chunks <> ''))`,
       [...key, newRequestId()],
     ],
   ];

@@ -75,10 +75,11 @@ export function claimOf({ conversation_id, id, attempt_id }: MessageRow) {
 export async function keepingResults<T>(
   row: MessageRow,
   write: (content: Row) => Promise<T>,
+  keptOf: typeof checkpointOf = checkpointOf,
 ): Promise<[result: T, error?: unknown]> {
   const cleared = { chunks: "" };
   try {
-    const message = await checkpointOf(row);
+    const message = await keptOf(row);
     return [await write({ ...(message && contentOf(message)), ...cleared })];
   } catch (error) {
     if (!row.chunks || Object(error).retryable) throw error;

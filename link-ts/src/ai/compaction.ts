@@ -6,12 +6,18 @@ import {
   type UIMessageChunk,
 } from "ai";
 import { ChunkDecoder, type MessageRow, toMessage } from "./rows.js";
+import { draftKey, isResetStep } from "./splices.js";
 
 type Part = UIMessage["parts"][number];
 
 /** Returns the row's message after the chunks of a complete log. Throws if the AI SDK rejects a chunk. */
 export function compact(row: MessageRow, log: string): Promise<UIMessage> {
   return replay(row, log, true);
+}
+
+/** Returns the row's message after the chunks of its own log, up to the first invalid one, which may have failed the attempt. */
+export function contentSoFar(row: MessageRow): Promise<UIMessage> {
+  return replay(row, row.chunks as string, false);
 }
 
 /**
@@ -23,8 +29,7 @@ export async function checkpointOf(
 ): Promise<UIMessage | undefined> {
   if (!row.chunks) return;
   const before = toMessage(row).parts;
-  // The attempt may have failed because of an invalid chunk.
-  const message = await replay(row, row.chunks as string, false);
+  const message = await contentSoFar(row);
   // A result of the provider's own tool is in the middle of a model's call, which not every provider can resume.
   const last = message.parts
     .map(
@@ -66,7 +71,7 @@ async function replay(
 ): Promise<UIMessage> {
   const stream = new ReadableStream<UIMessageChunk>({
     start(controller) {
-      for (const chunk of new ChunkDecoder().read(log))
+      for (const chunk of withoutReplacedDrafts(new ChunkDecoder().read(log)))
         controller.enqueue(chunk);
       controller.close();
     },
@@ -79,4 +84,23 @@ async function replay(
   }))
     message = next;
   return message;
+}
+
+/**
+ * Keeps each draft's first version, which decides the position of its part, and its last. The AI SDK copies the whole
+ * message for each chunk, so many small updates after a large tool result would take minutes.
+ */
+function withoutReplacedDrafts(chunks: UIMessageChunk[]): UIMessageChunk[] {
+  /** The index of each draft's latest update, or -1 if it has had none. */
+  const updates = new Map<string, number>();
+  const replaced = new Set<number>();
+  for (const [index, chunk] of chunks.entries()) {
+    if (isResetStep(chunk)) updates.clear();
+    const key = draftKey(chunk);
+    if (!key) continue;
+    const earlier = updates.get(key);
+    if (earlier !== undefined) replaced.add(earlier);
+    updates.set(key, earlier === undefined ? -1 : index);
+  }
+  return chunks.filter((_, index) => !replaced.has(index));
 }

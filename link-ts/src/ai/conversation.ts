@@ -14,6 +14,7 @@ import { ChatErrors } from "./chat-errors.js";
 import { ChatFiles, mapFiles } from "./files.js";
 import { History } from "./history.js";
 import { deletionOf, intentOf, type Step, selectionOf } from "./intents.js";
+import { StoppedLogs } from "./open-logs.js";
 import { applyPatches, type MessagePatch, patchesOf } from "./patches.js";
 import type { RouteRequests } from "./route-requests.js";
 import {
@@ -77,6 +78,7 @@ export class Conversation {
   readonly #view: ChatView;
   readonly #writes: ChatWrites;
   readonly #errors: ChatErrors;
+  readonly #logs: StoppedLogs;
   readonly #branches: BranchList | undefined;
   readonly #route: RouteRequests | undefined;
   /** The patches of each intent that the live query may not reflect yet, oldest first. */
@@ -112,6 +114,7 @@ export class Conversation {
     this.#errors = new ChatErrors(client, chat, claimTimeoutMs, () =>
       this.#sync(),
     );
+    this.#logs = new StoppedLogs(client, this.#report);
     this.#route = route;
     if (route) route.onError = () => this.#sync();
     this.#snapshot = this.#takeSnapshot();
@@ -259,6 +262,12 @@ export class Conversation {
     const readsRows = steps.some((step) => "row" in step || "rows" in step);
     if (!failure) await this.#history.catchUp(readsRows);
     else if (readsRows) void this.#history.catchUp(readsRows);
+    // The patch of Stop must outlast the log, or the answer would disappear for a moment.
+    const closing = this.#logs.close(this.#history.rows);
+    if (closing.length > 0) {
+      await Promise.all(closing);
+      await this.#history.catchUp(false);
+    }
     this.#pending.delete(patches);
     // The request never appears if another device has continued or deleted the answer.
     if (answer) answer.isStored = true;
@@ -368,6 +377,7 @@ export class Conversation {
       this.#advance(this.#state.answer, rows, next);
     this.#show(rows, next);
     this.#errors.update(this.#history.rows);
+    this.#logs.close(this.#history.rows);
     this.#route?.watch(this.#history.rows);
     this.#snapshot = this.#takeSnapshot();
     this.#listener();
@@ -419,11 +429,14 @@ export class Conversation {
       () => this.#state.name === "closed" || this.#view.relink(message.id),
       (error) => {
         // The next connection repeats the request.
-        if (error?.retryable) return;
-        this.#errors.report(error);
-        this.#sync();
+        if (!error?.retryable) this.#report(error);
       },
     );
+  };
+
+  readonly #report = (error: Error): void => {
+    this.#errors.report(error);
+    this.#sync();
   };
 
   #takeSnapshot(): ChatSnapshot<MessageRow> {

@@ -82,7 +82,7 @@ export interface AttemptOptions {
   attemptsMax?: number;
   /**
    * Called at least once when an answer fails for good, for example to refund it. Returns the reason that the user sees.
-   * By default, only the message of a `PermanentError` is shown.
+   * By default, users see only the message of a `PermanentError`, and that an answer is too large.
    */
   onFailure?: (
     error: unknown,

@@ -2,6 +2,7 @@
 import type { UIMessageChunk } from "ai";
 import { unlessAborted } from "../errors.js";
 import type { ChatOutput, StepEnd } from "./handler.js";
+import { isResetStep } from "./splices.js";
 
 /** The finish reasons of an incomplete answer. `interrupted` is new in AI SDK 7. */
 const INCOMPLETE: unknown[] = ["error", "interrupted"];
@@ -89,11 +90,11 @@ export class OutputReader {
         break;
       case "text-start":
       case "reasoning-start":
-        this.#openParts.add(chunk.type.replace("start", chunk.id));
+        this.#openParts.add(partKey(chunk));
         break;
       case "text-end":
       case "reasoning-end":
-        this.#openParts.delete(chunk.type.replace("end", chunk.id));
+        this.#openParts.delete(partKey(chunk));
         break;
       case "tool-input-start":
         this.#openParts.add(chunk.toolCallId);
@@ -103,8 +104,7 @@ export class OutputReader {
         this.#openParts.delete(chunk.toolCallId);
         break;
       default:
-        // This chunk of AI SDK 7 removes the step's parts.
-        if (String(chunk.type) === "reset-step") this.#openParts.clear();
+        if (isResetStep(chunk)) this.#openParts.clear();
     }
   }
 
@@ -118,4 +118,9 @@ export class OutputReader {
     // Without steps, the handler has written the parts itself, and its `finish` ends them.
     return hasEndedParts || this.#lastStep === "none";
   }
+}
+
+/** A text and a reasoning part can have the same id. */
+function partKey({ type, id }: { type: string; id: string }): string {
+  return `${type.split("-")[0]} ${id}`;
 }

@@ -1,7 +1,13 @@
 // The stored form of messages and chunks, which the web app, the worker and the route share.
 import type { UIMessage, UIMessageChunk } from "ai";
 import { newRequestId } from "../request-id.js";
-import { applyEdits, draftKey, editsOf, type Splice } from "./splices.js";
+import {
+  applyEdits,
+  draftKey,
+  editsOf,
+  isResetStep,
+  type Splice,
+} from "./splices.js";
 
 export const MESSAGES = "ai.messages";
 export const BRANCH_MESSAGES = "ai.branch_messages";
@@ -142,8 +148,8 @@ export function chunkEncoder(): (chunk: UIMessageChunk) => string {
   let previous = "";
   const drafts = new Map<string, unknown>();
   return (chunk) => {
-    // This chunk of AI SDK 7 removes parts. A draft's next version creates its part again, so a reader must not skip it.
-    if (String(chunk.type) === "reset-step") drafts.clear();
+    // The next version of a removed draft creates its part again, so a reader must not skip it.
+    if (isResetStep(chunk)) drafts.clear();
     const of = draftKey(chunk);
     if (of) {
       previous = "";

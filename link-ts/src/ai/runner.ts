@@ -1,10 +1,12 @@
 // Runs one attempt of a claimed answer, for a worker or a route: calls the handler, logs its chunks, and stores the outcome.
 import type { UIMessageChunk } from "ai";
+import { KalamError } from "../errors.js";
 import { type Claim, claimOf, keepingResults } from "./claim.js";
 import { compact } from "./compaction.js";
 import { DeclinedError } from "./declined-error.js";
 import { ChatFiles } from "./files.js";
 import type { AttemptOptions, ChatHandler, ChatRequest } from "./handler.js";
+import { closeEarlierLogs } from "./open-logs.js";
 import { OutputReader } from "./output.js";
 import { loadPrompt } from "./prompt.js";
 import { isRetryable } from "./retries.js";
@@ -20,11 +22,7 @@ import {
 const HISTORY_MESSAGES = 100;
 const HISTORY_FILE_BYTES = 64 * 2 ** 20;
 const ATTEMPTS_MAX = 3;
-
-interface RunOptions extends AttemptOptions {
-  /** Runs before the prompt is loaded. */
-  prepare?: (request: ChatRequest) => Promise<void>;
-}
+const SIZE_LIMITS = ["BODY_TOO_LARGE", "STATEMENT_TOO_LARGE", "FILE_TOO_LARGE"];
 
 export interface AttemptFailure {
   error: unknown;
@@ -42,8 +40,7 @@ export async function runAttempt(
     historyFileBytes = HISTORY_FILE_BYTES,
     pauseMs,
     onFailure,
-    prepare,
-  }: RunOptions,
+  }: AttemptOptions,
   handler: ChatHandler,
 ): Promise<AttemptFailure | undefined> {
   const body = row.body ? JSON.parse(row.body as string) : undefined;
@@ -57,7 +54,7 @@ export async function runAttempt(
     if (claimError) throw claimError;
     if (attempt > attemptsMax)
       throw new Error("the last attempt was interrupted");
-    await prepare?.(request);
+    await closeEarlierLogs(request);
     const messages = await loadPrompt(
       request,
       historyMessages,
@@ -80,15 +77,23 @@ export async function runAttempt(
     if (!current) return;
     const isFinal = attempt >= attemptsMax || !isRetryable(error);
     if (isFinal) {
-      const { name, message } = Object(error);
       const reason = await onFailure?.(error, request);
       await storeFailure(
         { ...request, row: current },
-        reason ?? (name === "PermanentError" ? message : FAILED),
+        reason ?? reasonOf(error),
       );
     }
     if (!(error instanceof DeclinedError)) return { error, isFinal };
   }
+}
+
+/** Returns the reason that a user sees by default. Other errors can have secrets. */
+function reasonOf(error: unknown): string {
+  const { name, message } = Object(error);
+  if (name === "PermanentError") return message;
+  return error instanceof KalamError && SIZE_LIMITS.includes(error.code)
+    ? "The answer is too large to store."
+    : FAILED;
 }
 
 async function store(

@@ -20,8 +20,15 @@ export interface Splice {
 export function draftKey(chunk: UIMessageChunk): string | undefined {
   if (chunk.type === "tool-output-available")
     return chunk.preliminary ? `tool ${chunk.toolCallId}` : undefined;
-  const { type, id } = chunk as { type: string; id?: string };
-  return type.startsWith("data-") && id ? `${type} ${id}` : undefined;
+  const { type, id, transient } = Object(chunk);
+  if (!type.startsWith("data-") || !id) return;
+  // A transient chunk does not replace a part.
+  return `${transient ? "transient " : ""}${type} ${id}`;
+}
+
+/** Returns whether the chunk removes the parts of its step. Only AI SDK 7 has this type. */
+export function isResetStep({ type }: UIMessageChunk): boolean {
+  return String(type) === "reset-step";
 }
 
 /** Returns the edits that turn one JSON value into another. */

@@ -6,10 +6,10 @@ import type {
   TopicEvent,
 } from "kalam-link";
 import { PermanentError } from "../topic.js";
-import { claim, claimOf, keepingResults } from "./claim.js";
-import type { AttemptOptions, ChatHandler, ChatRequest } from "./handler.js";
+import { claim } from "./claim.js";
+import type { AttemptOptions, ChatHandler } from "./handler.js";
 import { retryAfter } from "./retries.js";
-import { BY_KEY, MESSAGES, type MessageRow } from "./rows.js";
+import { BY_KEY, MESSAGES } from "./rows.js";
 import { runAttempt } from "./runner.js";
 
 /**
@@ -82,12 +82,7 @@ async function handle(
   );
   if (!claimed) return;
   const context = { user, db, seq: String(key._seq), attempt, signal };
-  const failure = await runAttempt(
-    claimed,
-    context,
-    { ...options, prepare: stopAbandoned },
-    handler,
-  );
+  const failure = await runAttempt(claimed, context, options, handler);
   if (!failure) return;
   const { error, isFinal } = failure;
   if (isFinal)
@@ -98,23 +93,4 @@ async function handle(
   throw delaySeconds >= 0
     ? Object.assign(error as object, { delaySeconds })
     : error;
-}
-
-/** A conversation has one attempt at a time, so no worker has an earlier `running` answer. `RESTORE USER` can leave one. */
-async function stopAbandoned({ db, row, signal }: ChatRequest): Promise<void> {
-  const abandoned = await db.query(
-    `SELECT * FROM ${MESSAGES} WHERE conversation_id = $1 AND status = 'running'
-     AND position < (SELECT position FROM ${MESSAGES} WHERE ${BY_KEY} AND attempt_id = $3 AND status = $4)`,
-    Object.values(claimOf(row)),
-    { signal },
-  );
-  for (const old of abandoned.rows<MessageRow>())
-    await keepingResults(old, (content) =>
-      db.update(
-        MESSAGES,
-        claimOf(old),
-        { ...content, status: "stopped" },
-        { signal },
-      ),
-    );
 }

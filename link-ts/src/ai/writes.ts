@@ -27,6 +27,8 @@ import {
 
 const CONVERSATIONS = "ai.conversations";
 const TITLE_LENGTH = 60;
+/** The longest `parts` that Stop sends through an outbox, whose writes can have 1 MB. `text` repeats them, and a character can take three bytes. */
+const QUEUED_LENGTH_MAX = 100_000;
 const UNFINISHED = "(status IN ('waiting', 'running'))";
 /** The steps whose effect depends on rows that they do not write. */
 const READING = ["expectTail", "expectUnchanged", "seed"];
@@ -187,8 +189,14 @@ export class ChatWrites {
         return [this.#insert(step.key.id, values)];
       case "continue":
         return [this.#updateRequest(step.row, values, `NOT ${UNFINISHED}`)];
-      case "stop":
-        return [this.#updateRequest(step.key, values, UNFINISHED)];
+      case "stop": {
+        // The log stays, and is compacted once a device or a runner sees the stopped row.
+        const keepsLog =
+          this.#client.outbox &&
+          String(values.parts).length > QUEUED_LENGTH_MAX;
+        const own = keepsLog ? { status: values.status } : values;
+        return [this.#updateRequest(step.key, own, UNFINISHED)];
+      }
     }
   }
 

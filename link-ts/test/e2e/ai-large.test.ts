@@ -1,6 +1,8 @@
 // Tests chats with files, large tool results and drafts.
 // @tier slow
+import { randomBytes } from "node:crypto";
 import { join } from "node:path";
+import { setImmediate } from "node:timers/promises";
 import {
   isToolUIPart,
   simulateReadableStream,
@@ -13,12 +15,15 @@ import {
   eventually,
   respond,
   storedMessages,
+  storedRows,
 } from "../support/ai-chat.js";
-import { LARGE } from "../support/ai-model.js";
+import { generate, LARGE } from "../support/ai-model.js";
 import { Device } from "../support/chat-simulation/device.js";
 import { byForm, isLong } from "../support/form.js";
+import { until } from "../support/server.js";
 
-const { server, connect, signIn, work, recordPrompts, open } = chatSuite();
+const { server, connect, meteredClient, signIn, work, recordPrompts, open } =
+  chatSuite();
 
 const FILE = {
   type: "file",
@@ -34,8 +39,37 @@ const outputSizes = (messages: UIMessage[]) =>
     parts.filter(isToolUIPart).map(({ output }) => String(output).length),
   );
 
-/** Appends `count` questions, each with an answer that has a tool result of 1 MB. */
-async function addResults(id: string, count: number): Promise<void> {
+/** The long form has ten times the counts. */
+const SCALE = byForm(1, 10);
+const TIMEOUT_MS = byForm(120_000, 600_000);
+
+/** Returns the chunks of a tool call whose result does not compress. */
+function resultOf(toolCallId: string, bytes: number): UIMessageChunk[] {
+  const output = randomBytes(bytes * 0.75).toString("base64");
+  return [
+    { type: "tool-input-available", toolCallId, toolName: "read", input: {} },
+    { type: "tool-output-available", toolCallId, output },
+  ];
+}
+
+/** Returns a stream that asks for each chunk only when it is read. */
+function streamOf(chunks: () => AsyncGenerator<UIMessageChunk>) {
+  const iterator = chunks();
+  return new ReadableStream<UIMessageChunk>({
+    async pull(controller) {
+      const { done, value } = await iterator.next();
+      if (done) controller.close();
+      else controller.enqueue(value);
+    },
+  });
+}
+
+/** Appends `count` questions, each with an answer that has a large tool result. */
+async function addResults(
+  id: string,
+  count: number,
+  bytes = MEGABYTE.length,
+): Promise<void> {
   const db = signIn();
   await db.query(
     "INSERT INTO ai.conversations (id, title) VALUES ($1, '') ON CONFLICT DO NOTHING",
@@ -46,7 +80,7 @@ async function addResults(id: string, count: number): Promise<void> {
       `INSERT INTO ai.messages (conversation_id, id, role, parts) VALUES
         ($1, $2 || 'q', 'user', '[{"type":"text","text":"weather"}]'),
         ($1, $2 || 'a', 'assistant', ('[{"type":"tool-weather","toolCallId":"' || $2 || '","state":"output-available","input":{},"output":"'
-          || repeat('x', 1000000) || '"}]')::JSON)`,
+          || repeat('x', ${bytes}) || '"}]')::JSON)`,
       [id, crypto.randomUUID()],
     );
 }
@@ -109,20 +143,174 @@ test.runIf(isLong)("the handler receives the newest 64 MB", async () => {
   expect([prompt[0]?.role, outputSizes(prompt).length]).toEqual(["user", 67]);
 });
 
-test("a draft that is replaced 3,000 times finishes", async () => {
-  const draft = (words: number) =>
-    ({ type: "data-draft", id: "essay", data: "word ".repeat(words) }) as const;
-  const chunks: UIMessageChunk[] = [
-    ...Array.from({ length: 3_000 }, (_, index) => draft(index + 1)),
-    { type: "finish" },
-  ];
-  const delays = { initialDelayInMs: null, chunkDelayInMs: null };
-  work(() => simulateReadableStream({ chunks, ...delays }));
-  const { chat, client } = await open("draft");
-  await chat.sendMessage({ text: "write" });
-  await eventually(() => chat.lastMessage?.parts).toEqual([draft(3_000)]);
-  expect(await storedMessages(client, "draft")).toEqual(chat.messages);
+test.each([
+  { name: "tool results", count: 50 * SCALE, bytes: 1_000_000 },
+  { name: "generated images", count: 7, bytes: 2_500_000 },
+])(
+  "a chat with $count $name opens, and receives each of them once",
+  async ({ name, count, bytes }) => {
+    await addResults(name, count, bytes);
+    const { client, proxy } = await meteredClient();
+    const { chat, state } = await open(name, client);
+    while (state().hasMore) {
+      const { length } = chat.messages;
+      state().loadMore();
+      await eventually(
+        () => chat.messages.length > length || !state().hasMore,
+      ).toBe(true);
+    }
+    expect(outputSizes(chat.messages)).toEqual(Array(count).fill(bytes));
+    expect(proxy.sent.server).toBeLessThan(1.1 * count * bytes);
+  },
+  TIMEOUT_MS,
+);
+
+test(
+  `after a result of ${900 * SCALE} kB, ${100 * SCALE} more words send under ${100 * SCALE} kB`,
+  async () => {
+    const [device, worker] = [
+      await meteredClient(),
+      await meteredClient("worker"),
+    ];
+    const { chat, state, statuses } = await open("words", device.client);
+    const isShown = (text: string) =>
+      until(
+        () => Object(chat.lastMessage?.parts.at(-1)).text === text,
+        "a word",
+      );
+    const bytesNow = () =>
+      [device, worker].flatMap(({ proxy }) => Object.values(proxy.sent));
+    let [before, after] = [bytesNow(), bytesNow()];
+    async function* answer(): AsyncGenerator<UIMessageChunk> {
+      yield* resultOf("a", 900_000 * SCALE);
+      yield { type: "start-step" };
+      yield { type: "text-start", id: "0" };
+      await isShown("");
+      before = bytesNow();
+      // Each word is a separate append, which is the worst case.
+      for (let words = 1; words <= 100 * SCALE; words += 1) {
+        yield { type: "text-delta", id: "0", delta: " word" };
+        await isShown(" word".repeat(words));
+      }
+      after = bytesNow();
+      yield { type: "text-end", id: "0" };
+      yield { type: "finish-step" };
+    }
+    work(() => streamOf(answer), { pauseMs: 1 }, worker.client);
+    await chat.sendMessage({ text: "read" });
+    expect([statuses(), state().error]).toEqual(["done,done", undefined]);
+    for (const [index, bytes] of after.entries())
+      expect(bytes - Number(before[index])).toBeLessThan(100_000 * SCALE);
+  },
+  TIMEOUT_MS,
+);
+
+const TEXT = [
+  { type: "text-start", id: "0" },
+  { type: "text-delta", id: "0", delta: "Done" },
+  { type: "text-end", id: "0" },
+] as const;
+const DRAFTS: Record<string, (text: string) => UIMessageChunk> = {
+  "a data part": (data) => ({ type: "data-draft", id: "essay", data }),
+  "a preliminary result": (output) => ({
+    type: "tool-output-available",
+    toolCallId: "a",
+    output,
+    preliminary: true,
+  }),
+};
+
+test.each(Object.entries(DRAFTS))(
+  `%s that is replaced ${3_000 * SCALE} times finishes`,
+  async (id, draft) => {
+    const versions = 3_000 * SCALE;
+    async function* answer(): AsyncGenerator<UIMessageChunk> {
+      yield* resultOf("a", 0).slice(0, 1);
+      for (let words = 1; words <= versions; words += 1) {
+        yield draft("word ".repeat(words));
+        // The worker shares the event loop with the device.
+        if (words % 100 === 0) await setImmediate();
+      }
+      // The chat would otherwise continue the answer after its tool.
+      yield* [
+        { type: "start-step" },
+        ...TEXT,
+        { type: "finish-step" },
+      ] as const;
+    }
+    work(() => streamOf(answer));
+    const { client, proxy } = await meteredClient();
+    const { chat } = await open(id, client);
+    await chat.sendMessage({ text: "write" });
+    const stored = await storedMessages(signIn(), id);
+    const { data, output } = Object(stored[1]?.parts.at(-3));
+    expect(data ?? output).toBe("word ".repeat(versions));
+    await eventually(() => chat.messages).toEqual(stored);
+    // Whole versions would take 2.5 bytes times the square of their number.
+    expect(proxy.sent.server).toBeLessThan(400 * versions);
+  },
+  TIMEOUT_MS,
+);
+
+test("an answer that exceeds the server's limit fails with that reason, and the chat continues", async () => {
+  const chunks = resultOf("a", 11_000_000);
+  work(
+    ({ messages }) =>
+      messages[1] ? generate(messages) : simulateReadableStream({ chunks }),
+    { onError: () => {} },
+  );
+  const { chat, statuses } = await open("limit");
+  await chat.sendMessage({ text: "read" });
+  expect(chat.error?.message).toBe("The answer is too large to store.");
+  await chat.sendMessage({ text: "hello" });
+  expect(statuses()).toBe("done,failed,done,done");
 });
+
+test.each(["the device", "the next answer"])(
+  "Stop works offline after a result of 1 MB, which %s compacts",
+  async (id) => {
+    const prompts: UIMessage[][] = [];
+    async function* endless(): AsyncGenerator<UIMessageChunk> {
+      yield* resultOf("a", MEGABYTE.length);
+      yield { type: "text-start", id: "0" };
+      yield { type: "text-delta", id: "0", delta: "So far" };
+      await new Promise(() => {});
+    }
+    work(({ messages }) => {
+      prompts.push(messages);
+      return messages[1] ? generate(messages) : streamOf(endless);
+    });
+    const laptop = await Device.start("laptop", id, server.url, {
+      hasOutbox: true,
+    });
+    const { chat, hook } = laptop;
+    const contentOf = (messages: UIMessage[]) => [
+      outputSizes(messages),
+      Object(messages[1]?.parts[1]).text,
+    ];
+    const content = [[MEGABYTE.length], "So far"];
+    void chat.sendMessage({ text: "read" });
+    await eventually(() => contentOf(chat.messages)).toEqual(content);
+    laptop.setNetwork("offline");
+    await hook.state().stop();
+    await eventually(() => laptop.writes).toBe(2);
+    expect(hook.state().error).toBeUndefined();
+    if (id === "the next answer") {
+      void chat.sendMessage({ text: "next" });
+      await eventually(() => laptop.writes).toBe(3);
+      hook.unmount();
+      laptop.setNetwork("online");
+      await eventually(() => contentOf(prompts[1] ?? [])).toEqual(content);
+    } else laptop.setNetwork("online");
+    const db = signIn();
+    await eventually(async () => {
+      const { status, chunks, text } = Object((await storedRows(db, id))[1]);
+      return [status, chunks.length, text];
+    }).toEqual(["stopped", 0, "So far"]);
+    if (id === "the device")
+      await eventually(() => contentOf(chat.messages)).toEqual(content);
+  },
+);
 
 test("files survive `RESTORE USER`", async () => {
   const prompts = recordPrompts("restored");

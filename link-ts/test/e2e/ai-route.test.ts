@@ -174,7 +174,7 @@ test("`pauseMs` limits the requests of an answer", async () => {
   const service = connect({
     auth: Auth.basic("worker", PASSWORD),
     fetch: (url, init) => {
-      if (String(init?.body).includes("chunks")) writes += 1;
+      if (/UPDATE.*chunks/.test(String(init?.body))) writes += 1;
       return fetch(url, init);
     },
   });

@@ -116,13 +116,21 @@ export function chatFactories(getServer: () => TestServer) {
   const signIn = (user = "ada") =>
     connect({ auth: Auth.basic(user, PASSWORD) });
 
+  /** Returns a client, and a proxy that counts its traffic. */
+  async function meteredClient(user = "ada") {
+    const { proxy } = await proxiedClient();
+    const auth = Auth.basic(user, PASSWORD);
+    return { client: connect({ url: proxy.url, auth }), proxy };
+  }
+
   function work(
     handler: ChatHandler = ({ messages }) => generate(messages),
     options: AnswerOptions = {},
+    service: KalamClient = signIn("worker"),
   ) {
     const stopping = new AbortController();
     const working = answerChats(
-      signIn("worker"),
+      service,
       { ...options, signal: stopping.signal },
       handler,
     );
@@ -159,7 +167,15 @@ export function chatFactories(getServer: () => TestServer) {
     return { ...hook, client, statuses };
   }
 
-  return { connect, proxiedClient, signIn, work, recordPrompts, open };
+  return {
+    connect,
+    proxiedClient,
+    meteredClient,
+    signIn,
+    work,
+    recordPrompts,
+    open,
+  };
 }
 
 export async function storedRows(db: Queries, id: string) {

@@ -17,14 +17,19 @@ export class FaultyProxy {
   dropResponseWith: string | undefined;
   /** The maximum random delay of each chunk. A connection's chunks stay in order. */
   jitterMs = 0;
-  /** The bytes that the proxy has received, in both directions. */
-  bytes = 0;
+  /** The bytes that the clients and the server have sent. */
+  readonly sent = { clients: 0, server: 0 };
   #isSilent = false;
   url = "";
 
   constructor(target: string) {
     this.#target = new URL(target);
     this.#server = createServer((downstream) => this.#join(downstream));
+  }
+
+  /** The bytes that the proxy has received, in both directions. */
+  get bytes(): number {
+    return this.sent.clients + this.sent.server;
   }
 
   async start(): Promise<void> {
@@ -70,7 +75,7 @@ export class FaultyProxy {
       this.#sockets.add(from);
       from.setNoDelay(true);
       from.on("data", (chunk) => {
-        this.bytes += chunk.length;
+        this.sent[from === upstream ? "server" : "clients"] += chunk.length;
         const lost = this.dropResponseWith;
         if (from === upstream && lost !== undefined && chunk.includes(lost)) {
           this.dropResponseWith = undefined;

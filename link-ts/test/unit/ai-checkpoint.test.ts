@@ -1,7 +1,7 @@
 // Tests which part of a failed attempt's log the next attempt keeps.
 import type { UIMessageChunk } from "ai";
-import { expect, test } from "vitest";
-import { checkpointOf } from "../../src/ai/compaction.js";
+import { expect, test, vi } from "vitest";
+import { checkpointOf, compact } from "../../src/ai/compaction.js";
 import { chunkEncoder, type MessageRow } from "../../src/ai/rows.js";
 import { contentOf } from "../support/chat-simulation/oracle.js";
 
@@ -103,4 +103,17 @@ test("the results before an invalid chunk are kept", async () => {
   expect(await kept([STEP, call("one"), result("one"), invalid])).toEqual([
     "one output-available ok",
   ]);
+});
+
+test("compaction skips replaced drafts, and keeps their positions and the last stored version", async () => {
+  const draft = (data: number, transient = false) =>
+    ({ type: "data-progress", id: "a", data, transient }) as const;
+  const updates = Array.from({ length: 1_000 }, (_, index) => draft(index + 1));
+  const chunks = [draft(0), call("one"), ...updates, draft(-1, true)];
+  const row = { id: "a", role: "assistant", parts: "[]" } as MessageRow;
+  const copies = vi.spyOn(globalThis, "structuredClone");
+  const { parts } = await compact(row, chunks.map(chunkEncoder()).join(""));
+  expect(parts).toMatchObject([{ data: 1_000 }, { toolCallId: "one" }]);
+  expect(copies.mock.calls.length).toBeLessThan(20);
+  copies.mockRestore();
 });
