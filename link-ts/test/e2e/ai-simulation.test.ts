@@ -1,20 +1,18 @@
 // The model test of `kalam-link/ai`. A seed drives three devices of two users, and an oracle in memory predicts the rows,
 // the prompts and the screens. `KALAMDB_CHAT_SEEDS=7..20` selects other seeds.
-import { Auth, createClient, type KalamClient } from "kalam-link";
 import { afterAll, beforeAll, describe, test } from "vitest";
-import { PASSWORD, startChatServer } from "../support/ai-chat.js";
+import { chatSuite } from "../support/ai-chat.js";
 import {
   BASIC_ACTIONS,
   OPTIONAL_ACTIONS,
 } from "../support/chat-simulation/actions.js";
 import { Backend } from "../support/chat-simulation/backend.js";
-import { Device } from "../support/chat-simulation/device.js";
+import { Device, USERS } from "../support/chat-simulation/device.js";
 import { FORBIDDEN } from "../support/chat-simulation/oracle.js";
 import { startRoute, startWorker } from "../support/chat-simulation/runners.js";
 import { Simulation } from "../support/chat-simulation/simulation.js";
 import { byForm } from "../support/form.js";
 import { Random } from "../support/random.js";
-import type { TestServer } from "../support/server.js";
 
 const STEPS = 30;
 const [first = 0, end = byForm(4, 100, 1_000)] =
@@ -25,25 +23,14 @@ describe.each([
   { name: "a worker", start: startWorker },
   { name: "a route", start: startRoute },
 ])("with $name", ({ start }) => {
-  let server: TestServer;
-  let service: KalamClient;
+  const { server, connect } = chatSuite(
+    `ALTER TABLE ai.messages ADD CONSTRAINT polite CHECK (text NOT LIKE '${FORBIDDEN}%')`,
+  );
   let backend: Backend;
-
-  beforeAll(async () => {
-    server = await startChatServer();
-    server.shell(
-      "-c",
-      `ALTER TABLE ai.messages ADD CONSTRAINT polite CHECK (text NOT LIKE '${FORBIDDEN}%')`,
-    );
-    const auth = Auth.basic("worker", PASSWORD);
-    service = createClient({ url: server.url, auth });
+  beforeAll(() => {
     backend = new Backend((handler) => start(server.url, handler));
   });
-
-  afterAll(async () => {
-    await Promise.all([service.disconnect(), backend.runner.stop()]);
-    await server.dispose();
-  });
+  afterAll(() => backend.runner.stop());
 
   test.each(SEEDS)("seed %i matches the oracle", async (seed) => {
     const id = `seed-${seed}`;
@@ -57,12 +44,22 @@ describe.each([
         }),
       ),
     );
-    const simulation = new Simulation(id, devices, service, backend);
+    const root = connect();
+    const simulation = new Simulation(
+      id,
+      devices,
+      root,
+      backend,
+      server.folder,
+    );
     const trace: string[] = [];
     await play(simulation, new Random(seed), trace).catch((error) => {
       error.message += `\nAfter: ${trace.join(", ")}`;
       throw error;
     });
+    // The backups of later seeds stay small.
+    for (const user of USERS)
+      await root.as(user).query("DELETE FROM ai.conversations");
   });
 });
 

@@ -46,6 +46,15 @@ async function* script(texts: string[], hasResult: boolean, gate: Gate) {
     yield finish("tool-calls");
     return;
   }
+  if (question === "large") {
+    // The later parts are separate appends to a large row.
+    for (const delta of ["x".repeat(600_000), ..."abcd"]) {
+      yield { type: "reasoning-start", id };
+      yield { type: "reasoning-delta", id, delta };
+      yield { type: "reasoning-end", id };
+      await new Promise((resolve) => setTimeout(resolve, 50));
+    }
+  }
   if (question === "draw")
     yield { type: "file", mediaType: "text/plain", data: LARGE };
   yield { type: "text-start", id };

@@ -21,6 +21,8 @@ type Action = (step: Step) => Promise<unknown> | false;
 type Meaning = Omit<Intent, "number" | "seen">;
 
 const TOPICS = ["hello", "weather", "pay", "pay", "locate"];
+/** Another answer to "endless" would need another Stop. One to "large" could be replaced before its size is counted. */
+const ANSWERED_ONCE: unknown[] = ["endless", "large"];
 
 const partsOf = (...texts: string[]) =>
   texts.map((text) => ({ type: "text" as const, text }));
@@ -81,8 +83,10 @@ function pickResult({ simulation, device, random }: Step) {
 function repeatQuestion(step: Step, content?: string[]) {
   const { simulation, device } = step;
   const picked = pickQuestion(step);
-  // Another answer to "endless" would need another Stop.
-  if (!picked || (!content && picked.question.content[0] === "endless"))
+  if (
+    !picked ||
+    (!content && ANSWERED_ONCE.includes(picked.question.content[0]))
+  )
     return false;
   const messageId = picked.question.key;
   const meaning = {
@@ -204,6 +208,20 @@ export const OPTIONAL_ACTIONS: Record<string, Action> = {
   askFailing: (step) =>
     ask(step, { topic: step.random.pick(["wrong key", "rate limit"]) }),
 
+  askLarge(step) {
+    const { simulation, device } = step;
+    const hasLarge = simulation
+      .viewOf(device)
+      .some(({ content }) => content[0] === "large");
+    if (
+      device.network !== "online" ||
+      simulation.draftsOf(device)[0] ||
+      hasLarge
+    )
+      return false;
+    return ask(step, { topic: "large" });
+  },
+
   askAndLoseResponse(step) {
     const { simulation, device } = step;
     // Without the response, the device could not tell which of several questions is rejected.
@@ -293,6 +311,11 @@ export const OPTIONAL_ACTIONS: Record<string, Action> = {
       expect(device.hook.status(), "a reloaded chat is ready").toBe("ready"),
     );
   },
+
+  backUpOrRestore: ({ simulation, device }) =>
+    simulation.hasBackup
+      ? simulation.restore(device.user)
+      : simulation.viewOf(device).length > 0 && simulation.backUp(),
 
   async switchUser({ simulation, device }) {
     simulation.forget(device);

@@ -40,11 +40,14 @@ export class Device {
   continues = false;
   /** The id of the next message that the AI SDK creates. */
   nextId: string | undefined;
+  /** The number of times that the device has loaded its page, after a mount or a reconnection. */
+  loads = 0;
   hook!: MountedChat;
   readonly #id: string;
   readonly #proxy: FaultyProxy;
   readonly #clients = new Map<User, KalamClient & { outbox?: Outbox }>();
   readonly #transports = new Map<User, KalamChatTransport>();
+  #httpBytes = 0;
 
   private constructor(name: string, id: string, proxy: FaultyProxy) {
     this.name = name;
@@ -83,7 +86,13 @@ export class Device {
     return this.#clients.get(this.user) as KalamClient;
   }
 
+  /** The bytes of the WebSockets, and of the HTTP bodies. */
+  get bytes(): number {
+    return this.#proxy.bytes + this.#httpBytes;
+  }
+
   setNetwork(network: Network): void {
+    if (network === "online") this.loads += 1;
     this.network = network;
     this.#proxy.setOffline(network !== "online");
   }
@@ -96,6 +105,7 @@ export class Device {
   /** Mounts a new chat with initial messages. */
   reload(messages: UIMessage[]): void {
     this.hook?.unmount();
+    this.loads += 1;
     const chat = new Chat({
       id: this.#id,
       messages,
@@ -150,10 +160,11 @@ export class Device {
         if (this.network === "offline") throw new TypeError("fetch failed");
         const direct = String(target).replace(this.#proxy.url, url);
         const response = await fetch(direct, init);
+        const { byteLength } = await response.clone().arrayBuffer();
+        this.#httpBytes += String(init?.body).length + byteLength;
         if (!this.losesResponse || !String(init?.body).includes("ai.messages"))
           return response;
         this.losesResponse = false;
-        await response.arrayBuffer();
         throw new TypeError("fetch failed");
       }) as typeof fetch,
     };

@@ -73,6 +73,23 @@ export function assume(intent: Intent): Branch {
   return apply(intent.seen, intent, undefined);
 }
 
+/** Returns the branch after a restore of `saved`, which writes only the messages that differ. */
+export function restore(
+  branch: Branch,
+  saved: Branch,
+  revision: number,
+): Branch {
+  const stateOf = ({ key, request, content }: Entry) =>
+    `${key}:${request}:${content}`;
+  return saved.map(
+    (old) =>
+      branch.find((entry) => stateOf(entry) === stateOf(old)) ?? {
+        ...old,
+        revision,
+      },
+  );
+}
+
 function isOutdated(branch: Branch, intent: Intent): boolean {
   const { seen, anchor, deleted = [], edited } = intent;
   const from = (list: Branch) => {

@@ -1,8 +1,14 @@
 // Sends the intents of simulated devices to both the server and the oracle, and checks that they agree.
+import { rm } from "node:fs/promises";
+import { join } from "node:path";
 import type { UIMessage } from "ai";
 import type { KalamClient } from "kalam-link";
-import { expect } from "vitest";
-import { isUnfinished, toMessage } from "../../../src/ai/rows.js";
+import { expect, onTestFinished } from "vitest";
+import {
+  isUnfinished,
+  type MessageRow,
+  toMessage,
+} from "../../../src/ai/rows.js";
 import { eventually, storedRows } from "../ai-chat.js";
 import type { Backend } from "./backend.js";
 import { type Device, USERS, type User } from "./device.js";
@@ -13,7 +19,9 @@ import {
   contentOf,
   type Entry,
   type Intent,
+  restore,
 } from "./oracle.js";
+import { Traffic } from "./traffic.js";
 
 /** A chat that has all rows is idle after this many tasks, even if it must interrupt and replay an answer. */
 const SETTLING_TASKS = 4;
@@ -41,23 +49,29 @@ export class Simulation {
   readonly devices: Device[];
   readonly backend: Backend;
   readonly #id: string;
-  readonly #service: KalamClient;
+  readonly #folder: string;
+  readonly #root: KalamClient;
   readonly #models = new Map<Device, DeviceModel>();
   /** Each user's branches since the last check. The last one is current. */
   readonly #branches: Record<User, Branch[]> = { ada: [[]], ben: [[]] };
   /** The key of each message id. Devices choose the ids of answers, which the oracle learns from the rows. */
   readonly #keys = new Map<string, string>();
+  readonly #traffic = new Traffic();
+  /** The directory of the backup, and its branches. */
+  #backup: { directory: string; branches: Record<User, Branch> } | undefined;
   #intents = 0;
 
   constructor(
     id: string,
     devices: Device[],
-    service: KalamClient,
+    root: KalamClient,
     backend: Backend,
+    folder: string,
   ) {
+    this.#folder = folder;
     this.#id = id;
     this.devices = devices;
-    this.#service = service;
+    this.#root = root;
     this.backend = backend;
     for (const device of devices)
       this.#models.set(device, {
@@ -129,6 +143,30 @@ export class Simulation {
       this.#commit(device, user, intent);
   }
 
+  get hasBackup(): boolean {
+    return !!this.#backup;
+  }
+
+  async backUp(): Promise<void> {
+    const directory = join(this.#folder, this.#id);
+    onTestFinished(() => rm(directory, { recursive: true, force: true }));
+    await this.#root.query(`BACKUP DATABASE TO '${directory}'`);
+    const branches = { ada: this.#branch("ada"), ben: this.#branch("ben") };
+    this.#backup = { directory, branches };
+  }
+
+  /** Returns false unless the backup has the user's conversation, without which the questions in an outbox would fail. */
+  restore(user: User): Promise<unknown> | false {
+    const backup = this.#backup;
+    if (!backup?.branches[user][0]) return false;
+    this.#branches[user] = [
+      restore(this.#branch(user), backup.branches[user], ++this.#intents),
+    ];
+    return this.#root.query(
+      `RESTORE USER '${user}' FROM '${backup.directory}'`,
+    );
+  }
+
   /** Forgets what a device's chat has shown, after a reload or a change of the user. */
   forget(device: Device): void {
     const model = this.#model(device);
@@ -136,9 +174,9 @@ export class Simulation {
     model.hasError = false;
   }
 
-  /** Waits until all answers have ended, and compares the rows, the prompts and the screens with the oracle. */
+  /** Waits until all answers have ended, and checks the rows, the prompts, the screens and the traffic. */
   async check(): Promise<void> {
-    await Promise.all(USERS.map((user) => this.#checkRows(user)));
+    const rows = await Promise.all(USERS.map((user) => this.#checkRows(user)));
     expect(
       this.backend.repeated.splice(0),
       "no tool with a logged result runs again",
@@ -149,6 +187,7 @@ export class Simulation {
     for (let task = 0; task < SETTLING_TASKS; task += 1)
       await new Promise((resolve) => setTimeout(resolve));
     for (const device of this.devices) await this.#checkScreen(device);
+    this.#traffic.check(rows.flat(), this.devices);
   }
 
   #model(device: Device): DeviceModel {
@@ -174,8 +213,8 @@ export class Simulation {
       model.unsent.set(key, key === rejected ? "rejected" : "failed");
   }
 
-  async #checkRows(user: User): Promise<void> {
-    const read = () => storedRows(this.#service.as(user), this.#id);
+  async #checkRows(user: User): Promise<MessageRow[]> {
+    const read = () => storedRows(this.#root.as(user), this.#id);
     let rows = await read();
     if (rows.some(isUnfinished))
       await eventually(async () => {
@@ -197,6 +236,7 @@ export class Simulation {
       if (request && !before.some((old) => old.request === request))
         this.#checkPrompt(id, key, since);
     }
+    return rows;
   }
 
   /** The worker may have read the history between two writes of an outbox, so each of the `branches` is right. */
