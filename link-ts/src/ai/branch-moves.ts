@@ -61,11 +61,11 @@ export function restore(
   ];
 }
 
-/** Deletes the branches that continue a deleted message. With `isAll`, it also deletes the versions of the first message. */
+/** Deletes the branches that continue a deleted message. With `isAll`, an empty conversation loses all its branches. */
 export function prune(
   conversation: string,
   isAll: boolean,
-): TransactionStatement {
+): TransactionStatement[] {
   const all = `DELETE FROM ${BRANCH_MESSAGES} WHERE conversation_id = $1`;
   const unreachable = `${all} AND parent NOT IN (
     WITH RECURSIVE reachable (position) AS (
@@ -73,5 +73,7 @@ export function prune(
       UNION
       SELECT b.position FROM ${BRANCH_MESSAGES} b JOIN reachable r ON b.parent = r.position WHERE b.conversation_id = $1)
     SELECT position FROM reachable)`;
-  return [isAll ? all : unreachable, [conversation]];
+  const ifEmpty = `${all} AND NOT EXISTS (SELECT 1 FROM ${OF_CONVERSATION})`;
+  const statements = isAll ? [ifEmpty, unreachable] : [unreachable];
+  return statements.map((sql) => [sql, [conversation]]);
 }

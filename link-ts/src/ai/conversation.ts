@@ -240,7 +240,10 @@ export class Conversation {
 
   /** Commits the intent of the application's request, and streams its answer. */
   #submit(options: SendOptions): AnswerStream {
-    const { key, steps } = intentOf(options, this.#view, !!this.#branches);
+    const { key, steps } = intentOf(options, this.#view, {
+      hasBranches: !!this.#branches,
+      hasMore: this.#history.hasMore,
+    });
     const patches = steps.flatMap(patchesOf);
     const answer = this.#stream(key);
     this.#errors.dismiss();

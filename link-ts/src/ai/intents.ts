@@ -16,8 +16,16 @@ export type Step =
   | { type: "expectTail"; rows: readonly MessageRow[] }
   /** Fails if one of the rows has changed. */
   | { type: "expectUnchanged"; rows: readonly MessageRow[] }
-  /** With `isAll`, it also deletes the rows that are not loaded. */
-  | { type: "delete"; rows: readonly MessageRow[]; isAll: boolean }
+  /**
+   * With `isAll`, the rows are all that are loaded, and the first message's branches are deleted too. With `hasOlder`, so are
+   * the rows that are not loaded. Without it, an earlier row is another device's, which this one has not seen.
+   */
+  | {
+      type: "delete";
+      rows: readonly MessageRow[];
+      isAll?: boolean;
+      hasOlder?: boolean;
+    }
   /** Copies the row `id` and its successors to a branch. With `isEdited`, that row becomes a new version. */
   | { type: "archive"; id: string; isEdited: boolean }
   /** Replaces the last `rows` with a branch. It has no patches, because the device lacks the branch's messages. */
@@ -61,7 +69,7 @@ const OPEN_STATES = [
 export function intentOf(
   request: Request,
   view: ChatView,
-  hasBranches: boolean,
+  { hasBranches, hasMore }: { hasBranches: boolean; hasMore: boolean },
 ): Intent {
   const { trigger, messageId, body } = request;
   // Only the worker may choose a system prompt.
@@ -107,12 +115,16 @@ export function intentOf(
     : (asked || !(isSubmit || target)) && tail[0];
   if (hasBranches && replaced) {
     // The branch must not get a parent that is about to be deleted.
-    if (inner[0])
-      steps.push({ type: "delete", rows: inner.splice(0), isAll: false });
+    if (inner[0]) steps.push({ type: "delete", rows: inner.splice(0) });
     steps.push({ type: "archive", id: replaced.id, isEdited });
   }
   if (inner[0] || tail[0])
-    steps.push({ type: "delete", rows: [...inner, ...tail], isAll });
+    steps.push({
+      type: "delete",
+      rows: [...inner, ...tail],
+      isAll,
+      hasOlder: isAll && hasMore,
+    });
   steps.push(
     ...changes,
     ...inserts("seed", "initial"),
@@ -156,7 +168,7 @@ export function questionOf({
 export function deletionOf(rows: readonly MessageRow[]): Step[] {
   return [
     { type: "expectTail", rows },
-    { type: "delete", rows, isAll: false },
+    { type: "delete", rows },
   ];
 }
 

@@ -164,12 +164,12 @@ export class ChatWrites {
       case "expectUnchanged":
         return expectUnchanged(this.#id, step.rows);
       case "delete":
-        return this.#delete(step.rows, step.isAll);
+        return this.#delete(step);
       case "archive":
         return archive(this.#id, step.id, step.isEdited);
       case "select":
         return [
-          ...this.#delete(step.rows, false),
+          ...this.#delete({ type: "delete", rows: step.rows }),
           ...restore(this.#id, step.branch),
         ];
       case "update": {
@@ -249,13 +249,17 @@ export class ChatWrites {
     ];
   }
 
-  #delete(rows: readonly MessageRow[], isAll: boolean): TransactionStatement[] {
+  #delete({
+    rows,
+    isAll = false,
+    hasOlder,
+  }: Step & { type: "delete" }): TransactionStatement[] {
     const sql = `DELETE FROM ${MESSAGES} WHERE conversation_id = $1`;
-    const statement: TransactionStatement = isAll
+    const statement: TransactionStatement = hasOlder
       ? [sql, [this.#id]]
       : [`${sql} AND id = ANY($2)`, [this.#id, rows.map(({ id }) => id)]];
     return this.#options.branches
-      ? [statement, prune(this.#id, isAll)]
+      ? [statement, ...prune(this.#id, isAll)]
       : [statement];
   }
 

@@ -312,6 +312,25 @@ test("an empty list also removes the messages that are not loaded", async () => 
   expect(await storedLines("clear")).toEqual(["new", "About new"]);
 });
 
+test("an empty list keeps the earlier messages that an offline device has never seen", async () => {
+  work();
+  const laptop = await startDevice("unseen", true);
+  laptop.setNetwork("offline");
+  await (await open("unseen")).chat.sendMessage({ text: "phone" });
+  void laptop.chat.sendMessage({ text: "removed" });
+  await eventually(() => laptop.writes).toBe(1);
+  laptop.chat.messages = [];
+  void laptop.chat.sendMessage({ text: "new" });
+  await eventually(() => laptop.writes).toBe(2);
+  laptop.setNetwork("online");
+  await eventually(() => linesOf(laptop.chat.messages)).toEqual([
+    "phone",
+    "About phone",
+    "new",
+    "About new",
+  ]);
+});
+
 test("regenerating the oldest loaded message keeps the earlier ones", async () => {
   work();
   await fill(signIn(), "oldest", 4);
