@@ -44,15 +44,12 @@ export type ChatHandler = (
   request: ChatRequest & {
     messages: UIMessage[];
     onError: (error: unknown) => string;
-    onStepFinish: (step: StepEnd) => void;
+    onStepFinish: (step: {
+      finishReason: string;
+      rawFinishReason?: string | undefined;
+    }) => void;
   },
 ) => ChatOutput | Promise<ChatOutput>;
-
-/** @inline */
-export type StepEnd = {
-  finishReason: string;
-  rawFinishReason?: string | undefined;
-};
 
 /** @inline */
 export type ChatOutput =

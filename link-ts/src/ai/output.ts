@@ -1,7 +1,7 @@
 // Reads a handler's output, and detects an answer that has failed or is incomplete.
 import type { UIMessageChunk } from "ai";
 import { unlessAborted } from "../errors.js";
-import type { ChatOutput, StepEnd } from "./handler.js";
+import type { ChatHandler, ChatOutput } from "./handler.js";
 import { isResetStep } from "./splices.js";
 
 /** The finish reasons of an incomplete answer. `interrupted` is new in AI SDK 7. */
@@ -10,6 +10,7 @@ const CUT_OFF = "the model's stream ended before the answer was complete";
 /** The AI SDK's default text for an error. Users see it if a tool fails. */
 const HIDDEN_ERROR = "An error occurred.";
 
+type Callbacks = Pick<Parameters<ChatHandler>[0], "onError" | "onStepFinish">;
 type Finish = UIMessageChunk & { type: "finish" };
 
 /** The reader of one attempt's output. */
@@ -23,13 +24,13 @@ export class OutputReader {
   #lastStep: "none" | "open" | "finished" = "none";
   #isEmpty = true;
 
-  readonly onError = (error: unknown): string => {
+  readonly onError: Callbacks["onError"] = (error) => {
     this.#reported = error;
     return HIDDEN_ERROR;
   };
 
   /** The reason is also `other` if a provider sends one that the AI SDK does not know. Only the raw reason differs. */
-  readonly onStepFinish = (step: StepEnd): void => {
+  readonly onStepFinish: Callbacks["onStepFinish"] = (step) => {
     if (step.finishReason === "other" && !step.rawFinishReason)
       this.#cause ??= new Error(CUT_OFF);
   };
