@@ -12,11 +12,13 @@ const EXTENSIONS: [&str; 9] = [
 const SKIPPED_DIRECTORIES: [&str; 5] = ["node_modules", "dist", "build", "coverage", "vendor"];
 
 /// The functions and methods that take SQL, each with the index of that argument.
-const CALLS: [(&str, usize); 7] = [
+const CALLS: [(&str, usize); 9] = [
     ("query", 0),
     ("queryOne", 0),
     ("live", 0),
+    ("follow", 0),
     ("useLiveQuery", 0),
+    ("useQuery", 0),
     ("subscribeWithSql", 0),
     ("transaction", 0),
     ("liveStore", 1),
