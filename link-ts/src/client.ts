@@ -6,6 +6,7 @@ import { Consumer } from "./consumer.js";
 import { ConsumerGroup } from "./consumer-group.js";
 import { loadCore, statementBounds } from "./core.js";
 import type { SocketConstructor } from "./core-host.js";
+import type { IfRegistered, TableName, TableType } from "./database-types.js";
 import { type KalamError, uncaught, unlessAborted } from "./errors.js";
 import { FileTransfers } from "./file-transfers.js";
 import { FollowedChanges } from "./follow-changes.js";
@@ -18,6 +19,12 @@ import { Queries, type QueryContext } from "./query-methods.js";
 import { newRequestId } from "./request-id.js";
 import { writeWithRetry } from "./retry.js";
 import { requestBody, runQuery } from "./run-query.js";
+import type {
+  CheckedSql,
+  RowOf,
+  SqlArguments,
+  SubscribeArguments,
+} from "./statement-types.js";
 import { StreamBatches } from "./stream-batches.js";
 import { Subscriptions } from "./subscriptions.js";
 import { syncQueries } from "./sync.js";
@@ -374,10 +381,10 @@ export class KalamClient<D = any> extends Queries<D> {
    * In a join, an aggregate or a view, a changed row can arrive as a removal and a new row. An aggregate without
    * `GROUP BY` has no key, so use `live` for it.
    */
-  async follow<T = Row>(
-    sql: string,
-    listener: (changes: RowChanges<T>) => void,
-    options: SubscribeOptions & EndOptions = {},
+  async follow<T = Row, S extends string = string>(
+    sql: CheckedSql<S>,
+    listener: (changes: RowChanges<RowOf<S, T>>) => void,
+    ...[options = {}]: SubscribeArguments<S, SubscribeOptions & EndOptions>
   ): Promise<() => void> {
     const changes = new FollowedChanges(listener, options.onError ?? uncaught);
     const id = await this.#subscriptions.events(
@@ -400,7 +407,11 @@ export class KalamClient<D = any> extends Queries<D> {
    *
    * Use a TTL of several minutes, because a hidden browser tab may run its timers only once per minute.
    */
-  presence(table: string, row: object, options: EndOptions = {}): Presence {
+  presence<N extends TableName<IfRegistered<D>>>(
+    table: N,
+    row: TableType<IfRegistered<D>, N, "Insert">,
+    options: EndOptions = {},
+  ): Presence {
     return new Presence(
       qualified(checkTableName(table), this.namespace),
       row,
@@ -431,10 +442,10 @@ export class KalamClient<D = any> extends Queries<D> {
    * rows, including those of a subscription that you continue with `from`. Otherwise, replace them once the `live` event
    * completes the snapshot. Apply inserts and updates as upserts by primary key.
    */
-  async subscribeWithSql<T = Row>(
-    sql: string,
-    callback: (event: SubscriptionEvent<T>) => void,
-    options: SubscribeOptions = {},
+  async subscribeWithSql<T = Row, S extends string = string>(
+    sql: CheckedSql<S>,
+    callback: (event: SubscriptionEvent<RowOf<S, T>>) => void,
+    ...[options = {}]: SubscribeArguments<S, SubscribeOptions>
   ): Promise<() => void> {
     const id = await this.#subscriptions.events<T>(
       sql,
@@ -453,11 +464,10 @@ export class KalamClient<D = any> extends Queries<D> {
    * messages.onRows((rows) => render(rows));
    * ```
    */
-  live<T = Row>(
-    sql: string,
-    params?: readonly unknown[],
-    options: LiveOptions<T> = {},
-  ): LiveQuery<T> {
+  live<T = Row, S extends string = string>(
+    sql: CheckedSql<S>,
+    ...[params, options = {}]: SqlArguments<S, LiveOptions<RowOf<S, T>>>
+  ): LiveQuery<RowOf<S, T>> {
     return this.#subscriptions.live<T>(sql, params, options);
   }
 

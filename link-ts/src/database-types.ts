@@ -102,3 +102,51 @@ export type CallParameters<D, N, Options> =
   [] extends RoutineType<D, N, "Args">
     ? [args?: RoutineType<D, N, "Args">, options?: Options]
     : [args: RoutineType<D, N, "Args">, options?: Options];
+
+/**
+ * The project's schema, as the member `Database`. It is empty until the file from `kalam gen ts --statements` augments it.
+ *
+ * @example
+ * ```ts
+ * type HasSchema = "Database" extends keyof Register ? true : false;
+ * ```
+ */
+// biome-ignore lint/suspicious/noEmptyInterface: only an interface can be augmented.
+export interface Register {}
+
+/**
+ * The `Database` in {@link Register}, or `any` if there is none.
+ *
+ * @example
+ * ```ts
+ * const typed: KalamClient<RegisteredDatabase> = client;
+ * ```
+ */
+export type RegisteredDatabase = Register extends { Database: infer D }
+  ? D
+  : // biome-ignore lint/suspicious/noExplicitAny: without a schema, tables and rows are not checked.
+    any;
+
+/** `D`, but only in a project with {@link Register}. An older `Database` lacks the tables without a primary key. */
+export type IfRegistered<D> = [keyof Register] extends [never]
+  ? RegisteredDatabase
+  : D;
+
+/** The name of a column of the table `N`. Without a schema, it is any string. */
+export type ColumnName<D, N> = 0 extends 1 & D
+  ? string
+  : keyof TableType<D, N, "Row"> & string;
+
+/**
+ * The row type of the table `N` in {@link Register}. It is `Untyped` for any other name, such as that of a view.
+ *
+ * @example
+ * ```ts
+ * const bodyOf = (row: TableRow<"chat.messages", Message>) => row.body;
+ * ```
+ */
+export type TableRow<N, Untyped> = [keyof Register] extends [never]
+  ? Untyped
+  : N extends TableName<RegisteredDatabase>
+    ? TableType<RegisteredDatabase, N, "Row">
+    : Untyped;

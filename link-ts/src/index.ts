@@ -9,9 +9,12 @@ export type { ClientOptions, KalamClient } from "./client.js";
 export type { SocketConstructor } from "./core-host.js";
 export type {
   CallParameters,
+  Register,
+  RegisteredDatabase,
   RoutineName,
   RoutineType,
   TableName,
+  TableRow,
   TableType,
   TableTypes,
 } from "./database-types.js";
@@ -31,6 +34,15 @@ export type {
 } from "./live-query.js";
 export type { Presence } from "./presence.js";
 export type { Queries } from "./query-methods.js";
+export type {
+  CheckedSql,
+  CheckedStatements,
+  ParamsOf,
+  RowOf,
+  SqlArguments,
+  Statements,
+  SubscribeArguments,
+} from "./statement-types.js";
 export type { PiecesOptions } from "./stream-into.js";
 export {
   type ConsumeOptions,

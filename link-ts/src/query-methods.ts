@@ -10,6 +10,8 @@ import {
 import { enclosable, isOrdered, loadCore, renumbered } from "./core.js";
 import type {
   CallParameters,
+  ColumnName,
+  IfRegistered,
   RoutineName,
   RoutineType,
   TableName,
@@ -27,6 +29,12 @@ import type { Envelope } from "./http.js";
 import type { Platform } from "./platform.js";
 import { answerOf, insideTransaction } from "./query-answer.js";
 import { newRequestId } from "./request-id.js";
+import type {
+  CheckedSql,
+  CheckedStatements,
+  RowOf,
+  SqlArguments,
+} from "./statement-types.js";
 import { StreamBatches } from "./stream-batches.js";
 import {
   columnWriter,
@@ -131,11 +139,10 @@ export class Queries<D = any> {
    * const { rows } = await client.query("SELECT * FROM chat.messages WHERE id = $1", [7n]);
    * ```
    */
-  async query(
-    sql: string,
-    params?: readonly unknown[],
-    options?: QueryOptions,
-  ): Promise<QueryAnswer> {
+  async query<S extends string = string>(
+    sql: CheckedSql<S>,
+    ...[params, options]: SqlArguments<S, QueryOptions>
+  ): Promise<QueryAnswer<RowOf<S>>> {
     checkSql(sql);
     const encoded = toCheckedParams(params);
     const total = params?.length ?? 0;
@@ -160,8 +167,8 @@ export class Queries<D = any> {
    * ]);
    * ```
    */
-  transaction(
-    statements: readonly TransactionStatement[],
+  transaction<const L extends readonly TransactionStatement[]>(
+    statements: CheckedStatements<L>,
     options?: QueryOptions,
   ): Promise<QueryAnswer>;
   /**
@@ -269,11 +276,10 @@ export class Queries<D = any> {
    * Runs a query and returns its first row, or `undefined` if there are no rows. Of several statements, the last one
    * counts.
    */
-  async queryOne<T = Row>(
-    sql: string,
-    params?: readonly unknown[],
-    options?: QueryOptions,
-  ): Promise<T | undefined> {
+  async queryOne<T = Row, S extends string = string>(
+    sql: CheckedSql<S>,
+    ...[params, options]: SqlArguments<S, QueryOptions>
+  ): Promise<RowOf<S, T> | undefined> {
     return (await this.query(sql, params, options)).rows<T>()[0];
   }
 
@@ -373,10 +379,10 @@ export class Queries<D = any> {
    * }
    * ```
    */
-  async streamInto(
-    table: string,
-    where: object,
-    column: string,
+  async streamInto<N extends TableName<IfRegistered<D>>>(
+    table: N,
+    where: TableType<IfRegistered<D>, N, "Update">,
+    column: ColumnName<IfRegistered<D>, N>,
     pieces:
       | AsyncIterable<string | Uint8Array | null | undefined>
       | Iterable<string | Uint8Array | null | undefined>,

@@ -1,5 +1,15 @@
 // The `kalam-link/react` entry point: a context provider and hooks.
-import type { KalamClient, KalamError, Row } from "kalam-link";
+import type {
+  CheckedSql,
+  KalamClient,
+  KalamError,
+  ParamsOf,
+  RegisteredDatabase,
+  Row,
+  RowOf,
+  SqlArguments,
+  TableRow,
+} from "kalam-link";
 import {
   createContext,
   type ReactNode,
@@ -67,7 +77,7 @@ export function KalamProvider(props: {
  * const send = (body: string) => client.insert("chat.messages", { body });
  * ```
  */
-export function useKalam(): KalamClient {
+export function useKalam(): KalamClient<RegisteredDatabase> {
   const client = useContext(Client);
   if (client) return client;
   throw new Error("this component is not inside a KalamProvider");
@@ -82,11 +92,11 @@ export function useKalam(): KalamClient {
  * const { rows, status } = useLiveQuery<Message>("SELECT * FROM chat.messages WHERE room = $1", [room]);
  * ```
  */
-export function useLiveQuery<T = Row>(
-  sql: string | null,
-  params: readonly unknown[] = [],
-  { initialRows, keepPrevious = true, ...offline }: LiveQueryOptions<T> = {},
-): LiveQueryState<T> {
+export function useLiveQuery<T = Row, S extends string = string>(
+  sql: CheckedSql<S> | null,
+  ...[params = [], options = {}]: SqlArguments<S, LiveQueryOptions<RowOf<S, T>>>
+): LiveQueryState<RowOf<S, T>> {
+  const { initialRows, keepPrevious = true, ...offline } = options;
   const client = useKalam();
   const stable = useStable(params);
   // biome-ignore lint/correctness/useExhaustiveDependencies: callers pass new options on every render.
@@ -133,9 +143,9 @@ export function useLiveQuery<T = Row>(
  * });
  * ```
  */
-export function useLiveList<T = Row>(
-  options: LiveListOptions<T> | null,
-): LiveListPages<T> {
+export function useLiveList<T = Row, N extends string = string>(
+  options: LiveListOptions<TableRow<N, T>, N> | null,
+): LiveListPages<TableRow<N, T>> {
   const client = useKalam();
   const key = listKey(options);
   // biome-ignore lint/correctness/useExhaustiveDependencies: `key` is the serialized options.
@@ -194,6 +204,9 @@ interface SettledQuery<T> extends Omit<QueryState<T>, "refetch"> {
   params: readonly unknown[];
 }
 
+type ParamsArgument<S> =
+  [] extends ParamsOf<S> ? [params?: ParamsOf<S>] : [params: ParamsOf<S>];
+
 const PENDING = { rows: [], isLoading: true, error: undefined };
 
 /**
@@ -204,10 +217,10 @@ const PENDING = { rows: [], isLoading: true, error: undefined };
  * const { rows, isLoading, refetch } = useQuery<Room>("SELECT * FROM chat.rooms");
  * ```
  */
-export function useQuery<T = Row>(
-  sql: string,
-  params: readonly unknown[] = [],
-): QueryState<T> {
+export function useQuery<T = Row, S extends string = string>(
+  sql: CheckedSql<S>,
+  ...[params = []]: ParamsArgument<S>
+): QueryState<RowOf<S, T>> {
   const client = useKalam();
   const stable = useStable(params);
   const [run, setRun] = useState(0);

@@ -1,5 +1,12 @@
 // The `kalam-link/store` entry point: live queries and lists as stores, which need no UI framework.
-import type { KalamClient, Row } from "kalam-link";
+import type {
+  CheckedSql,
+  KalamClient,
+  Row,
+  RowOf,
+  SqlArguments,
+  TableRow,
+} from "kalam-link";
 import type { Store } from "./store/lazy-store.js";
 import {
   type LiveListOptions,
@@ -32,12 +39,11 @@ export type {
  * const unsubscribe = messages.subscribe(({ rows }) => render(rows));
  * ```
  */
-export function liveStore<T = Row>(
+export function liveStore<T = Row, S extends string = string>(
   client: KalamClient,
-  sql: string | null,
-  params: readonly unknown[] = [],
-  options: LiveStoreOptions<T> = {},
-): Store<LiveQueryState<T>> {
+  sql: CheckedSql<S> | null,
+  ...[params = [], options = {}]: SqlArguments<S, LiveStoreOptions<RowOf<S, T>>>
+): Store<LiveQueryState<RowOf<S, T>>> {
   return queryStore(client, sql, params, options);
 }
 
@@ -56,9 +62,9 @@ export function liveStore<T = Row>(
  * const showOlder = () => messages.get().loadMore();
  * ```
  */
-export function liveList<T = Row>(
+export function liveList<T = Row, N extends string = string>(
   client: KalamClient,
-  options: LiveListOptions<T> | null,
-): Store<LiveListPages<T>> {
+  options: LiveListOptions<TableRow<N, T>, N> | null,
+): Store<LiveListPages<TableRow<N, T>>> {
   return listStore(client, options);
 }

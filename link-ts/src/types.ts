@@ -90,7 +90,7 @@ export interface StatementResult {
  * for (const { id, body } of response.rows<{ id: bigint; body: string }>()) console.log(id, body);
  * ```
  */
-export interface QueryAnswer {
+export interface QueryAnswer<R = Row> {
   /** One result per statement, in order. */
   results: StatementResult[];
   /** The execution time on the server, in milliseconds. */
@@ -101,7 +101,7 @@ export interface QueryAnswer {
    *
    * Duplicate column names get a suffix: a second `id` becomes `id_2`.
    */
-  rows<T = Row>(statement?: number): T[];
+  rows<T = R>(statement?: number): T[];
 }
 
 /**

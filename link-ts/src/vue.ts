@@ -1,13 +1,19 @@
 // The `kalam-link/vue` entry point: a plugin and composables.
 import type {
   BrowserSession,
+  CheckedSql,
   KalamClient,
   KalamError,
   LiveQuery,
   LiveStatus,
+  ParamsOf,
   Presence,
   Queries,
+  RegisteredDatabase,
   Row,
+  RowOf,
+  SqlArguments,
+  TableRow,
 } from "kalam-link";
 import {
   type App,
@@ -71,7 +77,7 @@ export function kalamPlugin(
  * const send = (body: string) => client.insert("chat.messages", { body });
  * ```
  */
-export function useKalam(): KalamClient {
+export function useKalam(): KalamClient<RegisteredDatabase> {
   return toValue(injectClient());
 }
 
@@ -100,11 +106,15 @@ export interface LiveQueryRefs<T> {
  * const { rows, status } = useLiveQuery<Message>("SELECT * FROM chat.messages WHERE room = $1", () => [room]);
  * ```
  */
-export function useLiveQuery<T = Row>(
-  sql: MaybeRefOrGetter<string | null>,
-  params: MaybeRefOrGetter<readonly unknown[]> = [],
-  { initialRows, keepPrevious = true, ...options }: LiveQueryOptions<T> = {},
-): LiveQueryRefs<T> {
+export function useLiveQuery<T = Row, S extends string = string>(
+  sql: CheckedSql<S, MaybeRefOrGetter<S | null>>,
+  ...[params = [], given = {}]: SqlArguments<
+    S,
+    LiveQueryOptions<RowOf<S, T>>,
+    MaybeRefOrGetter<ParamsOf<S>>
+  >
+): LiveQueryRefs<RowOf<S, T>> {
+  const { initialRows, keepPrevious = true, ...options } = given;
   // The parameters of a skipped query may be impossible to compute.
   const values = () => (toValue(sql) === null ? [] : toValue(params));
   const state = useStore<LiveQueryState<T>>(
@@ -150,9 +160,9 @@ export interface LiveListRefs<T> extends LiveQueryRefs<T> {
  * }));
  * ```
  */
-export function useLiveList<T = Row>(
-  options: MaybeRefOrGetter<LiveListOptions<T> | null>,
-): LiveListRefs<T> {
+export function useLiveList<T = Row, N extends string = string>(
+  options: MaybeRefOrGetter<LiveListOptions<TableRow<N, T>, N> | null>,
+): LiveListRefs<TableRow<N, T>> {
   const state = useStore<LiveListPages<T>>(
     () => listKey(toValue(options)),
     (client) => listStore(client, toValue(options)),

@@ -1,6 +1,7 @@
 // The entry point for browsers, Web Workers and Service Workers.
 import { platform } from "../browser-platform.js";
 import { type ClientOptions, KalamClient } from "../client.js";
+import type { RegisteredDatabase } from "../database-types.js";
 
 export * from "../index.js";
 
@@ -14,7 +15,8 @@ export * from "../index.js";
  * const client = createClient({ url: "http://localhost:8080", auth: Auth.basic("alice", "Secret123!") });
  * ```
  */
-// biome-ignore lint/suspicious/noExplicitAny: without a schema, tables and rows are not checked.
-export function createClient<D = any>(options: ClientOptions): KalamClient<D> {
+export function createClient<D = RegisteredDatabase>(
+  options: ClientOptions,
+): KalamClient<D> {
   return new KalamClient<D>(options, platform);
 }

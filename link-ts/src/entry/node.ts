@@ -2,6 +2,7 @@
 import packed from "virtual:core";
 import { type ClientOptions, KalamClient } from "../client.js";
 import type { SocketConstructor } from "../core-host.js";
+import type { RegisteredDatabase } from "../database-types.js";
 import { KalamError } from "../errors.js";
 import { globalSocket, type Platform, unpack } from "../platform.js";
 
@@ -39,7 +40,8 @@ async function packageSocket(): Promise<SocketConstructor> {
  * const client = createClient({ url: "http://localhost:8080", auth: Auth.basic("alice", "Secret123!") });
  * ```
  */
-// biome-ignore lint/suspicious/noExplicitAny: without a schema, tables and rows are not checked.
-export function createClient<D = any>(options: ClientOptions): KalamClient<D> {
+export function createClient<D = RegisteredDatabase>(
+  options: ClientOptions,
+): KalamClient<D> {
   return new KalamClient<D>(options, platform);
 }

@@ -1,4 +1,5 @@
 // The `kalam-link/offline` entry point. It has its own copy of the client, so an app does not load the main entry point too.
+import type { RegisteredDatabase } from "kalam-link";
 import { platform } from "../browser-platform.js";
 import { invalid } from "../build-statements.js";
 import { type ClientParts, KalamClient } from "../client.js";
@@ -31,8 +32,7 @@ export { isPending } from "../pending-rows.js";
  * await offline.outbox.insert("chat.messages", { id: crypto.randomUUID(), body: "Hello" });
  * ```
  */
-// biome-ignore lint/suspicious/noExplicitAny: without a schema, tables and rows are not checked.
-export async function createOfflineClient<D = any>(
+export async function createOfflineClient<D = RegisteredDatabase>(
   options: OfflineOptions,
 ): Promise<OfflineClient<D>> {
   if (!options.name || !options.user)

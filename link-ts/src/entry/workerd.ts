@@ -1,6 +1,7 @@
 // The entry point for workerd, the runtime of Cloudflare Workers.
 import module from "../../wasm/kalam_link_wasm_bg.wasm";
 import { type ClientOptions, KalamClient } from "../client.js";
+import type { RegisteredDatabase } from "../database-types.js";
 import { globalSocket, type Platform } from "../platform.js";
 
 export * from "../index.js";
@@ -23,7 +24,8 @@ const platform: Platform = {
  * const client = createClient({ url: "http://localhost:8080", auth: Auth.basic("alice", "Secret123!") });
  * ```
  */
-// biome-ignore lint/suspicious/noExplicitAny: without a schema, tables and rows are not checked.
-export function createClient<D = any>(options: ClientOptions): KalamClient<D> {
+export function createClient<D = RegisteredDatabase>(
+  options: ClientOptions,
+): KalamClient<D> {
   return new KalamClient<D>(options, platform);
 }

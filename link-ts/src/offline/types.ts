@@ -1,6 +1,7 @@
 // The public types of `kalam-link/offline`.
 import type {
   CallParameters,
+  CheckedStatements,
   ClientOptions,
   KalamClient,
   KalamError,
@@ -115,8 +116,8 @@ export interface Outbox<D = any> {
     ...rest: CallParameters<D, N, { patches?: readonly Patch[] }>
   ): Promise<OutboxWrite>;
   /** Stores statements that commit atomically. `patches` are their optimistic changes. */
-  transaction(
-    statements: readonly TransactionStatement[],
+  transaction<const L extends readonly TransactionStatement[]>(
+    statements: CheckedStatements<L>,
     options?: { patches?: readonly Patch[] },
   ): Promise<OutboxWrite>;
   /** The writes of all tabs that have no outcome yet, oldest first. Every change creates a new array. */

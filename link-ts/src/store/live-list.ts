@@ -17,9 +17,9 @@ import { ListSide, type ListSpec } from "./list-side.js";
  * const newestFirst: LiveListOptions<Message> = { table: "chat.messages", by: "id", descending: true };
  * ```
  */
-export interface LiveListOptions<T> {
+export interface LiveListOptions<T, N extends string = string> {
   /** The table or view to read. Use a view to paginate a join. */
-  table: string;
+  table: N;
   /**
    * The column to sort and paginate by. Rows in which it is NULL are omitted. For best performance, use the primary key
    * or index column that follows the columns fixed by `where`.

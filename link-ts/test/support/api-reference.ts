@@ -6,7 +6,7 @@ const INTRODUCTION = `# JavaScript API reference
 <!-- Generated from the source. To update, in link-ts: KALAMDB_UPDATE_REFERENCE=1 npx vitest run documentation -->
 
 The [guide](javascript.md) explains the behaviour of these exports, and your editor shows an example for each. \`T\` is a row type,
-\`D\` is a [generated \`Database\`](../tools/gen.md), and \`params\` has the values of \`$1\`, \`$2\` and so on. Each \`on…\` method returns
+\`D\` is a [generated \`Database\`](../tools/gen.md), \`S\` is a [SQL string](typed-sql.md), and \`params\` has the values of \`$1\`, \`$2\` and so on. Each \`on…\` method returns
 a function that removes its listener.`;
 
 const printer = ts.createPrinter({ removeComments: true });

@@ -68,6 +68,11 @@ export class TestServer {
 
   /** Runs the CLI as root and returns its output. */
   shell(...args: string[]): string {
+    return this.shellIn(process.cwd(), ...args);
+  }
+
+  /** Like `shell`, with `directory` as the current directory. */
+  shellIn(directory: string, ...args: string[]): string {
     const login = [
       "--url",
       this.url,
@@ -77,6 +82,7 @@ export class TestServer {
       this.password,
     ];
     return execFileSync(join(dirname(binary), "kalam"), [...args, ...login], {
+      cwd: directory,
       encoding: "utf8",
       stdio: "pipe",
       env: { ...process.env, HOME: this.folder },
