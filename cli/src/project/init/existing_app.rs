@@ -116,6 +116,8 @@ impl ExistingApp {
         {
             *path = json!(types);
         }
+        // `kalam dev` generates this file from the app's own SQL.
+        template["kalam"]["statements"] = json!(format!("{directory}/kalam-statements.d.ts"));
         self.add(&files, &template)?;
         print(&format!(
             "Added {MIGRATIONS}/, {CONFIG} and the client in {client}. Install the new packages, and run `kalam dev`."
