@@ -6,9 +6,7 @@ import { session, type User, url } from "./session";
 export function Account({ user }: { user: User }) {
   const client = useKalam();
   const download = async () => {
-    const job = await client.queryOne<{ download_url: string }>(
-      "EXPORT USER DATA",
-    );
+    const job = await client.queryOne("EXPORT USER DATA");
     const { token } = (await session.authOf(user.id)()) as { token: string };
     const response = await fetch(new URL(String(job?.download_url), url[0]), {
       headers: { authorization: `Bearer ${token}` },

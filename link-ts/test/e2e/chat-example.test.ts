@@ -71,11 +71,10 @@ async function requestEveryTable(page: Page, user: keyof typeof people) {
   return () => page.evaluate<number[]>("readAll()");
 }
 
-test("the table types match those that the CLI generates", () => {
-  const written = server.shell("gen", "ts", "--namespace", "chat_app");
-  expect(readFileSync(join(example, "src/schema.ts"), "utf8").trim()).toBe(
-    written.trim(),
-  );
+test("the types match those that the CLI generates", () => {
+  const command =
+    "gen ts --namespace chat_app --out src/schema.ts --statements src/statements.d.ts --check";
+  expect(() => server.shellIn(example, ...command.split(" "))).not.toThrow();
 });
 
 test("two users chat, see each other typing, and resume after a server restart", async () => {

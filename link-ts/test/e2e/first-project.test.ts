@@ -24,6 +24,7 @@ import {
 import { byForm, isLong } from "../support/form.js";
 import { launch, newProfile } from "../support/pages.js";
 import { Project } from "../support/project.js";
+import { until } from "../support/server.js";
 
 // Each test installs npm packages.
 vi.setConfig({ testTimeout: 600_000 });
@@ -38,15 +39,20 @@ beforeAll(async () => {
 
 afterAll(() => browser?.close());
 
-/** Creates and starts a project, whose types must match its migrations. */
+/** Creates and starts a project, whose types must match its migrations and its SQL. */
 async function start(...template: string[]): Promise<Project> {
   const project = new Project({}, ...template);
   expect(project.read("README.md")).toContain("kalam dev");
   expect(project.read("AGENTS.md")).toContain("## Table types");
   expect(project.read(".gitignore").split("\n")).toContain(".env");
-  const types = project.read("src/schema.ts");
+  const { types, statements } = JSON.parse(project.read("package.json")).kalam;
+  const read = () =>
+    [...Object.values(types), statements ?? []]
+      .flat()
+      .map((path) => project.read(path));
+  const generated = read();
   await project.start();
-  expect(project.read("src/schema.ts")).toBe(types);
+  expect(read()).toEqual(generated);
   return project;
 }
 
@@ -115,7 +121,34 @@ test("two browsers sign up and chat", async () => {
   ).toBe(403);
 });
 
-test("saved migrations are applied, and a user exports and deletes their notes", async () => {
+/** Saves a file with mistakes. `kalam dev` reports the invalid SQL, and tsc all of them. */
+async function findsMistakes(project: Project): Promise<void> {
+  project.write(
+    "src/mistakes.ts",
+    `import { useKalam, useLiveQuery } from "kalam-link/react";
+    useLiveQuery("SELECT bdy FROM app.notes");
+    useKalam().query("DELETE FROM app.notes WHERE tag = $1", [1]);
+    useKalam().live("SELECT id FROM app.notes").rows[0]?.body;
+    useKalam().transaction([["DELETE FROM app.notes WHERE tag = $1", []]]);`,
+  );
+  await project.prints(/src\/mistakes\.ts:2: column not found: `bdy`/);
+  let output = "";
+  try {
+    project.run("npm", "run", "build");
+  } catch (error) {
+    output = (error as { stdout: string }).stdout;
+  }
+  expect(output.match(/^\S+\(\d+/gm)).toEqual(
+    [2, 3, 4, 5].map((line) => `src/mistakes.ts(${line}`),
+  );
+  rmSync(join(project.directory, "src/mistakes.ts"));
+  await until(
+    () => !project.read("src/statements.d.ts").includes("bdy"),
+    "the types of the deleted file are removed",
+  );
+}
+
+test("saved migrations and SQL are checked, and a user exports and deletes their notes", async () => {
   const project = await start("notes");
   const file = join(project.directory, project.kalam("migrate", "new", "tags"));
   await project.prints(/are up to date/);
@@ -125,6 +158,7 @@ test("saved migrations are applied, and a user exports and deletes their notes",
   await project.prints(/are up to date/);
   expect(project.read("src/schema.ts")).toContain("tag: string | null");
   project.run("npm", "run", "build");
+  await findsMistakes(project);
 
   const page = await signUp(project, "ada@example.com");
   await fill(page, "New note", "Renew the passport");
@@ -313,6 +347,8 @@ test.each(Object.entries(APPS).slice(0, byForm(1, 2)))(
     const project = new Project(files, "assistant");
     expect(() => project.kalam("init", "assistant")).toThrow("it already has");
     await project.start();
+    const { statements } = JSON.parse(project.read("package.json")).kalam;
+    expect(project.read(statements)).toContain('from "./kalam-schema.js"');
     project.kalam("-c", `CREATE USER ada WITH PASSWORD '${PASSWORD}'`);
     const page = await open(project);
     await page.waitForFunction(

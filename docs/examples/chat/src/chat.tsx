@@ -10,7 +10,6 @@ import { Messages } from "./messages";
 import { NameForm } from "./name-form";
 import { Online } from "./online";
 import { People } from "./room-members";
-import type { Rooms } from "./schema";
 import { Typing } from "./typing";
 import { useUnreadCounts } from "./unread";
 
@@ -34,7 +33,7 @@ export function Chat(props: {
   const { user, email, outbox } = props;
   const client = useKalam();
   // No WHERE clause is needed: row-level security returns the user's rooms, and the list updates as they join or leave.
-  const { rows: rooms, status } = useLiveQuery<Rooms>(
+  const { rows: rooms, status } = useLiveQuery(
     "SELECT * FROM chat_app.rooms ORDER BY name",
   );
   const [chosen, choose] = useState<string>();

@@ -1,5 +1,4 @@
 import { useKalam, useLiveQuery } from "kalam-link/react";
-import type { Messages as Message } from "./schema";
 import { useAction } from "./shared/use-action";
 
 const DRAFT = "FROM chat_app.messages WHERE room = $1 AND id = $2 AND is_draft";
@@ -7,7 +6,7 @@ const DRAFT = "FROM chat_app.messages WHERE room = $1 AND id = $2 AND is_draft";
 /** Lists the user's drafts in a room. The policies hide the drafts of other users. */
 export function Drafts({ room }: { room: string }) {
   const client = useKalam();
-  const { rows } = useLiveQuery<Pick<Message, "id" | "body">>(
+  const { rows } = useLiveQuery(
     "SELECT id, body FROM chat_app.messages WHERE room = $1 AND is_draft",
     [room],
   );

@@ -1,6 +1,5 @@
 import { useKalam, useLiveQuery } from "kalam-link/react";
 import { accept, decline } from "./membership";
-import type { Invitations as Invitation } from "./schema";
 import { useAction } from "./shared/use-action";
 
 /** Lists the first few pending invitations. Other users decide how many there are. */
@@ -9,7 +8,7 @@ export function Invitations(props: {
   onJoined: (room: string) => void;
 }) {
   const client = useKalam();
-  const { rows } = useLiveQuery<Invitation>(
+  const { rows } = useLiveQuery(
     "SELECT * FROM chat_app.invitations WHERE guest IN (CURRENT_USER(), $1) ORDER BY room LIMIT 10",
     [props.email?.toLowerCase() ?? ""],
   );

@@ -4,7 +4,6 @@ import { useEffect, useLayoutEffect, useRef } from "react";
 import { useDisplayNames } from "./display-names";
 import { Line } from "./message-line";
 import { useUnsent } from "./outbox";
-import type { Messages as Message } from "./schema";
 import { useMarkRead } from "./unread";
 
 const RECENT =
@@ -22,7 +21,7 @@ export function Messages(props: {
     hasMore,
     isLoadingMore,
     loadMore,
-  } = useLiveList<Message>({
+  } = useLiveList({
     table: "chat_app.messages",
     where: "room = $1 AND NOT is_draft",
     params: [props.room],
@@ -31,7 +30,7 @@ export function Messages(props: {
     pageSize: 200,
   });
   // A list needs the server. Until it has loaded, the stored result of a query is shown instead.
-  const recent = useLiveQuery<Message>(RECENT, [props.room]);
+  const recent = useLiveQuery(RECENT, [props.room]);
   const rows = status === "loading" ? recent.rows : loaded;
   const nameOf = useDisplayNames(props.room);
   useMarkRead(props.room, status === "live" ? rows[0]?.id : undefined);

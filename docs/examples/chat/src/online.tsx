@@ -1,7 +1,6 @@
 import { useKalam, useLiveQuery } from "kalam-link/react";
 import { useEffect } from "react";
 import { useDisplayNames } from "./display-names";
-import type { Agents, Online as Visitor } from "./schema";
 
 /** Shows who is online in the room. The server deletes a user's row when their tab closes or disconnects. */
 export function Online({ room }: { room: string }) {
@@ -19,13 +18,11 @@ export function Online({ room }: { room: string }) {
     );
     return () => here.close();
   }, [client, room]);
-  const { rows: people } = useLiveQuery<Visitor>(
+  const { rows: people } = useLiveQuery(
     "SELECT * FROM chat_app.online WHERE room = $1",
     [room],
   );
-  const { rows: agents } = useLiveQuery<Agents>(
-    "SELECT * FROM chat_app.agents",
-  );
+  const { rows: agents } = useLiveQuery("SELECT * FROM chat_app.agents");
   const nameOf = useDisplayNames(room);
   const users = new Set([...people, ...agents].map(({ name }) => name));
   const names = [...users].map(nameOf).sort(new Intl.Collator().compare);

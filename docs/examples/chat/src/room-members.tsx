@@ -3,18 +3,18 @@ import { Avatar } from "./avatar";
 import { useDisplayNames } from "./display-names";
 import { invite, remove } from "./membership";
 import { NameForm } from "./name-form";
-import type { Invitations, Members, Rooms } from "./schema";
+import type { Rooms } from "./schema";
 import { Search } from "./search";
 import { useAction } from "./shared/use-action";
 
 /** Lists the room's members and invited users, with controls to search, to invite, to remove and to leave. */
 export function People({ room, user }: { room: Rooms; user: string }) {
   const client = useKalam();
-  const { rows: members } = useLiveQuery<Members>(
+  const { rows: members } = useLiveQuery(
     "SELECT * FROM chat_app.members WHERE room = $1",
     [room.id],
   );
-  const { rows: invited } = useLiveQuery<Invitations>(
+  const { rows: invited } = useLiveQuery(
     "SELECT * FROM chat_app.invitations WHERE room = $1",
     [room.id],
   );

@@ -109,6 +109,16 @@ export interface Database {
       email: string;
     };
   };
+  "chat_app.agents": {
+    Row: Agents;
+    Insert: {
+      name?: string;
+    };
+    Update: {
+      name?: string;
+    };
+    Key: never;
+  };
   "chat_app.invitations": {
     Row: Invitations;
     Insert: {

@@ -1,13 +1,9 @@
+import type { RowOf } from "kalam-link";
 import { useLiveQuery } from "kalam-link/react";
 import { type ReactNode, useState } from "react";
 import { useDisplayNames } from "./display-names";
-import type { Messages } from "./schema";
 
-type Hit = Pick<Messages, "id" | "author" | "body"> & {
-  /** A JSON array of [start, end] pairs. */
-  highlights: string;
-};
-
+// `highlights` is a JSON array of [start, end] pairs.
 const HITS = `SELECT id, author, body, text_highlights(body, $2, 'english') AS highlights
   FROM text_search('chat_app.messages', 'body', $2)
   WHERE room = $1 AND NOT is_draft AND deleted_at IS NULL ORDER BY _score DESC LIMIT 10`;
@@ -30,7 +26,7 @@ export function Search({ room }: { room: string }): ReactNode {
 }
 
 function Hits({ room, query }: { room: string; query: string }): ReactNode {
-  const { rows, status, error } = useLiveQuery<Hit>(HITS, [room, query]);
+  const { rows, status, error } = useLiveQuery(HITS, [room, query]);
   const nameOf = useDisplayNames(room);
   if (error) return <p role="alert">{error.message}</p>;
   if (status === "live" && rows.length === 0) return <p>No messages found</p>;
@@ -41,10 +37,10 @@ function Hits({ room, query }: { room: string; query: string }): ReactNode {
   ));
 }
 
-function highlighted({ body, highlights }: Hit): ReactNode[] {
+function highlighted({ body, highlights }: RowOf<typeof HITS>): ReactNode[] {
   // The offsets count code points, whereas the indexes of a string count UTF-16 units.
   const characters = Array.from(body);
-  const offsets: number[] = [0, ...JSON.parse(highlights).flat()];
+  const offsets: number[] = [0, ...JSON.parse(highlights ?? "[]").flat()];
   return offsets.map((start, index) => {
     const part = characters.slice(start, offsets[index + 1]).join("");
     return index % 2 === 1 ? <mark key={start}>{part}</mark> : part;

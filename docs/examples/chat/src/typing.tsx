@@ -1,10 +1,9 @@
 import { useLiveQuery } from "kalam-link/react";
 import { useDisplayNames } from "./display-names";
-import type { Typing as Typist } from "./schema";
 
 /** Shows who is typing in the room. Rows in the STREAM table expire automatically. */
 export function Typing({ room, user }: { room: string; user: string }) {
-  const { rows } = useLiveQuery<Typist>(
+  const { rows } = useLiveQuery(
     "SELECT * FROM chat_app.typing WHERE room = $1",
     [room],
   );

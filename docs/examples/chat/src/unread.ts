@@ -14,7 +14,7 @@ const MARK_READ = `INSERT INTO chat_app.read_markers (room, last_read) VALUES ($
 
 /** Returns the number of unread messages in each room that has any. */
 export function useUnreadCounts(): Map<string, bigint> {
-  const { rows } = useLiveQuery<{ room: string; unread: bigint }>(UNREAD);
+  const { rows } = useLiveQuery(UNREAD);
   return new Map(rows.map(({ room, unread }) => [room, unread]));
 }
 

@@ -2,7 +2,7 @@
 import { KalamProvider, useKalam, useLiveQuery } from "kalam-link/react";
 import { useState } from "react";
 import { Editor } from "./editor";
-import { type Database, type Documents, keys } from "./schema";
+import { type Database, keys } from "./schema";
 import { Form } from "./shared/form";
 import type { User } from "./shared/session";
 import { useOfflineClient } from "./shared/use-offline-client";
@@ -46,26 +46,24 @@ export function App({ user }: { user: User }) {
 
 function DocumentList() {
   const client = useKalam();
-  const { rows, error } = useLiveQuery<Documents>(
+  const { rows, error } = useLiveQuery(
     "SELECT * FROM editor.documents ORDER BY title",
   );
-  const open = async (routine: string, argument: string) => {
-    const [row] = await client.call(`editor.${routine}`, [argument]);
-    location.search = `?doc=${row?.[routine]}`;
+  const accept = async (code: string) => {
+    const [row] = await client.call("editor.accept_invitation", [code]);
+    location.search = `?doc=${row?.accept_invitation}`;
+  };
+  const create = async (title: string) => {
+    const [row] = await client.call("editor.create_document", [title]);
+    location.search = `?doc=${row?.create_document}`;
   };
   if (secret)
     return (
-      <Form
-        button="Accept the invitation"
-        onSubmit={() => open("accept_invitation", secret)}
-      />
+      <Form button="Accept the invitation" onSubmit={() => accept(secret)} />
     );
   return (
     <>
-      <Form
-        button="Create"
-        onSubmit={(field) => open("create_document", field("title"))}
-      >
+      <Form button="Create" onSubmit={(field) => create(field("title"))}>
         <input
           name="title"
           aria-label="New document"
@@ -88,10 +86,9 @@ function DocumentList() {
 /** Shows the document's title. Its owner can create invitation links, each of which works once. */
 function Title({ docId, user }: { docId: string; user: string }) {
   const client = useKalam();
-  const [doc] = useLiveQuery<Documents>(
-    "SELECT * FROM editor.documents WHERE id = $1",
-    [docId],
-  ).rows;
+  const [doc] = useLiveQuery("SELECT * FROM editor.documents WHERE id = $1", [
+    docId,
+  ]).rows;
   const [link, setLink] = useState<string>();
   const invite = async () => {
     const [row] = await client.insert("editor.invitations", { doc: docId });

@@ -1,5 +1,4 @@
 import { useKalam, useLiveQuery } from "kalam-link/react";
-import type { Notes as Note } from "./schema";
 import { Account } from "./shared/account";
 import { Form } from "./shared/form";
 import { Page } from "./shared/page";
@@ -16,7 +15,7 @@ export function App({ user }: { user: User }) {
 
 function Notes() {
   const client = useKalam();
-  const { rows, error } = useLiveQuery<Note>(
+  const { rows, error } = useLiveQuery(
     "SELECT * FROM app.notes ORDER BY id DESC",
   );
   return (

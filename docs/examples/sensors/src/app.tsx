@@ -1,6 +1,5 @@
 import { useKalam, useLiveQuery } from "kalam-link/react";
 import { Chart } from "./chart";
-import type { Alerts as Alert, Metrics } from "./schema";
 import { Form } from "./shared/form";
 import { Page } from "./shared/page";
 import type { User } from "./shared/session";
@@ -34,7 +33,7 @@ export function App({ user }: { user: User }) {
 
 function Alerts() {
   const client = useKalam();
-  const { rows, error } = useLiveQuery<Alert>("SELECT * FROM iot.alerts");
+  const { rows, error } = useLiveQuery("SELECT * FROM iot.alerts");
   if (error) return <p role="alert">{error.message}</p>;
   return (
     <ul className="rows">
@@ -54,7 +53,7 @@ function Alerts() {
 }
 
 function Averages() {
-  const { rows, error } = useLiveQuery<Metrics>(
+  const { rows, error } = useLiveQuery(
     "SELECT * FROM iot.metrics ORDER BY hour DESC LIMIT 24",
   );
   if (error) return <p role="alert">{error.message}</p>;

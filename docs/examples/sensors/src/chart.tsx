@@ -6,15 +6,9 @@ const POINTS = `SELECT device, date_trunc('second', measured_at) AS at, avg(temp
 const WINDOW_MS = 60_000;
 const DEGREES_MAX = 40;
 
-interface Point {
-  device: string;
-  at: Date;
-  temperature: number;
-}
-
 /** Draws one line per device. */
 export function Chart() {
-  const { rows, error } = useLiveQuery<Point>(POINTS);
+  const { rows, error } = useLiveQuery(POINTS);
   if (error) return <p role="alert">{error.message}</p>;
   const devices = [...new Set(rows.map(({ device }) => device))];
   const color = (index: number) => `hsl(${225 + index * 137} 65% 52%)`;

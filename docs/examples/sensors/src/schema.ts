@@ -63,6 +63,20 @@ export interface Database {
       device: string;
     };
   };
+  "iot.sensor_data": {
+    Row: SensorData;
+    Insert: {
+      device?: string;
+      measured_at?: Date | number | string;
+      temperature: number;
+    };
+    Update: {
+      device?: string;
+      measured_at?: Date | number | string;
+      temperature?: number;
+    };
+    Key: never;
+  };
 }
 
 /** The primary key columns, for `createOfflineClient`. */
