@@ -5,7 +5,7 @@ import { useMemo, useRef, useSyncExternalStore } from "react";
 import { Conversation } from "./conversation";
 import { ConversationList } from "./conversation-list";
 import { IconButton } from "./icon";
-import { type Conversations, type Database, keys } from "./schema";
+import { type Database, keys } from "./schema";
 import { Account } from "./shared/account";
 import type { User } from "./shared/session";
 import { useOfflineClient } from "./shared/use-offline-client";
@@ -45,7 +45,7 @@ function Screen({
     useSyncExternalStore(onNavigation, () => location.hash).slice(1),
   );
   const share = route.get("share");
-  const { rows, status } = useLiveQuery<Conversations>(
+  const { rows, status } = useLiveQuery(
     "SELECT * FROM ai.conversations ORDER BY position DESC",
     [],
     {
@@ -55,9 +55,7 @@ function Screen({
       },
     },
   );
-  const [balance] = useLiveQuery<{ credits: bigint }>(
-    "SELECT credits FROM ai.balance",
-  ).rows;
+  const [balance] = useLiveQuery("SELECT credits FROM ai.balance").rows;
   const rejected = useSyncExternalStore(outbox.onChange, () => outbox.rejected);
   const client = useKalam();
   const transport = useMemo(

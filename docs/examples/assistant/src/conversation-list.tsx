@@ -39,11 +39,9 @@ export function ConversationList(props: Props) {
 
 /** The device has all titles, so they also match offline. */
 function Matches({ query, ...props }: Props & { query: string }) {
-  const { rows, status, error } = useLiveQuery<{ conversation_id: string }>(
-    HITS,
-    [`${query}*`],
-    { persist: false },
-  );
+  const { rows, status, error } = useLiveQuery(HITS, [`${query}*`], {
+    persist: false,
+  });
   const hits = new Set(
     props.isOffline ? [] : rows.map((row) => row.conversation_id),
   );

@@ -18,12 +18,7 @@ import {
   textOf,
 } from "./attachments";
 import { BranchContext } from "./branch-picker";
-import {
-  type AttachedFile,
-  convertMessage,
-  identity,
-  isUnfinished,
-} from "./convert-message";
+import { convertMessage, identity, isUnfinished } from "./convert-message";
 import { QUESTION_CHARACTERS_MAX, TOO_LONG } from "./message";
 import type { Database } from "./schema";
 import { WritableThread } from "./thread";
@@ -55,7 +50,7 @@ export function Conversation({
     }),
     transport,
   );
-  const files = useLiveQuery<AttachedFile>(
+  const files = useLiveQuery(
     "SELECT conversation_id, id, message_id, file FROM ai.attachments WHERE conversation_id = $1 ORDER BY id",
     [id],
   ).rows;

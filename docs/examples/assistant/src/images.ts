@@ -37,7 +37,7 @@ export async function copyImage(
   table: string,
 ): Promise<FileInfo | undefined> {
   if (url.startsWith(STORED)) {
-    const row = await client.queryOne<{ file: FileInfo }>(
+    const row = await client.queryOne(
       "SELECT file FROM ai.files WHERE id = $1 LIMIT 1",
       [url.slice(STORED.length)],
     );

@@ -7,10 +7,9 @@ import {
 import type { UIMessage } from "ai";
 import { useKalam, useLiveQuery } from "kalam-link/react";
 import { useEffect, useState } from "react";
-import type { AttachedFile } from "./convert-message";
 import { Icon } from "./icon";
 import { copyImage } from "./images";
-import type { Messages, SharedMessages, Shares } from "./schema";
+import type { SharedMessages } from "./schema";
 import { Form } from "./shared/form";
 import { Thread } from "./thread";
 
@@ -18,14 +17,14 @@ const COPIES = "ai.shared_messages";
 
 export function ShareControls({ id }: { id: string }) {
   const client = useKalam();
-  const [existing] = useLiveQuery<Shares>(
+  const [existing] = useLiveQuery(
     "SELECT * FROM ai.shares WHERE conversation_id = $1",
     [id],
   ).rows;
 
   const share = async () => {
     const messages = await client.query(
-      "SELECT id, role, text, CASE WHEN role = 'user' THEN parts::TEXT ELSE '[]' END AS parts FROM ai.messages WHERE conversation_id = $1 AND text <> '' ORDER BY position",
+      "SELECT id, role, text, CASE WHEN role = 'user' THEN parts::TEXT END AS parts FROM ai.messages WHERE conversation_id = $1 AND text <> '' ORDER BY position",
       [id],
     );
     if (!messages.rows().some(({ role }) => role === "assistant"))
@@ -35,9 +34,9 @@ export function ShareControls({ id }: { id: string }) {
         "SELECT message_id, file FROM ai.attachments WHERE conversation_id = $1 ORDER BY id",
         [id],
       )
-    ).rows<AttachedFile>();
-    const copies: Partial<SharedMessages>[] = [];
-    for (const { id, role, text, parts } of messages.rows<Messages>()) {
+    ).rows();
+    const copies: Pick<SharedMessages, "role" | "text" | "attachment">[] = [];
+    for (const { id, role, text, parts } of messages.rows()) {
       // A file has the permissions of its row, so the shared row needs its own copy.
       for (const { file } of files.filter((one) => one.message_id === id))
         copies.push({
@@ -45,7 +44,7 @@ export function ShareControls({ id }: { id: string }) {
           text: "",
           attachment: await client.copyFile("ai.attachments", file, COPIES),
         });
-      for (const part of JSON.parse(parts) as UIMessage["parts"]) {
+      for (const part of JSON.parse(parts ?? "[]") as UIMessage["parts"]) {
         const attachment =
           part.type === "file" && (await copyImage(client, part, COPIES));
         if (attachment) copies.push({ role, text: "", attachment });
@@ -98,7 +97,7 @@ function convertMessage({
 export function SharedConversation({ id }: { id: string }) {
   const client = useKalam();
   const [state, setState] = useState<"opening" | "open" | Error>("opening");
-  const { rows, status } = useLiveQuery<SharedMessages>(
+  const { rows, status } = useLiveQuery(
     `SELECT * FROM ${COPIES} WHERE share_id = $1 ORDER BY position`,
     [id],
     { persist: false },

@@ -1,5 +1,6 @@
 // Reads the attachments, or their best passages if they do not fit.
 import { embed, embedMany } from "ai";
+import type { RowOf } from "kalam-link";
 import type { ChatRequest } from "kalam-link/ai";
 import { compatible } from "./models";
 import { OPENAI_EMBEDDING_MODEL } from "./settings";
@@ -9,6 +10,10 @@ const PASSAGE_CHARACTERS = 1_000;
 const PASSAGE_OVERLAP = 200;
 const EMBEDDING_BATCH = 32;
 const GAP = "\n[…]\n";
+const PASSAGES = "FROM passages WHERE conversation_id = $1";
+const WITHOUT_EMBEDDING = `SELECT attachment_id, number, body ${PASSAGES} AND embedding_model <> $2 ORDER BY attachment_id DESC LIMIT 1000`;
+
+type Passage = RowOf<typeof WITHOUT_EMBEDDING>;
 
 export interface Question {
   id: string;
@@ -29,18 +34,13 @@ export async function readAttachments(
     [row.conversation_id, row.position],
     { signal },
   );
-  const files = found.rows<{
-    id: bigint;
-    message_id: string;
-    name: string;
-    size: number;
-  }>();
-  const total = files.reduce((sum, { size }) => sum + Number(size), 0);
+  const files = found.rows();
+  const total = files.reduce((sum, { size }) => sum + size, 0);
   const reserved = total > room ? room / 4 : 0;
   const large: bigint[] = [];
   let left = room;
   for (const { id, size } of files)
-    if (Number(size) <= left - reserved) left -= Number(size);
+    if (size <= left - reserved) left -= size;
     else large.push(id);
   const wanted = Math.max(Math.floor(left / PASSAGE_CHARACTERS), 1);
   const passages = large.length
@@ -62,7 +62,7 @@ export async function readAttachments(
     if (large.includes(id)) {
       const own = passages.filter(({ attachment_id }) => attachment_id === id);
       sections.push(
-        `Excerpts from the file ${name}, whose ${size} characters do not fit. […] marks an omission:\n${joinPassages(own, Number(size))}`,
+        `Excerpts from the file ${name}, whose ${size} characters do not fit. […] marks an omission:\n${joinPassages(own, size)}`,
       );
     } else {
       const file = await db.queryOne(
@@ -78,12 +78,6 @@ export async function readAttachments(
       `Attached to the latest question: ${latest.map(({ name }) => name).join(", ")}`,
     );
   return sections;
-}
-
-interface Passage {
-  attachment_id: bigint;
-  number: number;
-  body: string;
 }
 
 /** Joins the passages of a file without their overlaps, and marks the gaps. */
@@ -102,10 +96,9 @@ export async function embedQuestion(
   { db, row, signal }: ChatRequest,
   text: string,
 ) {
-  const passages = "FROM passages WHERE conversation_id = $1";
   if (
     !OPENAI_EMBEDDING_MODEL ||
-    !(await db.queryOne(`SELECT 1 ${passages} LIMIT 1`, [row.conversation_id], {
+    !(await db.queryOne(`SELECT 1 ${PASSAGES} LIMIT 1`, [row.conversation_id], {
       signal,
     }))
   )
@@ -116,7 +109,7 @@ export async function embedQuestion(
     maxRetries: 0,
   };
   const found = await db.query(
-    `SELECT attachment_id, number, body ${passages} AND embedding_model <> $2 ORDER BY attachment_id DESC LIMIT 1000`,
+    WITHOUT_EMBEDDING,
     [row.conversation_id, OPENAI_EMBEDDING_MODEL],
     { signal },
   );
@@ -125,7 +118,7 @@ export async function embedQuestion(
     const batch = missing.slice(start, start + EMBEDDING_BATCH);
     const { embeddings } = await embedMany({
       ...options,
-      values: batch.map(({ body }) => String(body)),
+      values: batch.map(({ body }) => body),
     });
     for (const [index, { attachment_id, number }] of batch.entries())
       await db.update(
