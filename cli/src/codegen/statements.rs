@@ -92,6 +92,8 @@ async fn verdict(client: &Client, sql: &str, namespace: &str) -> Result<Verdict,
     }
     match client.describe(sql, Some(namespace)).await {
         Ok(description) => Ok(Verdict::Valid(description)),
+        // The statement may be valid, but the type of a parameter depends on its value.
+        Err(failure) if failure.code() == Some("INVALID_PARAMETER") => Ok(Verdict::Untyped),
         Err(failure) => match &failure {
             kalam_link::Error::Server { error, .. }
                 if failure.outcome() == Outcome::Final && error.code.http_status() != 401 =>

@@ -80,11 +80,11 @@ export function guard(
   ];
 }
 
-/** Returns whether an error comes from a server of 0.1.0, which has no `assert_true`. */
+/** Returns whether an error shows that the server is of 0.1.0 and has no `assert_true`, or that an application's function hides it. */
 export function lacksAssertions(cause: unknown): boolean {
   return (
     cause instanceof KalamError &&
-    cause.kind === "undefined_function" &&
+    ["INVALID_SQL", "UNSUPPORTED"].includes(cause.code) &&
     cause.message.includes(ASSERT)
   );
 }

@@ -61,6 +61,11 @@ export class KalamChatTransport implements ChatTransport<UIMessage> {
     this.#options = options;
   }
 
+  /** @hidden Keeps Vue from wrapping the object in a proxy, which would break its private fields. */
+  get [Symbol.toStringTag](): string {
+    return "KalamChatTransport";
+  }
+
   /** @hidden Called by the AI SDK. */
   async sendMessages(
     options: SendOptions,

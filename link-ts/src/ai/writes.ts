@@ -77,13 +77,14 @@ export class ChatWrites {
     /** The step of each statement. */
     const owners: (Step | undefined)[] = [];
     const client = this.#client;
+    const usesCasts = withOlderServer.has(client);
     const sent = this.#queue.then(async () => {
       const { statements, patches } = await this.#build(
         steps,
         mayBeNew,
         owners,
       );
-      const supported = withOlderServer.has(client)
+      const supported = usesCasts
         ? statements.map(withoutAssertion)
         : statements;
       if (client.outbox)
@@ -94,7 +95,7 @@ export class ChatWrites {
     try {
       await (await sent)?.committed();
     } catch (cause) {
-      if (lacksAssertions(cause)) {
+      if (!usesCasts && lacksAssertions(cause)) {
         withOlderServer.add(client);
         if (client.outbox) client.outbox.dismiss((await sent)?.id ?? "");
         return this.commit(steps, mayBeNew);

@@ -18,6 +18,7 @@ pub fn contradiction(described: &Json, response: &Json) -> Option<String> {
     }
     let Some(columns) = described["columns"].as_array() else {
         let is_expected = described["error"]["code"] == "UNSUPPORTED"
+            || described["error"]["code"] == "INVALID_PARAMETER"
             || response["results"].as_array()?.len() > 1;
         return (!is_expected).then(|| described["error"].to_string());
     };
@@ -111,6 +112,7 @@ async fn parameters_and_columns_have_their_declared_types() {
             "INSERT INTO b VALUES ($1, 1, $2) RETURNING a",
             "BIGINT TIMESTAMP -> INT",
         ),
+        ("SELECT round($1, 2)", "parameter $1: its type is not known"),
         ("DELETE FROM a", " -> "),
         ("DROP TABLE a", " -> "),
     ] {

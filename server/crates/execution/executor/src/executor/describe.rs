@@ -38,34 +38,55 @@ impl Executor {
     pub fn describe<'a>(
         &'a self,
         caller: &'a Caller,
-        mut request: SqlRequest,
+        request: SqlRequest,
     ) -> BoxFuture<'a, Result<StatementDescription, Error>> {
         Box::pin(async move {
             let numbers = pieces(&request.sql).filter_map(|(_, piece)| parameter_number(piece));
             let count = numbers.max().unwrap_or(0);
             kalam_sql::Error::check_count(count, PARAMETERS_MAX, "parameters")?;
             let types = ParameterTypes(self.parameter_types(caller, request.clone(), count).await?);
-            request.params = Some(types.samples());
-            let memory = self.admit(caller, &request).await?;
-            let meta = RequestMeta {
-                memory: memory.as_ref(),
-                ..RequestMeta::default()
-            };
-            let (request, _) = self.normalize(&request)?;
-            let (script, env) = self.open(caller, &request, meta)?;
-            let [prepared] = &script.statements[..] else {
-                return Err(kalam_sql::Error::unsupported("describing several statements").into());
-            };
-            let statement = prepared.parsed.statement.without_execute_as();
-            let fields = match statement.properties().columns {
-                ResultColumns::Listing => self.result_columns(caller, &request).await?,
-                _ => describe::checked_columns(&env, statement).await?,
-            };
+            let described = self.checked_columns(caller, request.clone(), types.samples());
+            let described = described.await;
+            // An untyped parameter counts as TEXT, which may be the only problem.
+            if let (Err(_), Some(index)) = (&described, types.0.iter().position(Option::is_none)) {
+                let sample = |own: &Option<_>| own.map_or(Json::from(1), ParameterType::sample);
+                let numbers = types.0.iter().map(sample).collect();
+                if self.checked_columns(caller, request, numbers).await.is_ok() {
+                    let hint = "add a cast, as in $1::INT";
+                    let source = kalam_sql::Error::invalid_with_hint("its type is not known", hint);
+                    let (index, source) = (index + 1, Box::new(source));
+                    return Err(kalam_sql::Error::Parameter { index, source }.into());
+                }
+            }
             Ok(StatementDescription {
                 parameters: Vec::from_iter(types.0.into_iter().map(|own| own.map(parameter_name))),
-                columns: fields.into_iter().map(result_column).collect(),
+                columns: described?.into_iter().map(result_column).collect(),
             })
         })
+    }
+
+    async fn checked_columns(
+        &self,
+        caller: &Caller,
+        mut request: SqlRequest,
+        params: Vec<Json>,
+    ) -> Result<Vec<Field>, Error> {
+        request.params = Some(params);
+        let memory = self.admit(caller, &request).await?;
+        let meta = RequestMeta {
+            memory: memory.as_ref(),
+            ..RequestMeta::default()
+        };
+        let (request, _) = self.normalize(&request)?;
+        let (script, env) = self.open(caller, &request, meta)?;
+        let [prepared] = &script.statements[..] else {
+            return Err(kalam_sql::Error::unsupported("describing several statements").into());
+        };
+        let statement = prepared.parsed.statement.without_execute_as();
+        match statement.properties().columns {
+            ResultColumns::Listing => self.result_columns(caller, &request).await,
+            _ => describe::checked_columns(&env, statement).await,
+        }
     }
 
     /// Checks the syntax of one query or write, and infers the types of its `count` parameters.
