@@ -20,9 +20,9 @@ export function archive(
 ): TransactionStatement[] {
   const key = [conversation, id];
   const statements: TransactionStatement[] = [
-    // Nothing would continue such an answer when its branch is selected again.
+    // Nothing would continue such an answer when its branch is selected again. The device then compacts its log.
     [
-      `UPDATE ${MESSAGES} SET status = 'stopped', chunks = '' WHERE ${FROM_START} AND status IN ('waiting', 'running')`,
+      `UPDATE ${MESSAGES} SET status = 'stopped' WHERE ${FROM_START} AND status IN ('waiting', 'running')`,
       key,
     ],
     [

@@ -78,7 +78,7 @@ export class ChatErrors {
     const report = () => {
       waiting.error = new KalamError({
         code: "UNCLAIMED",
-        message: "No worker has started this answer yet.",
+        message: "The answer has not started yet.",
         hint: "run `answerChats` or set `api`, and sign in with the role `user`, because workers receive no requests of other roles",
       });
       this.#onChange();

@@ -1,4 +1,4 @@
-// Closes the logs that no attempt will compact: those of abandoned answers, and of large answers that an outbox has stopped.
+// Closes the logs that no attempt will compact: those of abandoned or archived answers, and of large answers that an outbox has stopped.
 import type { Queries } from "kalam-link";
 import { updateSet } from "../build-statements.js";
 import { isPending } from "../pending-rows.js";

@@ -1,4 +1,5 @@
 // Tests the branches of a conversation, also against a tree in memory. `KALAMDB_CHAT_SEEDS=7..20` selects other seeds.
+import type { UIMessageChunk } from "ai";
 import { expect, test } from "vitest";
 import {
   chatSuite,
@@ -179,6 +180,53 @@ test("a selection stops a running answer, and keeps its text and the application
     "not stored",
   );
 });
+
+test.each(["edit", "regenerate"])(
+  "a running answer keeps its text and its tool results after `%s`",
+  async (id) => {
+    let requests = 0;
+    work(({ messages }) =>
+      ++requests > 1
+        ? generate(messages)
+        : new ReadableStream<UIMessageChunk>({
+            start(stream) {
+              const call = { toolCallId: "1", toolName: "pay", input: {} };
+              stream.enqueue({ type: "tool-input-available", ...call });
+              stream.enqueue({
+                type: "tool-output-available",
+                toolCallId: "1",
+                output: "paid",
+              });
+              stream.enqueue({ type: "text-start", id: "1" });
+              stream.enqueue({ type: "text-delta", id: "1", delta: "So far" });
+            },
+          }),
+    );
+    const hook = await open(id, signIn(), OPTIONS);
+    const kept = [
+      { state: "output-available", output: "paid" },
+      { text: "So far" },
+    ];
+    void hook.chat.sendMessage({ text: "one" });
+    await eventually(() => hook.chat.messages[1]?.parts).toMatchObject(kept);
+    const index = id === "edit" ? 0 : 1;
+    if (id === "edit")
+      void hook.chat.sendMessage({ messageId: idAt(hook, 0), text: "one" });
+    else void hook.chat.regenerate();
+    await shows(
+      hook,
+      `one ${index ? "1/1" : "2/2"}`,
+      `About one ${index ? "2/2" : "1/1"}`,
+    );
+    await hook.state().selectBranch(idAt(hook, index), 0);
+    await eventually(() => hook.chat.messages[1]?.parts).toMatchObject(kept);
+    expect((await storedRows(hook.client, id))[1]).toMatchObject({
+      status: "stopped",
+      text: "So far",
+      chunks: "",
+    });
+  },
+);
 
 test.each(["select", "delete"])("an outdated device cannot %s", async (id) => {
   work();

@@ -251,7 +251,7 @@ test.runIf(isLong)(
     const workerd = await startRouteInWorkerd(project, variables);
     const statuses: number[] = [];
     for (const page of [laptop, phone])
-      await page.route("**/api/chat", async (route) => {
+      await page.route("**/api/chat?*", async (route) => {
         const headers = await route.request().allHeaders();
         const response = await route.fetch({
           url: workerd,

@@ -122,7 +122,10 @@ async function checkSignIn(
   await signIn(bob, "bob");
   await openChat(bob, app);
   expect(await bob.locator("output").textContent()).toBe("");
-  expect(await post(bob, "api/kalam-token")).toBe(401);
+  // These requests come from a tab that was opened before the cookie changed.
+  const query = `?user=${encodeURIComponent(request.postData() ?? "")}`;
+  for (const path of ["api/kalam-token", `api/chat${query}`])
+    expect(await post(bob, path)).toBe(401);
   const roles =
     "SELECT role || ' ' || count(*) FROM system.users WHERE user_id = 'web' OR user_id LIKE 'app:%' GROUP BY role ORDER BY role";
   expect(project.kalam("-c", roles)).toMatch(/service 1.*user 2/s);
@@ -207,7 +210,7 @@ test.runIf(isLong)("a worker replaces the route", async () => {
   project.run("bash", "-ec", blocksOf(GUIDE, "bash")[1] ?? "");
   project.write(
     "lib/kalam.ts",
-    project.read("lib/kalam.ts").replace('api: "/api/chat"', ""),
+    project.read("lib/kalam.ts").replace(", { api }", ""),
   );
   await project.start();
   await askReloadAndStop(await app.newPage(), app);

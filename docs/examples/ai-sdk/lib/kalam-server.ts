@@ -5,6 +5,8 @@ import { answerRequest, type ChatHandler, loadMessages } from "kalam-link/ai";
 import { after } from "next/server";
 import { signedInId } from "./kalam-user";
 
+const USER_BYTES_MAX = 128;
+
 let client: KalamClient | undefined;
 
 /** Returns the client that can act on behalf of every user, with `service().as(user)`. */
@@ -17,7 +19,14 @@ export function service(): KalamClient {
 /** Returns the name of the signed-in user's KalamDB account, whose prefix is set in server.toml. */
 export async function signedInUser(): Promise<string | undefined> {
   const id = await signedInId();
-  return id ? `app:${id}` : undefined;
+  if (!id) return undefined;
+  // A name can have no slash, control character or trailing space.
+  const user = `app:${id.replace(/[%/\\\s\p{Cc}]/gu, encodeURIComponent)}`;
+  if (new TextEncoder().encode(user).length > USER_BYTES_MAX)
+    throw new Error(
+      `A user's name can have ${USER_BYTES_MAX} bytes. Return a hash of the id in lib/kalam-user.ts.`,
+    );
+  return user;
 }
 
 /** Returns a user's access token, and creates the account if it is missing. */
@@ -56,7 +65,9 @@ export async function answer(
   handler: ChatHandler,
 ): Promise<Response> {
   const user = await signedInUser();
-  if (!user) return new Response("Sign in first.", { status: 401 });
+  const asking = new URL(request.url).searchParams.get("user") ?? user;
+  if (!user || user !== asking)
+    return new Response("Sign in first.", { status: 401 });
   return answerRequest(
     request,
     { service: service(), user, waitUntil: after },

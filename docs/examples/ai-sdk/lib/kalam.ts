@@ -37,9 +37,10 @@ export function useKalamChat<Message extends UIMessage>({
   user,
   ...options
 }: ChatOptions<Message>) {
-  const transport = useMemo(
-    () => new KalamChatTransport(connect(user), { api: "/api/chat" }),
-    [user],
-  );
+  const transport = useMemo(() => {
+    // The route rejects the request if the cookie belongs to another user by now.
+    const api = `/api/chat?user=${encodeURIComponent(user)}`;
+    return new KalamChatTransport(connect(user), { api });
+  }, [user]);
   return useSyncedChat(useChat<Message>({ ...options, transport }), transport);
 }
