@@ -185,8 +185,8 @@ test.each(["edit", "regenerate"])(
   "a running answer keeps its text and its tool results after `%s`",
   async (id) => {
     let requests = 0;
-    work(({ messages }) =>
-      ++requests > 1
+    work(({ row, messages }) =>
+      row.conversation_id !== id || ++requests > 1
         ? generate(messages)
         : new ReadableStream<UIMessageChunk>({
             start(stream) {
@@ -209,15 +209,14 @@ test.each(["edit", "regenerate"])(
     ];
     void hook.chat.sendMessage({ text: "one" });
     await eventually(() => hook.chat.messages[1]?.parts).toMatchObject(kept);
+    if (id === "edit") {
+      void hook.chat.sendMessage({ messageId: idAt(hook, 0), text: "two" });
+      await shows(hook, "two 2/2", "About two 1/1");
+    } else {
+      void hook.chat.regenerate();
+      await shows(hook, "one 1/1", "About one 2/2");
+    }
     const index = id === "edit" ? 0 : 1;
-    if (id === "edit")
-      void hook.chat.sendMessage({ messageId: idAt(hook, 0), text: "one" });
-    else void hook.chat.regenerate();
-    await shows(
-      hook,
-      `one ${index ? "1/1" : "2/2"}`,
-      `About one ${index ? "2/2" : "1/1"}`,
-    );
     await hook.state().selectBranch(idAt(hook, index), 0);
     await eventually(() => hook.chat.messages[1]?.parts).toMatchObject(kept);
     expect((await storedRows(hook.client, id))[1]).toMatchObject({
