@@ -107,8 +107,8 @@ export function mount(chat: Chat<UIMessage>, transport: KalamChatTransport) {
   return { chat, state: store.state, status, unmount };
 }
 
-export const eventually = <T>(read: () => T, message = "") =>
-  expect.poll(read, { timeout: 60_000, interval: 5, message });
+export const eventually = <T>(read: () => T, message = "", interval = 5) =>
+  expect.poll(read, { timeout: 60_000, interval, message });
 
 /** Returns functions that start clients, workers and chats, which end with the test. */
 export function chatFactories(getServer: () => TestServer) {

@@ -25,6 +25,8 @@ import { Traffic } from "./traffic.js";
 
 /** A chat that has all rows is idle after this many tasks, even if it must interrupt and replay an answer. */
 const SETTLING_TASKS = 4;
+/** More frequent queries would take the CPU time from the answers that they wait for. */
+const QUERY_INTERVAL_MS = 40;
 
 const lineOf = ({ role, content }: Pick<Entry, "role" | "content">) =>
   `${role}: ${content.join(" | ")}`;
@@ -217,10 +219,14 @@ export class Simulation {
     const read = () => storedRows(this.#root.as(user), this.#id);
     let rows = await read();
     if (rows.some(isUnfinished))
-      await eventually(async () => {
-        rows = await read();
-        return rows.filter(isUnfinished).map(({ status }) => status);
-      }, "every request ends").toEqual([]);
+      await eventually(
+        async () => {
+          rows = await read();
+          return rows.filter(isUnfinished).map(({ status }) => status);
+        },
+        "every request ends",
+        QUERY_INTERVAL_MS,
+      ).toEqual([]);
     const branch = this.#branch(user);
     expect(
       rows.map((row) => messageLine(toMessage(row))),
