@@ -41,7 +41,7 @@ pub const TEMPORARY_STATUSES: [RangeInclusive<u16>; 2] = [429..=429, 500..=599];
 /// The `details` of a `CONFLICT` that every retry gets too.
 pub const REQUEST_ID_REUSED: &str = "REQUEST_ID_REUSED";
 
-/// What a failure means for a write, and therefore how the write can be retried.
+/// The outcome of a failed write, which determines how it can be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The write had no effect, and a retry is safe.

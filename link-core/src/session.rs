@@ -105,6 +105,8 @@ pub struct Session {
     syncs: Syncs,
     /// The id of the connected database's history. It is empty unless the database was restored or copied.
     history: String,
+    /// The JSON text of the last `error` message.
+    last_error: String,
     /// The only user that the session may be connected as.
     required_user: Option<UserId>,
     /// The outputs of the last input. The queue is bounded because the driver drains it before the next input.
@@ -130,6 +132,7 @@ impl Session {
             queries: Queries::default(),
             syncs: Syncs::default(),
             history: String::new(),
+            last_error: String::new(),
             required_user: None,
             outputs: VecDeque::new(),
         }
@@ -209,6 +212,20 @@ impl Session {
     /// subscriptions, which makes a reconnect cheaper. The request has no effect on older servers.
     pub fn request_progress(&mut self) {
         self.requests_progress = true;
+    }
+
+    /// Returns a JSON object that maps a subscription's array columns to their element types, if it has any. It needs
+    /// the JSON serialization.
+    #[must_use]
+    pub fn element_types(&self, id: &SubscriptionId) -> Option<&str> {
+        self.subscriptions.get(id)?.element_types.as_deref()
+    }
+
+    /// Returns the JSON text of the server's last `error` message. It can have a `hint` and a `position`, which
+    /// [`SubscriptionError`] lacks. It needs the JSON serialization.
+    #[must_use]
+    pub fn last_error(&self) -> &str {
+        &self.last_error
     }
 
     /// Treats the credentials of any other user as rejected.

@@ -12,6 +12,7 @@ mod kept_rows;
 mod saved_result;
 
 use crate::ids::{SeqId, SubscriptionId};
+use crate::json::field;
 use crate::live_rows::LiveRows;
 use crate::message::{
     BatchControl, BatchStatus, Change, ClientMessage, Params, ResyncReason, Row, SubscribeOptions,
@@ -20,6 +21,8 @@ use crate::message::{
 use crate::session::{Delivery, Load, Subscribe, SubscriptionError, SubscriptionEvent};
 use crate::time::Millis;
 use kept_rows::KeptRows;
+
+const ELEMENT_TYPES: &str = "element_types";
 
 /// The state of a subscription, which outlives connections.
 #[derive(Debug)]
@@ -33,6 +36,8 @@ pub(crate) struct Subscription {
     order: LoadOrder,
     flow_control: FlowControl,
     rows: Option<KeptRows>,
+    /// The acknowledgement's JSON object with the element type of each array column.
+    pub(crate) element_types: Option<String>,
     /// The events that the application has not received yet, in order.
     events: Vec<SubscriptionEvent>,
 }
@@ -53,6 +58,8 @@ enum State {
 /// The progress of a subscription on its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
+    /// Requested directly behind `authenticate`, which has no response yet.
+    Pipelined,
     /// Not acknowledged yet. Messages that arrive before the acknowledgement are ignored.
     Requested(Load),
     Loading(Load),
@@ -111,6 +118,7 @@ impl Subscription {
             order: LoadOrder::Seq,
             flow_control: FlowControl::Open,
             rows,
+            element_types: None,
             events: Vec::new(),
         }
     }
@@ -200,6 +208,24 @@ impl Subscription {
         self.message(wire, options)
     }
 
+    /// Attaches to a connection that is still authenticating, and returns the request for a new snapshot.
+    pub(crate) fn attach_pipelined(&mut self, wire: SubscriptionId) -> SubscriptionRequest<Params> {
+        self.forget_resume_point();
+        self.state = State::Attached {
+            wire: wire.clone(),
+            stage: Stage::Pipelined,
+        };
+        self.message(wire, self.request.options)
+    }
+
+    /// Continues a pipelined request once the connection is authenticated.
+    pub(crate) fn on_authenticated(&mut self, history: &str) {
+        if let State::Attached { stage, .. } = &mut self.state {
+            *stage = Stage::Requested(Load::Fresh);
+            self.history = Some(history.to_owned());
+        }
+    }
+
     /// Builds the subscription request. It is also used to check the message size in advance.
     pub(crate) fn message(
         &self,
@@ -216,10 +242,13 @@ impl Subscription {
 
     /// Detaches from a lost connection.
     pub(crate) fn detach(&mut self, now: Millis) {
-        if !matches!(self.state, State::Attached { .. }) {
+        let State::Attached { stage, .. } = self.state else {
+            return;
+        };
+        self.state = State::Pending;
+        if stage == Stage::Pipelined {
             return;
         }
-        self.state = State::Pending;
         // Drop any deferred batch request, because the next connection starts its own load.
         if self.flow_control != FlowControl::Open {
             self.flow_control = FlowControl::Paused;
@@ -227,16 +256,17 @@ impl Subscription {
         self.deliver(SubscriptionEvent::Offline, now);
     }
 
-    pub(crate) fn on_ack(&mut self, ack: SubscriptionAck, now: Millis) {
+    pub(crate) fn on_ack(&mut self, ack: SubscriptionAck, text: &str, now: Millis) {
         let State::Attached { stage, .. } = &mut self.state else {
             return;
         };
         let load = match *stage {
             Stage::Requested(load) => load,
             // The server has restarted the subscription on its own.
-            Stage::Loading(_) | Stage::Live => Load::Fresh,
+            Stage::Pipelined | Stage::Loading(_) | Stage::Live => Load::Fresh,
         };
         *stage = Stage::Loading(load);
+        self.element_types = field(text, ELEMENT_TYPES).map(str::to_owned);
         self.order = LoadOrder::of(&ack);
         if load == Load::Fresh {
             self.forget_resume_point();

@@ -19,7 +19,7 @@ import {
   websocketUrl,
   withNamespace,
 } from "../wasm/kalam_link_wasm.js";
-import { KalamError } from "./errors.js";
+import { KalamError, type KalamErrorInit } from "./errors.js";
 import type { Envelope } from "./http.js";
 import type { BatchControl, Field, LiveStatus, Row } from "./types.js";
 import type { Column } from "./values.js";
@@ -135,7 +135,10 @@ export type SubscriptionCoreEvent = { id: string } & (
   | { type: "live" }
   | { type: "offline" }
   | { type: "resync"; reason: string }
-  | { type: "ended"; code: string; message: string; retryable: boolean }
+  | ({ type: "ended"; retryable: boolean } & Pick<
+      KalamErrorInit,
+      "code" | "message" | "hint" | "position"
+    >)
   | {
       type: "rows";
       status: LiveStatus;

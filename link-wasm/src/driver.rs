@@ -395,7 +395,7 @@ impl Link {
             event: SubscriptionEvent::RowsChanged,
         } = event
         else {
-            self.host.event(&events::of(event));
+            self.host.event(&events::of(event, &self.session));
             return;
         };
         let positions = self.row_positions.iter_mut().find(|(other, _)| other == id);

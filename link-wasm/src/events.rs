@@ -2,19 +2,19 @@
 
 use kalam_link_core::codec::append_schema;
 use kalam_link_core::ids::{SeqId, SubscriptionId};
-use kalam_link_core::json::{Object, append_string, array};
+use kalam_link_core::json::{Object, append_string, array, field};
 use kalam_link_core::live_rows::{LiveRows, LiveStatus};
 use kalam_link_core::message::{
     BatchControl, BatchStatus, Change, ChangeReason, ChangeType, ResyncReason, Row, SubscriptionAck,
 };
 use kalam_link_core::session::{
-    Load, QueryError, SessionError, SessionEvent, SubscriptionError, SubscriptionEvent,
+    Load, QueryError, Session, SessionError, SessionEvent, SubscriptionError, SubscriptionEvent,
 };
 use kalam_link_core::value::Field;
 
 use crate::row_positions::RowPositions;
 
-pub fn of(event: &SessionEvent) -> String {
+pub fn of(event: &SessionEvent, session: &Session) -> String {
     let mut object = Object::new();
     match event {
         SessionEvent::Connected { user, role, .. } => {
@@ -46,12 +46,17 @@ pub fn of(event: &SessionEvent) -> String {
                 Err(error) => object.text("refusal", &error.to_string()),
             }
         }
-        SessionEvent::Subscription { id, event } => subscription(id, event, &mut object),
+        SessionEvent::Subscription { id, event } => subscription(id, event, session, &mut object),
     }
     object.end()
 }
 
-fn subscription(id: &SubscriptionId, event: &SubscriptionEvent, object: &mut Object) {
+fn subscription(
+    id: &SubscriptionId,
+    event: &SubscriptionEvent,
+    session: &Session,
+    object: &mut Object,
+) {
     object.text("id", id.as_str());
     match event {
         SubscriptionEvent::Acknowledged { ack, load } => {
@@ -64,7 +69,7 @@ fn subscription(id: &SubscriptionId, event: &SubscriptionEvent, object: &mut Obj
                     "false"
                 },
             );
-            acknowledgement(ack, object);
+            acknowledgement(ack, session.element_types(id), object);
         }
         SubscriptionEvent::Batch { rows, control } => {
             object.text("type", "initial_data_batch");
@@ -83,7 +88,7 @@ fn subscription(id: &SubscriptionId, event: &SubscriptionEvent, object: &mut Obj
         }
         SubscriptionEvent::Ended(error) => {
             object.text("type", "ended");
-            ended(error, object);
+            ended(error, session, object);
         }
         // The driver encodes this event with `of_rows` instead.
         SubscriptionEvent::RowsChanged => object.text("type", "rows"),
@@ -123,14 +128,13 @@ pub fn of_edits(id: &SubscriptionId, status: LiveStatus, name: &str, value: &str
     object.end()
 }
 
-fn acknowledgement(ack: &SubscriptionAck, object: &mut Object) {
+fn acknowledgement(ack: &SubscriptionAck, element_types: Option<&str>, object: &mut Object) {
     for (name, columns) in [
         ("schema", &ack.schema),
         ("others", &unselected_columns(ack)),
     ] {
-        let mut schema = String::new();
-        append_schema(columns, &mut schema);
-        object.raw(name, &schema);
+        let columns = Vec::from_iter(columns.iter().map(|one| column(one, element_types)));
+        object.raw(name, &array(columns.iter().map(String::as_str)));
     }
     object.number("total_rows", Some(ack.total_rows));
     object.number("limit", ack.limit);
@@ -149,6 +153,17 @@ fn acknowledgement(ack: &SubscriptionAck, object: &mut Object) {
         object.raw("expiry", &expiry.end());
     }
     object.raw("batch_control", &batch_control(&ack.batch_control));
+}
+
+/// Encodes a column as a query's result describes it.
+fn column(column: &Field, element_types: Option<&str>) -> String {
+    let mut list = String::new();
+    append_schema(std::slice::from_ref(column), &mut list);
+    let mut object = Object::extending(&list[1..list.len() - 1]);
+    if let Some(element) = element_types.and_then(|types| field(types, &column.name)) {
+        object.raw("element_type", element);
+    }
+    object.end()
 }
 
 /// Returns the key and ORDER BY columns that every row includes although they are not selected. `_seq` and `_row_id` are
@@ -219,9 +234,16 @@ fn change(change: &Change, object: &mut Object) {
     }
 }
 
-fn ended(error: &SubscriptionError, object: &mut Object) {
+fn ended(error: &SubscriptionError, session: &Session, object: &mut Object) {
     let (code, message) = match error {
-        SubscriptionError::Server { code, message } => (code.as_str(), message.clone()),
+        SubscriptionError::Server { code, message } => {
+            for name in ["hint", "position"] {
+                if let Some(value) = field(session.last_error(), name) {
+                    object.raw(name, value);
+                }
+            }
+            (code.as_str(), message.clone())
+        }
         SubscriptionError::TooMany => ("SUBSCRIPTION_LIMIT_EXCEEDED", error.to_string()),
         SubscriptionError::InvalidId => ("INVALID_SUBSCRIPTION_ID", error.to_string()),
         SubscriptionError::TooLarge => ("MESSAGE_TOO_LARGE", error.to_string()),

@@ -21,7 +21,7 @@ pub struct Statements {
     pub errors: Vec<String>,
 }
 
-/// What the server says about a statement.
+/// The server's description of a statement, or its error.
 enum Verdict {
     Valid(StatementDescription),
     Invalid(String),

@@ -16,6 +16,11 @@ enum Commit {
     Ended,
 }
 
+/// Returns the text of a frame, for the fields that [`ServerMessage`] lacks. A MessagePack frame has none.
+fn json_text(frame: &Frame) -> &str {
+    str::from_utf8(frame.as_bytes()).unwrap_or_default()
+}
+
 impl Session {
     pub(super) fn frame(&mut self, frame: &Frame, now: Millis) {
         let (serialization, deltas) = match &mut self.link {
@@ -27,14 +32,14 @@ impl Session {
             _ => return,
         };
         let decoded = decode_with_deltas(frame, serialization, deltas);
-        let text = || str::from_utf8(frame.as_bytes()).unwrap_or_default();
+        let text = || json_text(frame);
         match decoded {
             Ok(message) => {
                 let was_authenticating = matches!(self.link, Link::Authenticating { .. });
                 if was_authenticating {
                     self.history = text_field(text(), "history").unwrap_or_default();
                 }
-                self.message(message, now);
+                self.message(message, frame, now);
                 if was_authenticating {
                     self.restart_sync(field(text(), "sync") == Some("true"));
                 }
@@ -68,7 +73,7 @@ impl Session {
         self.lost(reason, Socket::PROTOCOL, now);
     }
 
-    fn message(&mut self, message: ServerMessage, now: Millis) {
+    fn message(&mut self, message: ServerMessage, frame: &Frame, now: Millis) {
         match message {
             ServerMessage::AuthSuccess {
                 user_id,
@@ -81,7 +86,7 @@ impl Session {
             ServerMessage::SubscriptionAck(ack) => {
                 let wire = ack.subscription_id.clone();
                 self.with_subscription(&wire, |subscription, _| {
-                    subscription.on_ack(ack, now);
+                    subscription.on_ack(ack, json_text(frame), now);
                 });
             }
             ServerMessage::InitialDataBatch {
@@ -114,7 +119,10 @@ impl Session {
                 subscription_id,
                 code,
                 message,
-            } => self.server_error(&subscription_id, code, message, now),
+            } => {
+                json_text(frame).clone_into(&mut self.last_error);
+                self.server_error(&subscription_id, code, message, now);
+            }
             ServerMessage::Pong => {}
             ServerMessage::QueryResult(result) => {
                 if let Some(id) = self.queries.complete(&result.id) {
@@ -153,11 +161,14 @@ impl Session {
         }
     }
 
-    /// Sends a message if the connection is authenticated, and drops it otherwise.
+    /// Sends a message if the socket is open, and drops it otherwise.
     pub(super) fn send(&mut self, message: &ClientMessage<Params>) {
-        if let Link::Ready(ready) = &self.link {
-            self.send_frame(encode_client(message, ready.serialization));
-        }
+        let serialization = match &self.link {
+            Link::Authenticating { .. } => Serialization::Json,
+            Link::Ready(ready) => ready.serialization,
+            _ => return,
+        };
+        self.send_frame(encode_client(message, serialization));
     }
 
     pub(super) fn send_frame(&mut self, frame: Frame) {

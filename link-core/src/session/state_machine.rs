@@ -325,6 +325,7 @@ impl Session {
         if !in_header {
             self.authenticate(credentials);
         }
+        self.attach_subscriptions();
     }
 
     fn authenticate(&mut self, credentials: Credentials) {
@@ -392,6 +393,9 @@ impl Session {
             role,
             protocol,
         });
+        for (_, subscription) in self.subscriptions.iter_mut() {
+            subscription.on_authenticated(&self.history);
+        }
         self.attach_subscriptions();
         self.send_queries();
     }
@@ -520,8 +524,8 @@ impl Session {
                 reason,
             });
         }
+        self.detach_subscriptions(now);
         if let Link::Ready(_) = self.link {
-            self.detach_subscriptions(now);
             self.interrupt_queries();
         }
     }

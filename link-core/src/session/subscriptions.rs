@@ -7,7 +7,7 @@ use super::{
 };
 use crate::codec::{encode_subscribe, subscribe_text};
 use crate::ids::SubscriptionId;
-use crate::message::ClientMessage;
+use crate::message::{ClientMessage, Serialization};
 use crate::subscription::{SeqSupport, Subscription};
 use crate::time::Millis;
 
@@ -61,25 +61,32 @@ impl Session {
         }
     }
 
-    /// Starts or resumes a subscription, if the connection is ready.
+    /// Starts or resumes a subscription, if the socket is open. A request for a new snapshot is sent directly behind
+    /// `authenticate`, which saves a round trip. Resuming and MessagePack depend on the response.
     fn attach(&mut self, id: &SubscriptionId) {
-        let Link::Ready(ready) = &self.link else {
+        let subscription = self.subscriptions.get_mut(id);
+        let Some(subscription) = subscription.filter(|subscription| subscription.is_pending())
+        else {
             return;
         };
-        let (seq, serialization) = (ready.seq, ready.serialization);
-        if let Some(subscription) = self.subscriptions.get_mut(id)
-            && subscription.is_pending()
-        {
-            let wire = self.wire_ids.assign(id);
-            let request = subscription.attach(wire, seq, &self.history);
-            let frame = encode_subscribe(request, subscription.seq_sum(), serialization);
-            self.send_frame(frame);
-            self.emit_events(id);
-        }
+        let is_json = self.options.serialization == Serialization::Json;
+        let (request, serialization) = match &self.link {
+            Link::Ready(ready) => (
+                subscription.attach(self.wire_ids.assign(id), ready.seq, &self.history),
+                ready.serialization,
+            ),
+            Link::Authenticating { .. } if is_json && subscription.resume_point().is_none() => (
+                subscription.attach_pipelined(self.wire_ids.assign(id)),
+                Serialization::Json,
+            ),
+            _ => return,
+        };
+        let frame = encode_subscribe(request, subscription.seq_sum(), serialization);
+        self.send_frame(frame);
+        self.emit_events(id);
     }
 
     pub(super) fn attach_subscriptions(&mut self) {
-        self.wire_ids.clear();
         let ids: Vec<SubscriptionId> = self.subscriptions.keys().cloned().collect();
         for id in &ids {
             self.attach(id);

@@ -1,6 +1,6 @@
 //! Saves a subscription's columns, rows and resume point as one JSON object, and restores them. The rows keep their wire form.
 
-use super::{LoadOrder, Subscription};
+use super::{ELEMENT_TYPES, LoadOrder, Subscription};
 use crate::codec::{Frame, decode_server};
 use crate::ids::SeqId;
 use crate::json::{Object, array, field, items, number_field, text_field};
@@ -16,6 +16,9 @@ impl Subscription {
         saved.number("from", self.resume_point().map(|seq| seq.0));
         saved.text("history", self.history.as_deref().unwrap_or_default());
         saved.raw("ack", &kept.rows.acknowledgement());
+        if let Some(types) = &self.element_types {
+            saved.raw(ELEMENT_TYPES, types);
+        }
         saved.raw(
             "rows",
             &array(kept.rows.rows().map(|(_, row)| row.as_json())),
@@ -38,6 +41,7 @@ impl Subscription {
             return;
         };
         self.order = LoadOrder::of(&ack);
+        self.element_types = field(saved, ELEMENT_TYPES).map(str::to_owned);
         self.resume = number_field(saved, "from").map(SeqId);
         self.history = Some(text_field(saved, "history").unwrap_or_default());
         let (control, load) = (ack.batch_control, Load::Fresh);

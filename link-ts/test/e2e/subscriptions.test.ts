@@ -133,3 +133,28 @@ test("a process exits after disconnect, even with rows that have yet to expire",
   );
   expect(stdout).toBe("1\n");
 });
+
+describe("the error of a live query", () => {
+  const errorOf = (sql: string) =>
+    client.live(sql).ready().then(
+      () => expect.unreachable(),
+      (error) => error,
+    );
+
+  test("has the position of a syntax error, like that of a query", async () => {
+    const sql = "SELECT id\nFROM n.t WHERE id = = 1";
+    const { position } = await client.query(sql).catch((error) => error);
+    expect(position).toMatchObject({ line: 2 });
+    expect((await errorOf(sql)).position).toEqual(position);
+  });
+
+  test.each([
+    "SELECT bodi FROM n.t",
+    "SELECT id FROM n.t WHERE bodi = 'one'",
+    "SELECT bodi, count(*) FROM n.t GROUP BY bodi",
+  ])("has the hint of a query: %s", async (sql) => {
+    const { hint } = await client.query(sql).catch((error) => error);
+    expect(hint).toContain("body");
+    expect((await errorOf(sql)).hint).toBe(hint);
+  });
+});

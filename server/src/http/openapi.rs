@@ -116,6 +116,8 @@ pub(crate) struct Field {
     index: u32,
     /// Column flags, such as `pk` (primary key) and `nn` (not null).
     flags: Option<Vec<String>>,
+    /// The type of an array's elements. The array's own `data_type` is `Json`.
+    element_type: Option<Json>,
 }
 
 /// The error of a failed request.

@@ -156,6 +156,21 @@ struct Message<Rows, Columns> {
     transaction: Option<TransactionState>,
 }
 
+/// Columns that are serialized without their cached JSON.
+struct UncachedColumns(EncodedColumns);
+
+impl AsRef<[Field]> for UncachedColumns {
+    fn as_ref(&self) -> &[Field] {
+        &self.0
+    }
+}
+
+impl Serialize for UncachedColumns {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.iter().map(Field::for_clients))
+    }
+}
+
 fn encode(
     id: String,
     mut response: EncodedResponse,
@@ -175,13 +190,8 @@ fn encode(
         }
         Serialization::Msgpack => {
             let rows = |rows: EncodedRows| JsonText::from(Box::<RawValue>::from(rows));
-            let for_client = |field: &Field| Field {
-                declared: None,
-                ..field.clone()
-            };
-            let columns = |columns: EncodedColumns| Vec::from_iter(columns.iter().map(for_client));
             Frame::encode(
-                &message(id, response, transaction, rows, columns),
+                &message(id, response, transaction, rows, UncachedColumns),
                 serialization,
             )
         }

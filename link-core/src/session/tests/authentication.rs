@@ -287,3 +287,62 @@ fn messages_follow_the_serialization_that_was_granted() {
     harness.input(Input::Frame { connection, frame });
     assert_eq!(harness.event_summaries(), ["ended: NOT_FOUND: no"]);
 }
+
+/// Opens a socket, and returns the type and the subscription id of each message that is sent before any response.
+fn open_socket(harness: &mut Harness) -> Vec<String> {
+    harness.input(Input::Connect);
+    harness.input(credentials("token"));
+    let connection = harness.connection();
+    harness.input(Input::Opened { connection });
+    sent_names(harness)
+}
+
+fn sent_names(harness: &mut Harness) -> Vec<String> {
+    let name = |message: serde_json::Value| {
+        let id = [&message["subscription"]["id"], &message["subscription_id"]];
+        let words = [&message["type"]].into_iter().chain(id);
+        Vec::from_iter(words.filter_map(serde_json::Value::as_str)).join(" ")
+    };
+    harness.sent().into_iter().map(name).collect()
+}
+
+#[test]
+fn a_new_subscription_follows_the_credentials_and_a_resumed_one_waits() {
+    let mut harness = Harness::new();
+    harness.input(Input::Subscribe(subscribe()));
+    assert_eq!(open_socket(&mut harness), ["authenticate", "subscribe s"]);
+    harness.receive(&auth_success());
+    assert!(harness.sent().is_empty());
+    harness.receive(&ack("s"));
+    harness.receive(&batch("s", &[1], false, Some(1)));
+    assert_eq!(harness.event_summaries(), ["fresh", "batch 1", "live"]);
+
+    harness.input(Input::Disconnect);
+    assert_eq!(open_socket(&mut harness), ["authenticate"]);
+    harness.receive(&auth_success());
+    assert_eq!(sent_names(&mut harness), ["subscribe s"]);
+}
+
+#[test]
+fn rejected_credentials_send_the_subscription_again_without_an_event() {
+    let mut harness = Harness::new();
+    harness.input(Input::Subscribe(subscribe()));
+    open_socket(&mut harness);
+    harness.receive(&auth_error());
+    assert!(harness.event_summaries().is_empty());
+    assert_eq!(open_socket(&mut harness), ["authenticate", "subscribe s"]);
+}
+
+#[test]
+fn a_subscription_can_be_replaced_before_the_credentials_are_accepted() {
+    let mut harness = Harness::new();
+    harness.input(Input::Subscribe(subscribe()));
+    open_socket(&mut harness);
+    harness.input(Input::Subscribe(subscribe()));
+    assert_eq!(sent_names(&mut harness), ["unsubscribe s", "subscribe s~1"]);
+    harness.receive(&auth_success());
+    harness.receive(&ack("s"));
+    assert!(harness.event_summaries().is_empty());
+    harness.receive(&ack("s~1"));
+    assert_eq!(harness.event_summaries(), ["fresh"]);
+}

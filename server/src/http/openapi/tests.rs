@@ -56,15 +56,20 @@ fn schemas_have_the_fields_of_the_wire_types() {
         "row": 1, "subject": "", "reason": ""}"#;
     error.fields = serde_json::from_str(fields).unwrap();
     check::<ServerError>(&error);
-    let field = kalam_model::Field {
+    let element = kalam_model::ColumnType {
+        data_type: kalam_link_core::DataType::Int,
+        max_chars: None,
         declared: None,
+    };
+    let field = kalam_model::Field {
+        declared: Some(kalam_model::DeclaredType::Array(element.into())),
         hidden: None,
         name: "n".to_owned(),
-        data_type: kalam_link_core::DataType::Int,
+        data_type: kalam_link_core::DataType::Json,
         index: 0,
         flags: vec![kalam_link_core::value::FieldFlag::PrimaryKey],
     };
-    check::<Field>(&field);
+    check::<Field>(&field.for_clients());
     let mut result: StatementResult = StatementResult {
         schema: vec![field].into(),
         rows: Some(serde_json::value::to_raw_value(&[0]).unwrap().into()),

@@ -416,13 +416,20 @@ pub fn assert_known(message: &Value) {
             written["more"] = true.into();
             written
         }
-        // A session reads the history from the text, because the type is released and cannot gain a field.
-        ServerMessage::AuthSuccess { .. } if message["history"].is_string() => {
-            let mut written = serde_json::to_value(&typed).unwrap();
-            written["history"] = message["history"].clone();
+        typed => {
+            // A session reads these fields from the text, because the type is released and cannot gain any.
+            let added: &[&str] = match typed {
+                ServerMessage::AuthSuccess { .. } => &["history"],
+                ServerMessage::SubscriptionAck(_) => &["element_types"],
+                ServerMessage::Error { .. } => &["hint", "position"],
+                _ => &[],
+            };
+            let mut written = serde_json::to_value(typed).unwrap();
+            for name in added.iter().filter(|name| !message[name].is_null()) {
+                written[name] = message[name].clone();
+            }
             written
         }
-        typed => serde_json::to_value(typed).unwrap(),
     };
     assert_eq!(&written, message, "{typed:?}");
 }

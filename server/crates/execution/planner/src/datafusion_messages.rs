@@ -9,8 +9,8 @@ use std::sync::LazyLock;
 
 use kalam_link_core::diagnostics::{ErrorFields, ErrorKind};
 use kalam_link_core::{DataType, ErrorCode};
+use kalam_model::name_suggestions::nearest;
 use kalam_query_runtime::Error;
-use kalam_query_runtime::error::name_suggestions::nearest;
 use regex::{Captures, Regex};
 
 /// Patterns of Arrow's types with their SQL names. The first match applies.

@@ -5,9 +5,9 @@ use datafusion::common::error::GenericError;
 use datafusion::common::{DataFusionError, SchemaError};
 use datafusion::execution::context::SessionState;
 use kalam_link_core::diagnostics::ErrorKind;
+use kalam_model::name_suggestions::nearest;
 use kalam_planner_rules::{Error as DialectError, OUTER_PREFIX};
 use kalam_query_runtime::Error;
-use kalam_query_runtime::error::name_suggestions::nearest;
 
 use crate::datafusion_messages::{self, failed_evaluation, normalize_message};
 

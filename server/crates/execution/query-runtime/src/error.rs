@@ -4,7 +4,6 @@ pub mod constraint;
 mod fields;
 pub mod file;
 mod missing_functions;
-pub mod name_suggestions;
 pub mod transaction;
 
 use kalam_backup::UserDataError;

@@ -146,7 +146,7 @@ impl DerivedQuery for ReExecutedQuery {
     }
 }
 
-/// Converts an error for the WebSocket, whose errors have no separate hint.
+/// Converts an error for the WebSocket. The message repeats the hint, because some clients show only the message.
 fn failure(error: &Error, stage: Stage) -> DerivedFailure {
     let cause = match error {
         Error::Killed | Error::Evicted | Error::QueryMemory { .. } | Error::SpillSpace { .. } => {
@@ -172,13 +172,15 @@ fn failure(error: &Error, stage: Stage) -> DerivedFailure {
         _ => LiveErrorCode::SubscriptionFailed,
     };
     // A hidden view must have the same message as a missing table, for which the engine suggests no name (I8).
-    let message = match error.hint.filter(|_| code != LiveErrorCode::NotFound) {
+    let hint = error.hint.filter(|_| code != LiveErrorCode::NotFound);
+    let message = match &hint {
         Some(hint) => format!("{}: {hint}", error.message),
         None => error.message,
     };
     DerivedFailure {
         code,
         message,
+        hint,
         cause,
     }
 }

@@ -56,7 +56,7 @@ pub struct ColumnType {
     pub declared: Option<DeclaredType>,
 }
 
-/// A result column. Clients receive it as a [`kalam_link_core::Field`], which has no declared type.
+/// A result column. Clients receive it as a [`ClientField`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Field {
     pub name: String,
@@ -173,6 +173,14 @@ impl DeclaredType {
             Self::Array(element) => Some(element),
             _ => None,
         }
+    }
+
+    /// Returns the type of an array's innermost values.
+    #[must_use]
+    pub fn element_type(&self) -> Option<DataType> {
+        let element = self.element()?;
+        let inner = element.declared.as_ref().and_then(Self::element_type);
+        Some(inner.unwrap_or(element.data_type))
     }
 }
 
@@ -308,13 +316,30 @@ impl Field {
     }
 
     #[must_use]
-    pub fn for_clients(fields: &[Self]) -> Vec<kalam_link_core::Field> {
-        let convert = |field: &Self| kalam_link_core::Field {
-            name: field.name.clone(),
-            data_type: field.data_type,
-            index: field.index,
-            flags: field.flags.clone(),
-        };
-        fields.iter().map(convert).collect()
+    pub fn element_type(&self) -> Option<DataType> {
+        self.declared.as_ref()?.element_type()
     }
+
+    #[must_use]
+    pub fn for_clients(&self) -> ClientField<'_> {
+        ClientField {
+            name: &self.name,
+            data_type: self.data_type,
+            index: self.index,
+            flags: &self.flags,
+            element_type: self.element_type(),
+        }
+    }
+}
+
+/// The wire format of a result column.
+#[derive(Serialize)]
+pub struct ClientField<'a> {
+    name: &'a str,
+    data_type: DataType,
+    index: usize,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    flags: &'a [FieldFlag],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    element_type: Option<DataType>,
 }

@@ -21,6 +21,7 @@ mod generated_column;
 pub mod hidden_key;
 pub mod index;
 pub mod member;
+pub mod name_suggestions;
 pub mod object_name;
 mod outbox;
 pub mod placement;
@@ -71,7 +72,7 @@ pub use constraint::{
     OnDelete,
 };
 pub use declared_index::{DeclaredIndex, DeclaredKey, IndexCondition};
-pub use declared_type::{ColumnType, DeclaredType, Field, HiddenType, TypeSynonym};
+pub use declared_type::{ClientField, ColumnType, DeclaredType, Field, HiddenType, TypeSynonym};
 pub use definition_change::{DefinitionChange, EnumChange};
 pub use edition::{DefinitionKind, Edition};
 pub use enum_type::EnumType;

@@ -18,10 +18,11 @@ use kalam_link_core::message::{
 };
 use kalam_link_core::{BytesEncoding, ErrorCode, SubscriptionId, UserId};
 use kalam_model::{Caller, ServerError, Timestamp};
+use serde::Serialize;
 
 use crate::feed::outbound_queue::{ConnQueue, Event, Peer, QueueLimits, Slot};
 use crate::feed::row_deltas::DeltaSlots;
-use crate::load_job::{ClientInfo, LoadJob, LoadResult};
+use crate::load_job::{ClientInfo, LoadJob, LoadResult, SubscriptionFailure};
 use crate::service::Live;
 use auth::AuthState;
 pub use auth::Identity;
@@ -149,6 +150,15 @@ impl Live {
     ) -> Conn {
         Conn::new(Arc::clone(self), peer, Arc::clone(options), now)
     }
+}
+
+/// The `error` message. [`ServerMessage::Error`] is a released type that cannot gain fields.
+#[derive(Serialize)]
+#[serde(tag = "type", rename = "error")]
+struct ErrorMessage<'a> {
+    subscription_id: &'a str,
+    #[serde(flatten)]
+    failure: &'a SubscriptionFailure,
 }
 
 impl Conn {
@@ -483,16 +493,15 @@ impl Conn {
         .min()
     }
 
-    fn message(&mut self, message: &ServerMessage) {
+    fn message(&mut self, message: &impl Serialize) {
         let frame = Frame::encode(message, self.protocol.serialization);
         self.output.push_back(Output::Send(frame));
     }
 
     fn error(&mut self, subscription_id: &str, code: LiveErrorCode, message: &str) {
-        self.message(&ServerMessage::Error {
-            subscription_id: SubscriptionId::new(subscription_id),
-            code,
-            message: message.to_owned(),
+        self.message(&ErrorMessage {
+            subscription_id,
+            failure: &SubscriptionFailure::new(code, message),
         });
     }
 

@@ -71,7 +71,7 @@ impl QueryShape {
             has_arrays: query
                 .carried
                 .iter()
-                .any(|index| query.projection.is_array(&table.def, *index)),
+                .any(|index| query.projection.element_type(&table.def, *index).is_some()),
             query,
         }
     }
@@ -139,7 +139,7 @@ impl QueryShape {
                 (
                     projection.name(def, *at),
                     &row.0[*at],
-                    projection.is_array(def, *at),
+                    projection.element_type(def, *at).is_some(),
                 )
             });
             let object = RowObject {

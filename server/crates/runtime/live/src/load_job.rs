@@ -12,11 +12,13 @@ use std::cell::Cell;
 use std::sync::{Arc, Weak};
 
 use kalam_link_core::codec::Frame;
+use kalam_link_core::diagnostics::{ErrorFields, Position};
 use kalam_link_core::message::{LiveErrorCode, Protocol, ResyncReason, SubscribeOptions};
 use kalam_link_core::{BytesEncoding, ErrorCode, SubscriptionId};
 use kalam_model::{Caller, SeqId, Timestamp, UserId};
 use kalam_state::{Error, Permissions};
 use kalam_store::Snapshot;
+use serde::Serialize;
 
 pub(crate) use read_batches::BATCH_ROWS_MAX;
 pub(crate) use subscribe_derived::DerivedStart;
@@ -29,7 +31,7 @@ use crate::feed::read_snapshot_or_changes::{
 };
 use crate::feed::{Feed, Subscriber};
 use crate::routing::FeedRegistration;
-use crate::routing::derived::MembershipReads;
+use crate::routing::derived::{DerivedFailure, MembershipReads};
 use crate::service::Live;
 
 /// The properties of the connection that a job needs.
@@ -119,10 +121,7 @@ pub struct LoadResult {
 
 /// The ways in which a load job can finish.
 pub(crate) enum LoadOutcome {
-    Failed {
-        code: LiveErrorCode,
-        message: String,
-    },
+    Failed(SubscriptionFailure),
     Subscribed {
         registration: FeedRegistration,
         frames: Vec<Frame>,
@@ -157,18 +156,26 @@ pub(crate) enum NextAction {
 }
 
 /// The error that is sent to the client when a load job fails.
-struct SubscriptionFailure {
+#[derive(Serialize)]
+pub(crate) struct SubscriptionFailure {
     code: LiveErrorCode,
     message: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hint: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position: Option<Position>,
     /// Whether the query cannot be evaluated row by row, but may be valid for a derived feed.
+    #[serde(skip)]
     needs_re_execution: bool,
 }
 
 impl SubscriptionFailure {
-    fn new(code: LiveErrorCode, message: impl Into<String>) -> Self {
+    pub(crate) fn new(code: LiveErrorCode, message: impl Into<String>) -> Self {
         Self {
             code,
             message: message.into(),
+            hint: None,
+            position: None,
             needs_re_execution: false,
         }
     }
@@ -201,9 +208,22 @@ impl From<kalam_sql::Error> for SubscriptionFailure {
             ErrorCode::Unsupported => LiveErrorCode::Unsupported,
             _ => LiveErrorCode::InvalidSql,
         };
+        let mut fields = ErrorFields::default();
+        error.fill(&mut fields);
         Self {
+            hint: error.hint().map(str::to_owned),
+            position: fields.position,
             needs_re_execution: matches!(error, kalam_sql::Error::NotRowByRow(_)),
             ..Self::new(code, error.to_string())
+        }
+    }
+}
+
+impl From<DerivedFailure> for SubscriptionFailure {
+    fn from(failure: DerivedFailure) -> Self {
+        Self {
+            hint: failure.hint,
+            ..Self::new(failure.code, failure.message)
         }
     }
 }
@@ -237,7 +257,7 @@ impl LoadJob {
         let code = LiveErrorCode::SubscriptionLimitExceeded;
         LoadResult {
             slot: self.slot,
-            outcome: LoadOutcome::Failed { code, message },
+            outcome: LoadOutcome::Failed(SubscriptionFailure::new(code, message)),
         }
     }
 
@@ -259,12 +279,7 @@ impl LoadJob {
     #[must_use]
     pub fn run_with(self, pause: &YieldFn<'_>, clock: &dyn Fn() -> Timestamp) -> LoadResult {
         let slot = self.slot;
-        let outcome = self
-            .work(pause, clock)
-            .unwrap_or_else(|failure| LoadOutcome::Failed {
-                code: failure.code,
-                message: failure.message,
-            });
+        let outcome = self.work(pause, clock).unwrap_or_else(LoadOutcome::Failed);
         LoadResult { slot, outcome }
     }
 

@@ -213,7 +213,7 @@ async fn explain_unknown(env: &StatementEnv<'_>, call: &Call, name: String) -> E
             .map(|def| &def.id),
     );
     let own_name = name.rsplit('.').next().unwrap_or_default();
-    let similar = kalam_query_runtime::error::name_suggestions::nearest(
+    let similar = kalam_model::name_suggestions::nearest(
         own_name,
         callable.iter().map(|id| id.name.to_string()),
     );

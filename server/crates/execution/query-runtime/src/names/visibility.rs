@@ -9,8 +9,8 @@ use kalam_sql::text_search_call::searched_tables;
 use kalam_sql::{ast, fold, walk};
 
 use crate::error::Error;
-use crate::error::name_suggestions::nearest;
 use crate::system;
+use kalam_model::name_suggestions::nearest;
 
 /// The maximum nesting depth of views. A deeper view is treated as missing, which also stops recursion in a view that
 /// reads itself.

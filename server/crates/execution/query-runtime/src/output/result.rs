@@ -83,8 +83,8 @@ impl From<Vec<Field>> for EncodedColumns {
         if fields.is_empty() {
             return Self::default();
         }
-        let json = serde_json::value::to_raw_value(&Field::for_clients(&fields))
-            .expect("columns are plain data");
+        let columns = Vec::from_iter(fields.iter().map(Field::for_clients));
+        let json = serde_json::value::to_raw_value(&columns).expect("columns are plain data");
         Self(Some(Arc::new(ColumnsWithJson { fields, json })))
     }
 }

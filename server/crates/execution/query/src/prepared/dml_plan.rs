@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_model::ColumnDef;
+use kalam_model::name_suggestions::nearest;
 use kalam_model::{TableDef, TableKind};
 use kalam_query_runtime::Error;
-use kalam_query_runtime::error::name_suggestions::nearest;
 use kalam_sql::ast::{self, SelectItem};
 use kalam_sql::statement::{
     self, Assignment, Cell, ConflictAction, InsertSource, OnConflict, WriteSources,

@@ -21,7 +21,7 @@ use kalam_link_core::message::{
 use kalam_model::{SeqId, Timestamp};
 
 use super::sync::AwaitedWork;
-use super::{ABOUT_SUBSCRIBE, Conn, Output};
+use super::{ABOUT_SUBSCRIBE, Conn, ErrorMessage, Output};
 use crate::feed::encode_ack_and_window::WindowChangeEncoder;
 use crate::feed::limit_window::{Window, WindowChange};
 use crate::feed::outbound_queue::{QueueLimits, QueuedBytes, Slot};
@@ -30,6 +30,7 @@ use crate::feed::{Feed, RoutedChange, Status};
 use crate::load_job::resume::resync_message;
 use crate::load_job::{
     LoadJob, LoadOutcome, LoadResult, LoadTask, NextAction, Resync, SubscribeRequest,
+    SubscriptionFailure,
 };
 use crate::routing::FeedRegistration;
 use derived::DerivedSubscription;
@@ -390,8 +391,15 @@ impl Conn {
 
     /// Removes a subscription and sends the client the reason.
     pub(super) fn fail_subscription(&mut self, slot: Slot, code: LiveErrorCode, message: &str) {
+        self.fail_with(slot, &SubscriptionFailure::new(code, message));
+    }
+
+    fn fail_with(&mut self, slot: Slot, failure: &SubscriptionFailure) {
         if let Some(sub) = self.subscriptions.remove(slot) {
-            self.error(sub.id.as_str(), code, message);
+            self.message(&ErrorMessage {
+                subscription_id: sub.id.as_str(),
+                failure,
+            });
         }
     }
 
@@ -403,9 +411,7 @@ impl Conn {
         };
         sub.cancellation = None;
         let (frames, next) = match loaded.outcome {
-            LoadOutcome::Failed { code, message } => {
-                return self.fail_subscription(slot, code, &message);
-            }
+            LoadOutcome::Failed(failure) => return self.fail_with(slot, &failure),
             LoadOutcome::Subscribed {
                 registration,
                 frames,

@@ -1,6 +1,7 @@
 //! Encodes the subscription messages that carry more than plain rows: the acknowledgement, and changes to a LIMIT
 //! window.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame};
@@ -11,10 +12,38 @@ use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{BytesEncoding, DataType, Field, SubscriptionId};
 use kalam_model::{SeqId, Timestamp};
 use kalam_sql::{LiveQuery, SelectedColumn};
+use serde::Serialize;
 
 use super::limit_window::{SeqRow, WindowChange};
 use super::row_deltas::{RowVersion, VersionedDelta};
 use super::{Feed, QueryShape};
+
+/// The element type of each array column, by column name.
+pub(crate) type ElementTypes<'a> = BTreeMap<&'a str, DataType>;
+
+/// The `subscription_ack` message. [`SubscriptionAck`] is a released type that cannot gain fields.
+#[derive(Serialize)]
+#[serde(tag = "type", rename = "subscription_ack")]
+pub(crate) struct AckMessage<'a> {
+    #[serde(flatten)]
+    pub(crate) ack: SubscriptionAck,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) element_types: ElementTypes<'a>,
+}
+
+pub(crate) fn element_types(feed: &Feed) -> ElementTypes<'_> {
+    let (query, def) = (&feed.shape.query, &feed.table().def);
+    let ordered = query.order_by.iter().map(|term| &term.column);
+    let of_column = |column: &SelectedColumn| match *column {
+        SelectedColumn::Column(at) => Some((
+            query.projection.name(def, at),
+            query.projection.element_type(def, at)?,
+        )),
+        SelectedColumn::Seq => None,
+    };
+    let columns = query.selected.iter().chain(ordered);
+    columns.filter_map(of_column).collect()
+}
 
 pub(crate) fn acknowledgement(
     feed: &Feed,

@@ -4,7 +4,9 @@ use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame, batch_frame};
 use kalam_link_core::message::{BatchControl, ChangeType, Feature, ServerMessage};
 
 use super::JobContext;
-use crate::feed::encode_ack_and_window::{acknowledgement, change_frame, remove_key};
+use crate::feed::encode_ack_and_window::{
+    AckMessage, acknowledgement, change_frame, element_types, remove_key,
+};
 use crate::feed::read_snapshot_or_changes::{LoadBatch, RemovedRow};
 use crate::feed::{Feed, Subscriber};
 
@@ -21,7 +23,9 @@ impl JobContext<'_> {
         {
             remove_key(&mut ack);
         }
-        self.encode(&ServerMessage::SubscriptionAck(ack))
+        let element_types = element_types(feed);
+        let message = AckMessage { ack, element_types };
+        Frame::encode(&message, self.client.protocol.serialization)
     }
 
     pub(super) fn rows(

@@ -69,9 +69,7 @@ impl LoadJob {
                         frames,
                         next,
                     }),
-                    Err(SubscriptionFailure { code, message, .. }) => {
-                        Some(LoadOutcome::Failed { code, message })
-                    }
+                    Err(failure) => Some(LoadOutcome::Failed(failure)),
                 }
             });
             let result = match outcome {

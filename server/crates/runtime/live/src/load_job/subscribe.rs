@@ -5,7 +5,8 @@ use std::sync::Arc;
 use kalam_link_core::message::{
     BatchControl, Feature, LiveErrorCode, ResyncReason, ServerMessage, SubscribeOptions,
 };
-use kalam_model::{Namespace, SeqId, TableId};
+use kalam_model::name_suggestions::nearest;
+use kalam_model::{Namespace, SeqId, TableDef, TableId};
 use kalam_sql::Subscription;
 use kalam_state::Table;
 use kalam_store::Slice;
@@ -121,7 +122,8 @@ impl JobContext<'_> {
             .caller
             .may_read(&table.def)
             .map_err(|_| not_found(parsed))?;
-        let query = parsed.bind(&table.def, params, &self.client.caller.user)?;
+        let query = parsed.bind(&table.def, params, &self.client.caller.user);
+        let query = query.map_err(|error| with_suggestion(error, &table.def))?;
         let limit = check_limit(&query)?;
         let policy = if self.client.caller.is_subject_to_policies(&table.def) {
             let loaded = self.with_permissions(&self.snapshot(), |permissions| {
@@ -329,6 +331,21 @@ fn table_id(parsed: &Subscription) -> Option<TableId> {
         None => Namespace::default_namespace(),
     };
     TableId::new(namespace, &parsed.table.name).ok()
+}
+
+/// Converts an error, and suggests a column of `table` for a misspelt one.
+fn with_suggestion(error: kalam_sql::Error, table: &TableDef) -> SubscriptionFailure {
+    let suggestion = match &error {
+        kalam_sql::Error::UnknownColumn { column } => {
+            nearest(column, table.columns.iter().map(|own| own.name.to_string()))
+        }
+        _ => None,
+    };
+    let mut failure = SubscriptionFailure::from(error);
+    if let Some(name) = suggestion {
+        failure.hint = Some(format!("did you mean `{name}`?"));
+    }
+    failure
 }
 
 /// Returns the same error for a missing table and for a table that the caller may not read.

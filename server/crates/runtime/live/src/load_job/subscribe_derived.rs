@@ -37,8 +37,7 @@ impl JobContext<'_> {
         let select = LiveSelect::parse(sql, self.live.catalog().public_schema())?;
         let options = self.options(&request, select.options);
         let caller = &self.client.caller;
-        let prepared = prepare(caller, select, params)
-            .map_err(|failure| SubscriptionFailure::new(failure.code, failure.message))?;
+        let prepared = prepare(caller, select, params)?;
         if resync.is_none() && options.from.is_some() {
             if !self.client.protocol.has(Feature::Resync) {
                 return Err(SubscriptionFailure::new(

@@ -82,11 +82,12 @@ impl Projection {
         }
     }
 
+    /// Returns the element type, if the value at `position` is an array.
     #[must_use]
-    pub fn is_array(&self, table: &TableDef, position: usize) -> bool {
+    pub fn element_type(&self, table: &TableDef, position: usize) -> Option<DataType> {
         match position.checked_sub(table.columns.len()) {
-            None => table.columns[position].element().is_some(),
-            Some(index) => self.computed[index].root.ty.element().is_some(),
+            None => table.columns[position].declared.as_ref()?.element_type(),
+            Some(index) => self.computed[index].root.ty.element(),
         }
     }
 

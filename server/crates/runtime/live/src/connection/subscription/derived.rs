@@ -15,7 +15,9 @@ use crate::feed::outbound_queue::{Event, Slot};
 use crate::feed::read_snapshot_or_changes::BATCH_BYTES;
 use crate::load_job::resume::resync_message;
 use crate::load_job::{BATCH_ROWS_MAX, DerivedStart, LoadTask, Resync};
-use crate::routing::derived::{Delivery, DerivedResult, MembershipReads, ResultEncoder, ResultRow};
+use crate::routing::derived::{
+    Delivery, DerivedFailure, DerivedResult, MembershipReads, ResultEncoder, ResultRow,
+};
 
 /// The state of a subscription to a derived feed.
 pub(super) struct DerivedSubscription {
@@ -97,7 +99,7 @@ impl Conn {
                 self.restart_derived(slot, ResyncReason::SchemaChanged, now);
             }
             Some(Delivery::Failed(failure)) => {
-                self.fail_subscription(slot, failure.code, &failure.message);
+                self.fail_with(slot, &DerivedFailure::clone(&failure).into());
             }
         }
     }
@@ -142,11 +144,9 @@ impl Conn {
             subscription_id: subscriber.id.clone(),
             reason: resync.reason,
         });
-        let ack = ServerMessage::SubscriptionAck(encoder.ack(control, now));
-        for message in resync.into_iter().chain([ack]) {
-            let frame = Frame::encode(&message, self.protocol.serialization);
-            self.output.push_back(Output::Send(frame));
-        }
+        let resync = resync.map(|resync| Frame::encode(&resync, self.protocol.serialization));
+        let frames = resync.into_iter().chain([encoder.ack(control, now)]);
+        self.output.extend(frames.map(Output::Send));
         if has_rows {
             derived.unsent = result.sorted_rows().into_iter();
             self.send_derived_batch(slot, now);

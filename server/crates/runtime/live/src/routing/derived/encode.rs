@@ -9,11 +9,12 @@ use kalam_link_core::message::{
 };
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{BytesEncoding, SubscriptionId};
-use kalam_model::{DataType, Field, OrderColumn, Row, SeqId, Timestamp};
+use kalam_model::{DataType, OrderColumn, Row, SeqId, Timestamp};
 use kalam_store::arrow_types::SEQ_COLUMN;
 
 use super::query::RESULT_ROWS_MAX;
 use super::result::{DerivedResult, ResultRow, RowChange};
+use crate::feed::encode_ack_and_window::AckMessage;
 use crate::feed::outbound_queue::Slot;
 use crate::feed::row_deltas::{DeltaSlots, RowVersion, VersionedDelta};
 use crate::feed::row_object::RowObject;
@@ -27,10 +28,16 @@ pub(crate) struct ResultEncoder<'a> {
 }
 
 impl ResultEncoder<'_> {
-    pub(crate) fn ack(&self, batch_control: BatchControl, now: Timestamp) -> SubscriptionAck {
+    pub(crate) fn ack(&self, batch_control: BatchControl, now: Timestamp) -> Frame {
         let layout = &self.result.layout;
         // Clients take flagged columns for the key, so a table's primary key must not be flagged unless it is that.
-        let mut schema = Field::for_clients(&layout.fields[..layout.selected]);
+        let selected = layout.fields[..layout.selected].iter();
+        let mut schema = Vec::from_iter(selected.map(|field| kalam_link_core::Field {
+            name: field.name.clone(),
+            data_type: field.data_type,
+            index: field.index,
+            flags: field.flags.clone(),
+        }));
         let is_key_selected = layout.key.iter().all(|column| *column < layout.selected);
         for (column, field) in schema.iter_mut().enumerate() {
             field.flags.retain(|flag| *flag != FieldFlag::PrimaryKey);
@@ -48,7 +55,7 @@ impl ResultEncoder<'_> {
             descending: term.is_descending,
             nulls_first: term.nulls_first,
         };
-        SubscriptionAck {
+        let ack = SubscriptionAck {
             subscription_id: self.id.clone(),
             total_rows: 0,
             batch_control,
@@ -58,7 +65,14 @@ impl ResultEncoder<'_> {
             limit: Some(RESULT_ROWS_MAX as u64),
             ttl_ms: None,
             server_time_ms: Some(now.unix_ms()),
-        }
+        };
+        let element_types = (layout.fields.iter())
+            .filter_map(|field| Some((field.name.as_str(), field.element_type()?)))
+            .collect();
+        Frame::encode(
+            &AckMessage { ack, element_types },
+            self.protocol.serialization,
+        )
     }
 
     pub(crate) fn batch(&self, rows: &[Arc<ResultRow>], control: &BatchControl) -> Frame {

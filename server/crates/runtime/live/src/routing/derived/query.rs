@@ -68,6 +68,7 @@ pub struct ResultLayout {
 pub struct DerivedFailure {
     pub code: LiveErrorCode,
     pub message: String,
+    pub hint: Option<String>,
     pub cause: FailureCause,
 }
 
@@ -90,6 +91,7 @@ impl DerivedFailure {
         Self {
             code: LiveErrorCode::SubscriptionFailed,
             message: "internal error".to_owned(),
+            hint: None,
             cause: FailureCause::Query,
         }
     }

@@ -350,6 +350,7 @@ fn out_of_memory() -> DerivedFailure {
             "the user's live joins and aggregates need more than {USER_BYTES_MAX} bytes of memory: \
              close some of them, or select fewer rows"
         ),
+        hint: None,
         cause: FailureCause::User,
     }
 }

@@ -1,6 +1,6 @@
 //! Finds the name to suggest in a "did you mean" hint.
 
-use kalam_model::object_name::IDENTIFIER_BYTES_MAX;
+use crate::object_name::IDENTIFIER_BYTES_MAX;
 
 /// Returns the candidate that `wanted` is most likely a misspelling of. At most a third of the letters may differ.
 pub fn nearest(wanted: &str, candidates: impl Iterator<Item = String>) -> Option<String> {
