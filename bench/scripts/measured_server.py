@@ -35,6 +35,11 @@ def run(*command: str) -> str:
     return done.stdout
 
 
+def cpu_seconds(pid: int) -> float:
+    # The id that `clock_getcpuclockid` returns on Linux. /proc counts only in steps of 10 ms.
+    return time.clock_gettime(~pid << 3 | 2)
+
+
 def psql(url: str, *statements: str) -> str:
     return run("psql", "-Xq", "--csv", "-t", "-v", "ON_ERROR_STOP=1", url, *(f"--command={sql}" for sql in statements))
 
@@ -101,8 +106,7 @@ class Server:
         return int(pages) * os.sysconf("SC_PAGE_SIZE") / 1e6
 
     def cpu_seconds(self) -> float:
-        fields = Path(f"/proc/{self.process.pid}/stat").read_text().split()
-        return (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
+        return cpu_seconds(self.process.pid)
 
     def usage(self) -> str:
         return f"{self.cpu_seconds():.1f} s of CPU, {self.resident_mb():.0f} MB resident"

@@ -8,7 +8,7 @@ import socket
 import subprocess
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -47,11 +47,7 @@ class Database(ABC):
             self.connection(user).query(command)
 
     def wait_until_idle(self) -> None:
-        """Waits for background work, such as the compactions after a load or a restart."""
-        before, deadline = -1.0, time.monotonic() + START_TIMEOUT_S
-        while (now := self.cpu_seconds()) - before > IDLE_INTERVAL_S / 4 and time.monotonic() < deadline:
-            before = now
-            time.sleep(IDLE_INTERVAL_S)
+        wait_until_idle(self.cpu_seconds)
 
     def disconnect(self) -> None:
         while self.connections:
@@ -177,6 +173,14 @@ class PostgreSQL(Database):
                 if int(status_of(int(path.name))[1]) == self.process.pid:
                     found.add(int(path.name))
         return found
+
+
+def wait_until_idle(cpu_seconds: Callable[[], float]) -> None:
+    """Waits for background work, such as the compactions after a load or a restart."""
+    before, deadline = -1.0, time.monotonic() + START_TIMEOUT_S
+    while (now := cpu_seconds()) - before > IDLE_INTERVAL_S / 4 and time.monotonic() < deadline:
+        before = now
+        time.sleep(IDLE_INTERVAL_S)
 
 
 def status_of(process: int) -> list[str]:

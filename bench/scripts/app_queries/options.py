@@ -78,13 +78,9 @@ def parse_options(description: str | None) -> Options:
 
 def find_problem(options: Options) -> str | None:
     servers = [server for server in [options.server, options.baseline] if server]
-    for server in servers:
-        if not (server.is_file() and server.stat().st_size and os.access(server, os.X_OK)):
-            return f"no server binary at {server}\nhint: build it with `make measure`"
-    unoptimised = [server for server in servers if not is_optimised(server)]
-    options.is_optimised = not unoptimised
-    if unoptimised and not options.allow_unoptimised:
-        return f"{unoptimised[0]} has unoptimised code or debug assertions\nhint: build the server with `make measure`"
+    if problem := find_server_problem(servers, options.allow_unoptimised):
+        return problem
+    options.is_optimised = all(map(is_optimised, servers))
     if options.postgres and not options.postgres.is_file():
         return f"no PostgreSQL binary at {options.postgres}\nhint: install it with `make setup-postgres`, or pass --no-postgres"
     options.has_hardware_counters = "instructions" in options.measure and HardwareCounter.exists()
@@ -96,6 +92,15 @@ def find_problem(options: Options) -> str | None:
     return None
 
 
+def find_server_problem(servers: Collection[Path], allow_unoptimised: bool) -> str | None:
+    for server in servers:
+        if not (server.is_file() and server.stat().st_size and os.access(server, os.X_OK)):
+            return f"no server binary at {server}\nhint: build it with `make measure`"
+        if not (allow_unoptimised or is_optimised(server)):
+            return f"{server} has unoptimised code or debug assertions\nhint: build the server with `make measure`"
+    return None
+
+
 def needs_callgrind(options: Options) -> bool:
     counts_instructions = "instructions" in options.measure and not options.has_hardware_counters
     return counts_instructions or "allocations" in options.measure or options.profiles is not None
@@ -103,14 +108,8 @@ def needs_callgrind(options: Options) -> bool:
 
 def describe(options: Options) -> dict[str, str]:
     """Returns the conditions of a run, which a reader needs to judge or repeat it."""
-    git = ["git", "-C", str(Path(__file__).parent), "describe", "--always", "--dirty", "--exclude=*"]
-    models = re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text()) or [platform.machine()]
     setup: dict[str, object] = {
-        "commit": options.commit or subprocess.run(git, capture_output=True, text=True, check=False).stdout.strip(),
-        "server_sha256": hashlib.sha256(options.server.read_bytes()).hexdigest(),
-        "build": "optimised" if options.is_optimised else "unoptimised",
-        "cpu": models[0],
-        "cores": len(os.sched_getaffinity(0)),
+        **describe_build(options.server, options.commit, options.is_optimised),
         "scale": f"{options.scale:g}",
         "durability": options.durability,
         "settings": " ".join(map("=".join, options.settings)),
@@ -122,6 +121,19 @@ def describe(options: Options) -> dict[str, str]:
     if options.measure != ["rates"]:
         setup |= {"counter": "hardware counters" if options.has_hardware_counters else "callgrind", "executions": options.executions}
     return {name: str(value) for name, value in setup.items()}
+
+
+def describe_build(server: Path, commit: str | None, is_optimised: bool) -> dict[str, str]:
+    """Identifies the server's binary and the machine."""
+    git = ["git", "-C", str(Path(__file__).parent), "describe", "--always", "--dirty", "--exclude=*"]
+    models = re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text()) or [platform.machine()]
+    return {
+        "commit": commit or subprocess.run(git, capture_output=True, text=True, check=False).stdout.strip(),
+        "server_sha256": hashlib.sha256(server.read_bytes()).hexdigest(),
+        "build": "optimised" if is_optimised else "unoptimised",
+        "cpu": models[0],
+        "cores": str(len(os.sched_getaffinity(0))),
+    }
 
 
 def resolved(path: str) -> Path:

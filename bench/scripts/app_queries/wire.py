@@ -19,6 +19,11 @@ def strings(*texts: str) -> bytes:
     return b"".join(text.encode() + b"\0" for text in texts)
 
 
+def copy_messages(data: bytes) -> bytes:
+    chunks = (message(b"d", data[start : start + COPY_CHUNK_BYTES]) for start in range(0, len(data), COPY_CHUNK_BYTES))
+    return b"".join(chunks) + message(b"c")
+
+
 class Connection:
     def __init__(self, port: int, user: str, password: str, database: str, schema: str) -> None:
         self.socket = socket.create_connection(("127.0.0.1", port))
@@ -42,8 +47,10 @@ class Connection:
         self.exchange("Sync", message(b"S"))
 
     def copy(self, sql: str, data: bytes) -> None:
-        chunks = (message(b"d", data[start : start + COPY_CHUNK_BYTES]) for start in range(0, len(data), COPY_CHUNK_BYTES))
-        self.exchange(sql, message(b"Q", strings(sql)), b"".join(chunks) + message(b"c"))
+        self.copy_encoded(sql, copy_messages(data))
+
+    def copy_encoded(self, sql: str, messages: bytes) -> None:
+        self.exchange(sql, message(b"Q", strings(sql)), messages)
 
     def execute(self, sql: str, parameters: Sequence[Value]) -> list[Row]:
         """Sends the same messages as pgbench's prepared mode."""

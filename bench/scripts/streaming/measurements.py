@@ -11,6 +11,8 @@ from contextlib import ExitStack, suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
+from measured_server import cpu_seconds
+
 from .stacks import KALAMDB, Programs, Stack, started
 
 Figures = dict[str, float]
@@ -130,11 +132,6 @@ def generate_text(length: int) -> str:
     generator = random.Random(0)
     words = ["".join(generator.choices(string.ascii_lowercase, k=generator.randint(2, 8))) for _ in range(3_000)]
     return " ".join(generator.choices(words, [1 / (rank + 1) for rank in range(len(words))], k=length))[:length]
-
-
-def cpu_seconds(pid: int) -> float:
-    # The id that `clock_getcpuclockid` returns on Linux. /proc counts only in steps of 10 ms.
-    return time.clock_gettime(~pid << 3 | 2)
 
 
 def idle_seconds() -> float:
