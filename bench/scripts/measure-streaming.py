@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Streams answers through KalamDB's SDKs, two Redis stacks and a relay without storage, and checks every answer.
+"""Streams answers through KalamDB's SDKs, three Redis stacks, Electric's stream server and a relay, and checks every answer.
 
-Every worker writes an answer at most every 50 ms, and both databases fsync before they publish. KalamDB enforces its default
-rate limits. Needs Debian, `make measure`, and a Python that has a release build of kalam-link. Downloads Redis and ioredis.
-Exits with 1 if a measurement has failed or was saturated.
+Every worker writes an answer at most every 50 ms, and all databases fsync before they publish. KalamDB enforces its default
+rate limits. Needs Debian, `make measure`, and a Python that has a release build of kalam-link. Downloads Redis and ioredis,
+and builds Electric's server with Cargo. Exits with 1 if a measurement has failed or was saturated.
 """
 
 import argparse
@@ -16,9 +16,21 @@ from pathlib import Path
 from measured_server import is_optimised
 from streaming import measurements
 from streaming.measurements import CPU, DELAY, SERVER_CPU, Figures, Load
-from streaming.stacks import CLUSTER, INDEXED, KALAMDB, PYTHON, REDIS, RELAY, TUNED_REDIS, Programs
+from streaming.stacks import (
+    CLUSTER,
+    ELECTRIC,
+    INDEXED,
+    KALAMDB,
+    MINIMAL_REDIS,
+    PYTHON,
+    REDIS,
+    RELAY,
+    TUNED_REDIS,
+    Programs,
+    install_electric,
+)
 
-PEERS = [REDIS, TUNED_REDIS, RELAY]
+PEERS = [REDIS, MINIMAL_REDIS, TUNED_REDIS, ELECTRIC, RELAY]
 STACKS = {
     "short": [KALAMDB, INDEXED, PYTHON, CLUSTER, *PEERS],
     "long": [KALAMDB, *PEERS],
@@ -92,6 +104,8 @@ def main() -> None:
     options = parse_options()
     if not options.unoptimised and not is_optimised(options.server):
         sys.exit("this needs a server from `make measure`")
+    if ELECTRIC in options.stacks and any(ELECTRIC in STACKS.get(part, []) for part in options.parts):
+        install_electric()
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     programs = Programs(options.server.resolve(), options.python)

@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
+import { connectMinimalRedis } from "./minimal-redis.mjs";
 
 const input = createInterface({ input: process.stdin });
 input.on("close", () => process.exit());
@@ -22,6 +23,8 @@ export function dueMs(load, number, index) {
 }
 
 export async function connectRedis() {
+  if (settings.stack === "redis-minimal")
+    return connectMinimalRedis(settings.redis);
   const Redis = createRequire(import.meta.url)(settings.ioredis);
   const redis = new Redis(settings.redis);
   await once(redis, "ready");

@@ -3,6 +3,7 @@
 import json
 import secrets
 import select
+import shutil
 import socket
 import subprocess
 import tempfile
@@ -17,13 +18,16 @@ from typing import Any
 from measured_server import PASSWORD, Server
 
 KALAMDB, INDEXED, PYTHON, CLUSTER = "kalamdb", "kalamdb-fulltext", "kalamdb-python", "kalamdb-cluster"
-REDIS, TUNED_REDIS, RELAY = "redis", "redis-tuned", "relay"
+REDIS, MINIMAL_REDIS, TUNED_REDIS, ELECTRIC, RELAY = "redis", "redis-minimal", "redis-tuned", "electric", "relay"
 
 SOURCES = Path(__file__).parent
 IOREDIS = "ioredis@5.4.1"
 REDIS_HOME = Path.home() / ".cache/kalamdb" / f"redis-{IOREDIS}"
 # The server is a link to a binary in redis-tools. The libraries are those that a minimal Debian lacks.
 REDIS_PACKAGES = ["redis-server", "redis-tools", "libatomic1", "libjemalloc2", "liblzf1"]
+ELECTRIC_CRATE, ELECTRIC_VERSION = "durable-streams", "0.1.5"
+ELECTRIC_HOME = Path.home() / ".cache/kalamdb" / f"{ELECTRIC_CRATE}-{ELECTRIC_VERSION}"
+ELECTRIC_SERVER = ELECTRIC_HOME / "bin/durable-streams-server"
 TIMEOUT_S = 120
 # A server on a loopback address enforces its rate limits only behind a proxy.
 SETTINGS = {"KALAMDB_DURABILITY": "sync", "KALAMDB_SERVER_BEHIND_PROXY": "true", "KALAMDB_JWT_ACCESS_SECONDS": "86400"}
@@ -123,6 +127,17 @@ class Stack:
         self.server_pids.append(process.pid)
         self.settings |= {"redis": f"redis://:{password}@127.0.0.1:{port}", "ioredis": str(REDIS_HOME / "node_modules/ioredis")}
 
+    def start_electric(self) -> None:
+        [port] = free_ports(1)
+        options = ["--host", "127.0.0.1", "--port", str(port), "--data-dir", str(self.directory / "streams"), "--durability", "wal"]
+        # The empty environment has no variable that weakens the fsync.
+        process = self.spawn(ELECTRIC_SERVER, *options, stdout=subprocess.PIPE, env={})
+        assert process.stdout
+        if not any("listening on" in line for line in process.stdout):
+            raise RuntimeError(f"Electric's server exited with {process.wait()}")
+        self.server_pids.append(process.pid)
+        self.settings["electric"] = f"http://127.0.0.1:{port}"
+
     def start_gateway(self) -> None:
         gateway = self.start_child("gateway.mjs")
         self.settings["gateway"] = f"ws://127.0.0.1:{gateway.receive()}"
@@ -135,6 +150,8 @@ def started(programs: Programs, name: str, users: int) -> Iterator[Stack]:
         stack = Stack(name, programs, cleanup)
         if name.startswith(KALAMDB):
             stack.start_kalamdb(users)
+        elif name == ELECTRIC:
+            stack.start_electric()
         else:
             if name != RELAY:
                 stack.start_redis()
@@ -164,3 +181,15 @@ def install_redis() -> None:
         run("dpkg-deb", "--extract", package.name, ".")
     run("npm", "install", "--prefix", ".", "--ignore-scripts", "--no-audit", IOREDIS)
     (REDIS_HOME / "installed").touch()
+
+
+def install_electric() -> None:
+    """Builds the crate outside the repository, whose Cargo configuration must not apply to it."""
+    if ELECTRIC_SERVER.exists():
+        return
+    if not shutil.which("cargo"):
+        raise SystemExit(f"the stack `{ELECTRIC}` needs cargo in the PATH")
+    with tempfile.TemporaryDirectory() as target:
+        options = ["--locked", "--version", ELECTRIC_VERSION, "--root", str(ELECTRIC_HOME), "--target-dir", target]
+        if subprocess.run(["cargo", "install", ELECTRIC_CRATE, *options], cwd=target, check=False).returncode:
+            raise SystemExit(f"`cargo install {ELECTRIC_CRATE}` failed")

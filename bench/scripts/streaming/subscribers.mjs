@@ -1,7 +1,8 @@
-// Follows and checks each answer on its own WebSocket, and reports the delays of the tokens.
+// Follows and checks each answer on its own connection, and reports the delays of the tokens.
 import { once } from "node:events";
 import { Auth, createClient } from "kalam-link";
 import { WebSocket } from "ws";
+import { createAndFollow } from "./electric.mjs";
 import { dueMs, now, receive, respond, settings } from "./model.mjs";
 
 /** Comparing the whole text after every update would be a large part of the measured CPU time. */
@@ -22,13 +23,16 @@ async function subscribe(id, number, show) {
     live.onRows(([{ answer }]) => show(answer));
     return () => client.disconnect();
   }
-  const socket = new WebSocket(`${settings.gateway}/${id}/${number}`);
-  await once(socket, "message");
   let answer = "";
-  socket.on("message", (text) => {
+  const append = (text) => {
     answer += text;
     show(answer);
-  });
+  };
+  if (settings.electric)
+    return createAndFollow(`${settings.electric}/${id}/${number}`, append);
+  const socket = new WebSocket(`${settings.gateway}/${id}/${number}`);
+  await once(socket, "message");
+  socket.on("message", append);
   return () => socket.close();
 }
 
