@@ -19,7 +19,7 @@ from pathlib import Path
 
 from app_queries.databases import Database, KalamDB, PostgreSQL, find_postgres
 from app_queries.options import TARGET_DIRECTORY, describe_build, find_server_problem, positive, resolved
-from app_queries.tables import markdown, number, ratio
+from app_queries.tables import flush_table
 from measured_server import is_optimised
 
 IMAGE_BYTES = 4 << 30
@@ -125,7 +125,7 @@ def main() -> None:
             starters[name] = partial(KalamDB, name, server, settings={"KALAMDB_DURABILITY": "sync"})
     if options.postgres:
         starters["PostgreSQL"] = partial(PostgreSQL, "PostgreSQL", options.postgres, settings={})
-    results, rows = {}, [["System", "Statement", "Flushes per commit", "kB per commit"]]
+    results = {}
     for name, start in starters.items():
         with journalled_ext4() as mounted:
             database = start(Path(tempfile.mkdtemp(dir=mounted)))
@@ -133,8 +133,7 @@ def main() -> None:
                 results[name] = measure(database, options.commits)
             finally:
                 database.stop()
-        rows += [[name, statement, ratio(row["flushes"]), number(row["bytes"], 1_000)] for statement, row in results[name].items()]
-    print(markdown(rows, text_columns=2))
+    print(flush_table(results))
     if options.json:
         setup = describe_build(options.server, options.commit, is_optimised(options.server))
         setup |= {"kernel": os.uname().release, "commits": str(options.commits)}

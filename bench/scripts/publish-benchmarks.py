@@ -2,17 +2,23 @@
 """Writes the tables and the chart of docs/reference/benchmarks.md from the reports of one server binary. It needs matplotlib.
 
 bench/scripts/publish-benchmarks.py REPORT.json...
+
+The reports come from measure-app-queries.py, measure-time-series.py and measure-flushes.py. Each table replaces the text between
+its marker, such as `<!-- rates -->`, and the next `<!-- end -->`.
 """
 
+import json
 import math
 import re
 import sys
 from pathlib import Path
+from typing import Any
 
 from matplotlib.figure import Figure
 
 from app_queries.results import HTTP, KALAMDB, POSTGRES, Report, Result
-from app_queries.tables import markdown, mean_ratio, number, ratio
+from app_queries.tables import flush_table, markdown, mean_ratio, number, ratio
+from time_series import report as ingest
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGE, CHART = DOCS / "reference/benchmarks.md", DOCS / "images/benchmarks.png"
@@ -71,21 +77,40 @@ def plot(report: Report) -> None:
     figure.savefig(CHART, dpi=90)
 
 
-def main(paths: list[str]) -> None:
+def ingest_tables(saved: dict[str, Any]) -> dict[str, str]:
+    report = ingest.Report(saved["setup"], [ingest.Result(**fields) for fields in saved["ingest"]])
+    return {part: report.table(part) for part in {result.part for result in report.ingest}}
+
+
+def main(paths: list[Path]) -> None:
     report = Report({})
-    for path in paths:
-        report.merge(Path(path))
-    if report.setup["build"] != "optimised" or report.setup["commit"].endswith("-dirty"):
+    tables: dict[str, str] = {}
+    reports = {path: json.loads(path.read_text()) for path in paths}
+    setups = [saved["setup"] for saved in reports.values()]
+    is_one_binary = len({setup["server_sha256"] for setup in setups}) == 1
+    if not is_one_binary or any(setup["build"] != "optimised" or setup["commit"].endswith("-dirty") for setup in setups):
         sys.exit("error: only the figures of an optimised build of one commit can be published")
+    for path, saved in reports.items():
+        if "ingest" in saved:
+            tables |= ingest_tables(saved)
+        elif "flushes" in saved:
+            tables["flushes"] = flush_table(saved["flushes"])
+        else:
+            report.merge(path)
+    if report.results:
+        tables |= {"groups": group_table(report), "costs": cost_table(report.of_part("hot"))}
     page = PAGE.read_text()
-    for name, table in {"groups": group_table(report), "costs": cost_table(report.of_part("hot"))}.items():
-        page = re.sub(f"(<!-- {name} -->).*?(<!-- end -->)", f"\\1\n\n{table}\n\n\\2", page, flags=re.DOTALL)
+    for name, table in tables.items():
+        page, count = re.subn(f"(<!-- {name} -->).*?(<!-- end -->)", f"\\1\n\n{table}\n\n\\2", page, flags=re.DOTALL)
+        if not count:
+            sys.exit(f"error: the page has no place for the table `{name}`\nhint: add the lines `<!-- {name} -->` and `<!-- end -->`")
     PAGE.write_text(page)
-    plot(report)
-    print("Update the page's text and the README for this run:", report.setup)
+    if report.results:
+        plot(report)
+    print("Update the page's text and the README for this run:", *setups, sep="\n")
 
 
 if __name__ == "__main__":
     if len(sys.argv) < 2:
         sys.exit(__doc__)
-    main(sys.argv[1:])
+    main([Path(path) for path in sys.argv[1:]])

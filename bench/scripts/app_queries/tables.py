@@ -87,3 +87,11 @@ def part_tables(results: list[Result], measures: set[str]) -> Iterator[str]:
     if counted := [figure for figure in FIGURES if figure in measures]:
         yield statement_table(results, counted, compared=counted[0])
         yield from summaries(results, counted[0])
+
+
+def flush_table(systems: dict[str, dict[str, dict[str, float]]]) -> str:
+    """Formats the figures that measure-flushes.py has for each system and statement."""
+    rows = [["System", "Statement", "Flushes per commit", "kB per commit"]]
+    for system, statements in systems.items():
+        rows += [[system, name, ratio(figures["flushes"]), number(figures["bytes"], 1_000)] for name, figures in statements.items()]
+    return markdown(rows, text_columns=2)
