@@ -10,6 +10,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+from websockets.exceptions import ConnectionClosed
 from websockets.sync.client import connect
 
 from app_queries.databases import SCHEMA, KalamDB
@@ -20,6 +21,8 @@ from .postgres import totals_in
 from .readings import COLUMNS, THRESHOLD, Alert, Totals
 from .target import TIMEOUT_S, Target, Writer
 
+# Checking the totals of the largest load can take longer than the default timeout.
+SETTINGS = {"KALAMDB_DURABILITY": "sync", "KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS": "600000"}
 GATEWAY = "gateway"
 STREAM_TABLE = f"CREATE STREAM TABLE readings ({COLUMNS}) WITH (TTL_SECONDS = 86400)"
 KEYED_TABLE = f"CREATE SHARED TABLE readings ({COLUMNS}, PRIMARY KEY (sensor, taken_at))"
@@ -27,7 +30,7 @@ KEYED_TABLE = f"CREATE SHARED TABLE readings ({COLUMNS}, PRIMARY KEY (sensor, ta
 
 class KalamDBTarget(Target):
     def __init__(self, binary: Path, directory: Path, cleanup: ExitStack, settings: Mapping[str, str], is_keyed: bool) -> None:
-        self.database = KalamDB("KalamDB", binary, directory, {"KALAMDB_DURABILITY": "sync", **settings})
+        self.database = KalamDB("KalamDB", binary, directory, {**SETTINGS, **settings})
         cleanup.callback(self.database.stop)
         self.server, self.cleanup, self.is_keyed = self.database.server, cleanup, is_keyed
         self.database.create_users()
@@ -98,7 +101,10 @@ class Subscriber:
         threading.Thread(target=self.receive_changes, daemon=True).start()
 
     def receive(self, timeout_s: float | None = None) -> dict[str, Any]:
-        return dict(json.loads(self.socket.recv(timeout_s)))
+        try:
+            return dict(json.loads(self.socket.recv(timeout_s)))
+        except ConnectionClosed as error:
+            return {"type": "closed", "reason": str(error)}
 
     def receive_changes(self) -> None:
         while (message := self.receive()).get("change_type") == "insert":
