@@ -285,7 +285,7 @@ pub const ALL: &[Entry] = &[
     },
     Entry {
         name: "C1",
-        workload: "INSERT on the leader of three nodes, one client",
+        workload: "INSERT and UPDATE on the leader of three nodes, one client",
         target: "p50 ≤ 0.7 × etcd",
         goals: &[AtMost("p50 / etcd", 0.7)],
     },

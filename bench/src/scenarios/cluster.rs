@@ -27,7 +27,7 @@ const NODES: usize = 3;
 
 /// A running cluster of [`NODES`] processes.
 trait Cluster {
-    /// A client that writes one new row or key per operation.
+    /// A client whose n-th operation writes the n-th row or key.
     type Writer: LoadClient;
 
     fn process(&self, node: usize) -> &Process;
@@ -35,7 +35,11 @@ trait Cluster {
     /// Waits until a node leads, and returns it.
     async fn leader(&self) -> Result<usize, Failure>;
 
+    /// Returns a client that writes new rows or keys.
     async fn writer(&self, node: usize) -> Result<Self::Writer, Failure>;
+
+    /// Returns a client that changes the rows or keys that a [`Self::writer`] has written.
+    async fn updater(&self, node: usize) -> Result<Self::Writer, Failure>;
 
     /// Kills a node if it is running, starts it again and waits until it is ready.
     async fn restart(&mut self, node: usize) -> Result<(), Failure>;
@@ -96,37 +100,50 @@ async fn compare_writes(
     ours: &KalamCluster,
     etcd: Option<&Etcd>,
 ) -> Result<(), Failure> {
-    let (mut our_results, mut their_results) = (LoadResult::new()?, LoadResult::new()?);
-    for _ in 0..etcd.map_or(1, |_| TURNS) {
-        write_to_leader(plan, ours, clients, &mut our_results).await?;
+    let turns = etcd.map_or(1, |_| TURNS);
+    let load = format!("three nodes, {}", pluralize(clients as u64, "client"));
+    let (mut our_inserts, mut their_inserts) = (LoadResult::new()?, LoadResult::new()?);
+    for _ in 0..turns {
+        write_to_leader(plan, ours, clients, &mut our_inserts).await?;
         if let Some(etcd) = etcd {
-            write_to_leader(plan, etcd, clients, &mut their_results).await?;
+            write_to_leader(plan, etcd, clients, &mut their_inserts).await?;
         }
     }
-    let name = format!(
-        "INSERT, three nodes, {}",
-        pluralize(clients as u64, "client")
-    );
-    let measurement = our_results.measurement(scenario, &name);
-    if etcd.is_none() {
-        plan.record(measurement);
-        return Ok(());
+    let (name, theirs) = (format!("INSERT, {load}"), etcd.map(|_| &their_inserts));
+    record(plan, scenario, &name, &our_inserts, theirs);
+    let (mut our_updates, mut their_updates) = (LoadResult::new()?, LoadResult::new()?);
+    for _ in 0..turns {
+        update_on_leader(plan, ours, clients, &our_inserts, &mut our_updates).await?;
+        if let Some(etcd) = etcd {
+            update_on_leader(plan, etcd, clients, &their_inserts, &mut their_updates).await?;
+        }
     }
-    plan.record(with_peer_ratios(
-        measurement,
-        "etcd",
-        &our_results,
-        &their_results,
-    ));
-    plan.record(
-        their_results
-            .measurement(scenario, &format!("etcd: {name}"))
-            .into_reference(),
+    let (name, theirs) = (
+        format!("UPDATE by key, {load}"),
+        etcd.map(|_| &their_updates),
     );
+    record(plan, scenario, &name, &our_updates, theirs);
     Ok(())
 }
 
-/// Adds one run to `results`. Each number of clients has its own range of ids.
+fn record(
+    plan: &RunPlan,
+    scenario: &str,
+    name: &str,
+    ours: &LoadResult,
+    etcd: Option<&LoadResult>,
+) {
+    let measurement = ours.measurement(scenario, name);
+    let Some(etcd) = etcd else {
+        plan.record(measurement);
+        return;
+    };
+    plan.record(with_peer_ratios(measurement, "etcd", ours, etcd));
+    let reference = etcd.measurement(scenario, &format!("etcd: {name}"));
+    plan.record(reference.into_reference());
+}
+
+/// Adds one run of inserts to `results`.
 async fn write_to_leader(
     plan: &RunPlan,
     cluster: &(impl Cluster + Sync),
@@ -137,8 +154,46 @@ async fn write_to_leader(
     for _ in 0..clients {
         writers.push(cluster.writer(leader).await?);
     }
-    let first = ((clients as u64) << 40) + results.operations();
+    let first = first_id(clients) + results.operations();
     results.add(&generate_load(plan, writers, first, &|| cluster.cpu()).await?)
+}
+
+/// Adds one run of updates to `results`. It changes the rows of the runs in `inserts`.
+async fn update_on_leader(
+    plan: &RunPlan,
+    cluster: &(impl Cluster + Sync),
+    clients: usize,
+    inserts: &LoadResult,
+    results: &mut LoadResult,
+) -> Result<(), Failure> {
+    let (leader, mut updaters) = (cluster.leader().await?, Vec::with_capacity(clients));
+    for _ in 0..clients {
+        updaters.push(CyclingClient {
+            client: cluster.updater(leader).await?,
+            first: first_id(clients),
+            rows: inserts.operations().max(1),
+        });
+    }
+    let first = results.operations();
+    results.add(&generate_load(plan, updaters, first, &|| cluster.cpu()).await?)
+}
+
+/// Gives each number of clients its own range of ids.
+fn first_id(clients: usize) -> u64 {
+    (clients as u64) << 40
+}
+
+/// A client that cycles through a range of ids, so that every update finds its row.
+struct CyclingClient<C> {
+    client: C,
+    first: u64,
+    rows: u64,
+}
+
+impl<C: LoadClient> LoadClient for CyclingClient<C> {
+    async fn operate(&mut self, n: u64) -> Result<(), Failure> {
+        self.client.operate(self.first + n % self.rows).await
+    }
 }
 
 /// Runs C5, and reports the mean of the nodes.

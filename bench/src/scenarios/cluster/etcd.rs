@@ -125,6 +125,10 @@ impl Cluster for Etcd {
         Ok(EtcdWriter(sender))
     }
 
+    async fn updater(&self, node: usize) -> Result<EtcdWriter, Failure> {
+        self.writer(node).await
+    }
+
     async fn restart(&mut self, node: usize) -> Result<(), Failure> {
         self.processes[node].kill();
         self.processes[node] = self.spawn(node)?;

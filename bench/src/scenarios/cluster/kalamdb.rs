@@ -1,6 +1,7 @@
 //! A KalamDB cluster with its default settings.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -10,8 +11,8 @@ use tokio::net::TcpSocket;
 
 use super::{Cluster, NODES, wait_for};
 use crate::Failure;
-use crate::http_client::Client;
-use crate::load_generator::SqlLoadClient;
+use crate::http_client::{Client, body};
+use crate::load_generator::{ExpectedResponse, MakeBody, SqlLoadClient};
 use crate::run_plan::RunPlan;
 use crate::scenarios::single_inserts::insert_clients;
 use crate::server_process::{JWT_SECRET, Process, ServerProcess, reserve_port};
@@ -129,6 +130,15 @@ impl Cluster for KalamCluster {
     async fn writer(&self, node: usize) -> Result<SqlLoadClient, Failure> {
         let mut writers = insert_clients(self.servers[node].port, &self.root, 1).await?;
         Ok(writers.remove(0))
+    }
+
+    async fn updater(&self, node: usize) -> Result<SqlLoadClient, Failure> {
+        const UPDATE: &str =
+            "UPDATE bench.messages SET conversation_id = conversation_id + 1 WHERE id = $1";
+        let make: MakeBody = Arc::new(|id: u64| body(UPDATE, json!([id.to_string()])));
+        let (port, expected) = (self.servers[node].port, ExpectedResponse::Rows(1));
+        let mut updaters = SqlLoadClient::connect(port, &self.root, 1, &make, expected).await?;
+        Ok(updaters.remove(0))
     }
 
     async fn restart(&mut self, node: usize) -> Result<(), Failure> {
