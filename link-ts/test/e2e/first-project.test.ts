@@ -158,6 +158,7 @@ test("saved migrations and SQL are checked, and a user exports and deletes their
   await project.prints(/are up to date/);
   expect(project.read("src/schema.ts")).toContain("tag: string | null");
   project.run("npm", "run", "build");
+  expect(project.run("npm", "test")).toMatch(/Tests +1 passed/);
   await findsMistakes(project);
 
   const page = await signUp(project, "ada@example.com");

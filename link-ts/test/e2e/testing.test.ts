@@ -1,19 +1,22 @@
-// Tests `kalam-link/testing`. The packaging tests run it under Jest and Vitest.
+// Tests `kalam-link/testing`, and runs the test of each template. The packaging tests add Jest and jsdom.
 import {
   existsSync,
   mkdtempSync,
   readdirSync,
+  readFileSync,
   rmSync,
   writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
-import { dirname, join } from "node:path";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { delimiter, dirname, join } from "node:path";
+import { beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { AccountSession } from "../../dist/accounts.js";
 import { startServer } from "../../dist/testing.js";
+import { blocksOf } from "../support/doc-examples.js";
 import { binary, until } from "../support/server.js";
 
 const binaryDirectory = dirname(binary);
+const EXAMPLES = join(import.meta.dirname, "../../../docs/examples");
 
 function temporaryDirectory(files: Record<string, string> = {}): string {
   const directory = mkdtempSync(join(tmpdir(), "kalam-link-testing-"));
@@ -92,4 +95,29 @@ test("a failed start explains its cause, and leaves no directory", async () => {
     /0001_bad.*nothing/s,
   );
   expect(readdirSync(empty)).toEqual([]);
+});
+
+// Importing a template's test saves starting another Vitest for it.
+describe.each(["assistant", "chat", "editor", "notes", "sensors"])(
+  "the %s template",
+  async (template) => {
+    const example = join(EXAMPLES, template);
+    beforeAll(() => {
+      const before = process.cwd();
+      process.chdir(example);
+      vi.stubEnv("PATH", binaryDirectory + delimiter + process.env.PATH);
+      return () => {
+        vi.unstubAllEnvs();
+        process.chdir(before);
+      };
+    });
+    await import(join(example, "test/schema.test.ts"));
+  },
+);
+
+test("the guide quotes the test of the notes template", () => {
+  const [quoted] = blocksOf("docs/sdk/testing.md", "ts");
+  expect(
+    readFileSync(join(EXAMPLES, "notes/test/schema.test.ts"), "utf8"),
+  ).toContain(quoted);
 });

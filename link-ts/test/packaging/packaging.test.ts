@@ -13,9 +13,9 @@ import {
 } from "node:fs";
 import { tmpdir } from "node:os";
 import { delimiter, dirname, join } from "node:path";
+import { transformSync } from "esbuild";
 import type { Browser } from "playwright-core";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { blocksOf } from "../support/doc-examples.js";
 import { isLong } from "../support/form.js";
 import { launch, open, Pages } from "../support/pages.js";
 import { binary, TestServer } from "../support/server.js";
@@ -371,27 +371,28 @@ test("signals, files and accounts", async () => {
   stop.abort("stopped");
   await expect(aborted).rejects.toBe("stopped");
   await new AccountSession({ url: server.url }).signUp("ada@example.com");
-}, 60_000);`;
+});`;
 
 test.each(["jest", "vitest"])(
-  "the testing guide's test passes in the notes template under %s, also with jsdom",
+  "the notes template's test passes under %s, also with jsdom",
   (runner) => {
     const app = join(directory, `${runner}-notes`);
+    const notes = join(repository, "docs/examples/notes");
     for (const name of ["migrations", "server.toml"])
-      cpSync(join(repository, "docs/examples/notes", name), join(app, name), {
+      cpSync(join(notes, name), join(app, name), {
         recursive: true,
       });
     writeFileSync(join(app, "package.json"), "{}");
-    const module = `${ESM}
+    const source = `${ESM}
     import { AccountSession } from "kalam-link/accounts";
-    ${blocksOf("docs/sdk/testing.md", "js")[0]}${ENVIRONMENT_TEST}`;
-    const code =
+    ${readFileSync(join(notes, "test/schema.test.ts"), "utf8")}${ENVIRONMENT_TEST}`;
+    const { code } =
       runner === "jest"
-        ? module.replaceAll(
-            /import (.*) from (".*");/g,
-            "const $1 = require($2);",
-          )
-        : module;
+        ? transformSync(source.replace('"vitest"', '"@jest/globals"'), {
+            loader: "ts",
+            format: "cjs",
+          })
+        : transformSync(source, { loader: "ts" });
     for (const environment of ["node", "jsdom"])
       writeFileSync(
         join(app, `${environment}.test.js`),
@@ -400,11 +401,11 @@ test.each(["jest", "vitest"])(
     const args =
       runner === "jest"
         ? ["--json", "--runInBand"]
-        : ["run", "--globals", "--reporter=json"];
+        : ["run", "--reporter=json", "--hookTimeout=60000"];
     const PATH = dirname(binary) + delimiter + process.env.PATH;
     const report = execFileSync(
       join(directory, "node_modules/.bin", runner),
-      args,
+      [...args, "--testTimeout=60000"],
       {
         cwd: app,
         encoding: "utf8",

@@ -9,7 +9,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
-import { dirname, join } from "node:path";
+import { delimiter, dirname, join } from "node:path";
 import { expect, onTestFinished } from "vitest";
 import { binary } from "./server.js";
 
@@ -31,6 +31,7 @@ export class Project {
             !/^npm_config_(workspace|local_prefix)|^NODE_ENV$/.test(name),
         ),
       ),
+      PATH: dirname(binary) + delimiter + process.env.PATH,
       XDG_CONFIG_HOME: join(this.#home, "config"),
       XDG_CACHE_HOME: join(this.#home, "cache"),
       NO_COLOR: "1",

@@ -144,6 +144,12 @@ declare module "kalam-link" {
         body: string;
       };
     };
+    "SELECT body FROM chat_app.messages": {
+      Params: [];
+      Row: {
+        body: string;
+      };
+    };
     "SELECT id, author, body, text_highlights(body, $2, 'english') AS highlights\n  FROM text_search('chat_app.messages', 'body', $2)\n  WHERE room = $1 AND NOT is_draft AND deleted_at IS NULL ORDER BY _score DESC LIMIT 10": {
       Params: [string | null, unknown];
       Row: {

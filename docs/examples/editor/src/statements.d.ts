@@ -36,5 +36,11 @@ declare module "kalam-link" {
         owner: string;
       };
     };
+    "SELECT title FROM editor.documents": {
+      Params: [];
+      Row: {
+        title: string;
+      };
+    };
   }
 }

@@ -27,5 +27,11 @@ declare module "kalam-link" {
         body: string;
       };
     };
+    "SELECT body FROM app.notes": {
+      Params: [];
+      Row: {
+        body: string;
+      };
+    };
   }
 }

@@ -24,6 +24,10 @@ declare module "kalam-link" {
       Params: [number | null];
       Row: never;
     };
+    "INSERT INTO iot.sensor_data (temperature) VALUES (45)": {
+      Params: [];
+      Row: never;
+    };
     "SELECT * FROM iot.alerts": {
       Params: [];
       Row: {
@@ -38,6 +42,12 @@ declare module "kalam-link" {
         device: string;
         n: bigint;
         total: number;
+      };
+    };
+    "SELECT device FROM iot.sensor_data": {
+      Params: [];
+      Row: {
+        device: string;
       };
     };
     "SELECT device, date_trunc('second', measured_at) AS at, avg(temperature) AS temperature\n  FROM iot.sensor_data GROUP BY 1, 2 ORDER BY 1, 2": {
