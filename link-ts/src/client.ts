@@ -1,7 +1,7 @@
 // The public client, which combines HTTP queries with the features that use the WebSocket.
 import type { AuthKind, AuthProvider } from "./auth.js";
 import { checkTableName, qualified } from "./build-statements.js";
-import { Connection } from "./connection.js";
+import type { Connection } from "./connection.js";
 import { Consumer } from "./consumer.js";
 import { ConsumerGroup } from "./consumer-group.js";
 import { loadCore, statementBounds } from "./core.js";
@@ -11,7 +11,6 @@ import { type KalamError, uncaught, unlessAborted } from "./errors.js";
 import { FileTransfers } from "./file-transfers.js";
 import { FollowedChanges } from "./follow-changes.js";
 import { type Envelope, Http, httpAddress } from "./http.js";
-import { InteractiveTransactions } from "./interactive-transactions.js";
 import type { LiveQuery } from "./live-query.js";
 import { globalFetch, type Platform } from "./platform.js";
 import { Presence } from "./presence.js";
@@ -19,6 +18,7 @@ import { Queries, type QueryContext } from "./query-methods.js";
 import { newRequestId } from "./request-id.js";
 import { writeWithRetry } from "./retry.js";
 import { requestBody, runQuery } from "./run-query.js";
+import { createSocketParts, type SocketParts } from "./socket-parts.js";
 import type {
   CheckedSql,
   RowOf,
@@ -26,7 +26,7 @@ import type {
   SubscribeArguments,
 } from "./statement-types.js";
 import { StreamBatches } from "./stream-batches.js";
-import { Subscriptions } from "./subscriptions.js";
+import type { Subscriptions } from "./subscriptions.js";
 import { syncQueries } from "./sync.js";
 import { TokenSource } from "./tokens.js";
 import type { ConsumeOptions, TopicHandler } from "./topic.js";
@@ -118,8 +118,7 @@ export class KalamClient<D = any> extends Queries<D> {
   /** The `namespace` option that the client was created with. */
   readonly namespace: string | undefined;
   readonly #context: QueryContext;
-  readonly #subscriptions: Subscriptions;
-  readonly #connection: Connection;
+  readonly #socketParts: () => SocketParts;
   readonly #queues: WriteQueues;
   readonly #connectAs: (user: string) => KalamClient<D>;
 
@@ -139,7 +138,7 @@ export class KalamClient<D = any> extends Queries<D> {
     const http = new Http(urls, options.fetch ?? globalFetch, {
       loadCore: load,
     });
-    const tokens = new TokenSource(http, authOf(options));
+    const tokens = new TokenSource(http, authOf(options), platform.cancelsIo);
     const queues = new WriteQueues(http, tokens);
     // A successful request proves that the credentials are valid.
     const recover = (envelope: Envelope) => {
@@ -171,7 +170,8 @@ export class KalamClient<D = any> extends Queries<D> {
               http.post({ path: "/v1/api/sql/batch", body, token }),
             ),
           ),
-      transact: (body, options) => transactions.run(body, options),
+      transact: (body, options) =>
+        this.#socketParts().transactions.run(body, options),
     };
     super(context);
     this.#context = context;
@@ -182,39 +182,32 @@ export class KalamClient<D = any> extends Queries<D> {
         platform,
       );
     this.namespace = namespace;
-    this.#connection = new Connection({
-      urls,
-      reconnect: options.reconnect ?? {},
-      platform,
-      tokens,
-      socket: options.WebSocket,
-      onSubscription: (event, json) =>
-        this.#subscriptions.handleEvent(event, json),
-      onTokenError: (error) => this.#subscriptions.failLoading(error),
-      onFailed: (error) => this.#subscriptions.setFailure(error),
-      onStopped: (error) => this.#subscriptions.setStopped(error),
-      onLost: (error) => this.#subscriptions.failAll(error),
-      isNeeded: () => this.#subscriptions.size > 0,
-    });
-    const transactions = new InteractiveTransactions(this.#connection);
-    this.onConnect(() => this.#subscriptions.setFailure(undefined));
-    this.#connection.onDisconnect.add(() => http.resender.disconnected());
-    this.#connection.onConnect.add(() => http.resender.connected());
-    this.#subscriptions = new Subscriptions({
-      values,
-      namespace,
-      withHost: (use) => this.#connection.withHost(use),
-      host: () => this.#connection.host,
-      onEnded: () => this.#connection.release(),
-    });
-    const subscriptions = this.#subscriptions;
-    extend?.({
-      http,
-      tokens,
-      values,
-      connection: this.#connection,
-      subscriptions,
-    });
+    const createParts = () =>
+      createSocketParts(
+        {
+          urls,
+          reconnect: options.reconnect ?? {},
+          platform,
+          tokens,
+          socket: options.WebSocket,
+        },
+        { values, namespace },
+      );
+    const first = createParts();
+    this.#socketParts =
+      platform.perRequest?.(first, createParts) ?? (() => first);
+    const { connection, subscriptions } = first;
+    connection.onDisconnect.add(() => http.resender.disconnected());
+    connection.onConnect.add(() => http.resender.connected());
+    extend?.({ http, tokens, values, connection, subscriptions });
+  }
+
+  get #connection(): Connection {
+    return this.#socketParts().connection;
+  }
+
+  get #subscriptions(): Subscriptions {
+    return this.#socketParts().subscriptions;
   }
 
   /** @internal Keeps Vue from wrapping the object in a proxy. */
@@ -387,13 +380,14 @@ export class KalamClient<D = any> extends Queries<D> {
     ...[options = {}]: SubscribeArguments<S, SubscribeOptions & EndOptions>
   ): Promise<() => void> {
     const changes = new FollowedChanges(listener, options.onError ?? uncaught);
-    const id = await this.#subscriptions.events(
+    const subscriptions = this.#subscriptions;
+    const id = await subscriptions.events(
       sql,
       changes.handleEvent,
       options,
       changes.close,
     );
-    return () => this.#subscriptions.end(id);
+    return () => subscriptions.end(id);
   }
 
   /**
@@ -447,12 +441,13 @@ export class KalamClient<D = any> extends Queries<D> {
     callback: (event: SubscriptionEvent<RowOf<S, T>>) => void,
     ...[options = {}]: SubscribeArguments<S, SubscribeOptions>
   ): Promise<() => void> {
-    const id = await this.#subscriptions.events<T>(
+    const subscriptions = this.#subscriptions;
+    const id = await subscriptions.events<T>(
       sql,
       (event) => callback(event),
       options,
     );
-    return () => this.#subscriptions.end(id);
+    return () => subscriptions.end(id);
   }
 
   /**

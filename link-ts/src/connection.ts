@@ -24,13 +24,18 @@ import type { TokenSource } from "./tokens.js";
 import type { ReconnectOptions } from "./types.js";
 import { toParams } from "./values.js";
 
-/** The settings and callbacks that a client passes to its connection. */
-export interface ConnectionOptions {
+export interface ConnectionSettings {
   urls: string[];
   reconnect: ReconnectOptions;
   platform: Platform;
   tokens: TokenSource;
   socket: SocketConstructor | undefined;
+}
+
+/** The settings and callbacks that a client passes to its connection. */
+export interface ConnectionOptions extends ConnectionSettings {
+  /** Called when the socket is open and authenticated, before the listeners of `onConnect`. */
+  onConnected: () => void;
   /** Called with each subscription event from the core. */
   onSubscription: (
     event: Extract<CoreEvent, { id: string }>,
@@ -85,6 +90,8 @@ export class Connection {
   /** Whether the application has called `connect()`, which keeps the socket open even without subscriptions. */
   #isOpenedByApp = false;
   #idle: ReturnType<typeof setTimeout> | undefined;
+  /** The time at which the connection was last acquired or released. */
+  #usedAt = Number.NEGATIVE_INFINITY;
   /** The number of consecutive connection failures caused by rejected credentials. */
   #rejections = 0;
   #recovery: ReturnType<typeof setTimeout> | undefined;
@@ -167,8 +174,35 @@ export class Connection {
     return this.#holders.size > 0 || this.#options.isNeeded();
   }
 
+  /** Whether the socket must stay open. */
+  get isInUse(): boolean {
+    return this.#isNeeded || (this.#isOpenedByApp && !this.#isClosedByApp);
+  }
+
+  /** The time of the last use, or of the core's next timer if the connection is still in use. */
+  get activeUntil(): number {
+    const timerAt = this.isInUse ? this.#host?.timerAt : undefined;
+    return Math.max(this.#usedAt, timerAt ?? this.#usedAt);
+  }
+
+  /** Frees the core without notifying anybody, because the request that owned the socket has ended. */
+  abandon(): void {
+    this.#stopWatchingNetwork();
+    this.#free();
+  }
+
+  /** Adopts the listeners and the reconnection settings of another connection. */
+  copySettings(other: Connection): void {
+    this.#reconnect = other.#reconnect;
+    this.isAutoReconnect = other.isAutoReconnect;
+    for (const listener of other.onConnect) this.onConnect.add(listener);
+    for (const listener of other.onDisconnect) this.onDisconnect.add(listener);
+    for (const listener of other.onError) this.onError.add(listener);
+  }
+
   /** Frees the core if it is unused. The core and its host reference each other, so garbage collection cannot. */
   release(): void {
+    this.#usedAt = performance.now();
     clearTimeout(this.#idle);
     if (!this.#host || this.#isNeeded) return;
     if (this.#isClosedByApp) this.#free();
@@ -272,6 +306,7 @@ export class Connection {
 
   /** Calls `use` as soon as the core is loaded, then connects if a connection is needed. */
   withHost(use: (host: Host) => void): void {
+    this.#usedAt = performance.now();
     const begin = (host: Host) => {
       use(host);
       // During reconnection, leave the next attempt to the backoff timer.
@@ -346,6 +381,7 @@ export class Connection {
         for (const changed of this.#holders) changed();
         this.attempts = 0;
         for (const { resolve } of this.#waiters.splice(0)) resolve();
+        this.#options.onConnected();
         for (const listener of this.onConnect) guarded(listener);
         return;
       case "disconnected":

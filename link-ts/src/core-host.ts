@@ -83,6 +83,11 @@ export class Host {
     return !this.#isStopped && this.#link.ready;
   }
 
+  /** The time for which the timer was last set. */
+  get timerAt(): number {
+    return this.#timerAt;
+  }
+
   /** Returns the sequence number up to which a subscription has received all changes. */
   resumePoint(id: string): number | undefined {
     return this.#isStopped ? undefined : this.#link.resumePoint(id);

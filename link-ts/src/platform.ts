@@ -2,6 +2,7 @@
 import { fromBase64 } from "./base64.js";
 import type { LoadModule } from "./core.js";
 import type { SocketConstructor } from "./core-host.js";
+import type { perRequest } from "./per-request.js";
 
 /** The behaviour that differs between runtimes. */
 export interface Platform {
@@ -12,6 +13,8 @@ export interface Platform {
   resendsPosts?: true;
   /** Set if I/O ends with the incoming request that has started it, so that a queue would strand other requests' writes. */
   cancelsIo?: true;
+  /** Set if a socket belongs to the incoming request that has opened it. */
+  perRequest?: typeof perRequest;
   /** Set if `fetch` can stream a request body over any HTTP version. */
   streamsUploads?: true;
   /** Returns a WebSocket constructor, synchronously if one is available. */

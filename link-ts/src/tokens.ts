@@ -13,9 +13,14 @@ const LOGINS: Record<AuthKind["kind"], Login> = {
   exchange: Login.Exchange,
 };
 
+/** How long a caller waits for another caller's renewal, on a platform that may have cancelled it. */
+const FOREIGN_RENEWAL_MS_MAX = 3_000;
+
 /** The tokens that HTTP requests and the WebSocket share. Concurrent callers share one renewal. */
 export class TokenSource {
   readonly #http: Http;
+  /** Whether the platform cancels a renewal when the request that has started it ends. */
+  readonly #cancelsIo: boolean;
   readonly #auth: AuthKind | (AuthProvider & Partial<SessionProvider>);
   #machine: TokenMachine | undefined;
   #renewal: Promise<string | undefined> | undefined;
@@ -26,7 +31,8 @@ export class TokenSource {
   /** The error of the last sign-in or refresh. */
   #error: unknown;
 
-  constructor(http: Http, auth: AuthKind | AuthProvider) {
+  constructor(http: Http, auth: AuthKind | AuthProvider, cancelsIo = false) {
+    this.#cancelsIo = cancelsIo;
     this.#http = http;
     this.#auth = auth;
   }
@@ -50,7 +56,7 @@ export class TokenSource {
 
   /** Starts the first sign-in, so that it overlaps with loading the core. */
   begin(): void {
-    if (this.#machine || this.#early) return;
+    if (this.#machine || this.#early || this.#cancelsIo) return;
     const auth = this.#provided(undefined).then(checked);
     this.#early = [auth, auth.then((known) => this.#signIn(known))];
     // The first renewal receives the error.
@@ -66,10 +72,17 @@ export class TokenSource {
     const isSignedOut = isProvided && auth.isSignedIn?.() === false;
     if (!isSignedOut && machine.isUsable(need, last, Date.now()))
       return machine.token();
-    this.#renewal ??= this.#renew(machine, need).finally(() => {
-      this.#renewal = undefined;
-    });
-    return this.#renewal;
+    const running = this.#renewal;
+    if (!running) {
+      const renewal = this.#renew(machine, need).finally(() => {
+        if (this.#renewal === renewal) this.#renewal = undefined;
+      });
+      this.#renewal = renewal;
+      return renewal;
+    }
+    if (!(this.#cancelsIo && (await isCancelled(running)))) return running;
+    if (this.#renewal === running) this.#renewal = undefined;
+    return this.get(need, last);
   }
 
   /** Like `get`, but never returns the result of an outdated renewal. */
@@ -188,6 +201,20 @@ export class TokenSource {
       });
     }
   }
+}
+
+/** Waits for another request's renewal. Depending on its version, workerd rejects a cancelled promise or never settles it. */
+function isCancelled(renewal: Promise<unknown>): Promise<boolean> {
+  return new Promise((resolve) => {
+    const timer = setTimeout(() => resolve(true), FOREIGN_RENEWAL_MS_MAX);
+    renewal
+      .then(
+        () => false,
+        (error) => !(error instanceof KalamError),
+      )
+      .then(resolve)
+      .then(() => clearTimeout(timer));
+  });
 }
 
 /** Validates credentials on use, so that a module can create a client in a build that lacks its secrets. */

@@ -2,6 +2,7 @@
 import module from "../../wasm/kalam_link_wasm_bg.wasm";
 import { type ClientOptions, KalamClient } from "../client.js";
 import type { RegisteredDatabase } from "../database-types.js";
+import { perRequest } from "../per-request.js";
 import { globalSocket, type Platform } from "../platform.js";
 
 export * from "../index.js";
@@ -10,6 +11,8 @@ const platform: Platform = {
   // workerd forbids compiling WebAssembly at run time, so the module is imported.
   loadModule: async () => module,
   cancelsIo: true,
+  closesIdleSocket: true,
+  perRequest,
   loadSocket: () =>
     globalSocket() as NonNullable<ReturnType<typeof globalSocket>>,
 };

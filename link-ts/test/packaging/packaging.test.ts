@@ -262,28 +262,68 @@ test("a service worker", async () => {
   expect(await titleOf(app)).toBe("hello");
 });
 
-test("a runtime that imports the wasm as a module", async () => {
-  const app = join(directory, "edge-app");
-  mkdirSync(app);
-  writeFileSync(
-    join(directory, "edge.js"),
-    `${program(ESM, "globalThis.ignored ??= ").split("main().then")[0]}
-     export default { fetch: async () => new Response(await main().catch(String)) };`,
-  );
+/** Bundles a Cloudflare Worker, runs it, and returns its URL. */
+async function serveInWorkerd(name: string, code: string): Promise<string> {
+  writeFileSync(join(directory, `${name}.js`), code);
   run("npx", [
     "esbuild",
-    "edge.js",
+    `${name}.js`,
     "--bundle",
     "--format=esm",
     "--conditions=workerd",
     "--loader:.wasm=copy",
     "--asset-names=core",
-    "--outfile=edge-app/main.js",
+    `--outfile=${name}-app/main.js`,
     "--log-level=warning",
   ]);
   const workerd = join(directory, "node_modules/.bin/workerd");
-  const response = await fetch(await startWorkerd(workerd, app));
-  expect(await response.text()).toBe("hello");
+  return startWorkerd(workerd, join(directory, `${name}-app`));
+}
+
+const textOf = async (url: string) => (await fetch(url)).text();
+
+test("a runtime that imports the wasm as a module", async () => {
+  const url = await serveInWorkerd(
+    "edge",
+    `${program(ESM, "globalThis.ignored ??= ").split("main().then")[0]}
+     export default { fetch: async () => new Response(await main().catch(String)) };`,
+  );
+  expect(await textOf(url)).toBe("hello");
+});
+
+test("a client at module level serves consecutive and concurrent requests in workerd", async () => {
+  const url = await serveInWorkerd(
+    "shared-client",
+    `${ESM}
+     const client = createClient({ url: "${server.url}", auth: Auth.basic("root", "${server.password}") });
+     let connections = 0;
+     client.onConnect(() => connections++);
+     async function handle(path) {
+       if (path === "connections") return connections;
+       if (path === "create") return client.query("CREATE USER TABLE requests (id INT PRIMARY KEY, step INT)").then(() => "created");
+       // The response cancels the sign-in, which other requests would wait for.
+       if (path === "leave") return client.query("SELECT 1"), scheduler.wait(0).then(() => "left");
+       const id = Number(path);
+       await client.query("INSERT INTO requests VALUES ($1, 1)", [id]);
+       const live = client.live("SELECT step FROM requests WHERE id = $1", [id]);
+       const [before] = await live.ready();
+       await client.transaction((tx) => tx.query("UPDATE requests SET step = step + 1 WHERE id = $1", [id]));
+       await client.sync();
+       const result = [before.step, live.rows[0].step, client.getSubscriptionCount()];
+       // A request can close its query, disconnect, or leave both open.
+       if (id % 3 === 0) live.close();
+       if (id % 3 === 1) await client.disconnect();
+       return result;
+     }
+     export default { fetch: async ({ url }) => new Response(String(await handle(url.split("/").pop()).catch(String))) };`,
+  );
+  expect(await textOf(`${url}leave`)).toBe("left");
+  expect(await textOf(`${url}create`)).toBe("created");
+  const check = async (id: number) =>
+    expect(await textOf(url + id)).toBe("1,2,1");
+  for (let id = 0; id < 6; id += 1) await check(id);
+  await Promise.all(Array.from({ length: 20 }, (_, at) => check(6 + at)));
+  expect(Number(await textOf(`${url}connections`))).toBeGreaterThanOrEqual(26);
 });
 
 test("types resolve in every module resolution mode", {
