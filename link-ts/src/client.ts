@@ -16,6 +16,7 @@ import { globalFetch, type Platform } from "./platform.js";
 import { Presence } from "./presence.js";
 import { Queries, type QueryContext } from "./query-methods.js";
 import { newRequestId } from "./request-id.js";
+import { allowForHiddenResend } from "./resend.js";
 import { writeWithRetry } from "./retry.js";
 import { requestBody, runQuery } from "./run-query.js";
 import { createSocketParts, type SocketParts } from "./socket-parts.js";
@@ -145,12 +146,16 @@ export class KalamClient<D = any> extends Queries<D> {
       this.#connection.recover();
       return envelope;
     };
+    const fail = (error: unknown) => {
+      throw allowForHiddenResend(platform, error);
+    };
     const context: QueryContext = {
       platform,
       values,
       namespace,
       files: new FileTransfers(http, tokens, platform, options.fetch),
-      send: (...request) => runQuery(http, tokens, ...request).then(recover),
+      send: (...request) =>
+        runQuery(http, tokens, ...request).then(recover, fail),
       queues: {
         isDefault: options.ordered ?? !platform.cancelsIo,
         sendAs: (user) => (sql, params, call) => {
@@ -158,7 +163,7 @@ export class KalamClient<D = any> extends Queries<D> {
             user === undefined || http.hasFailover || !!platform.resendsPosts;
           return queues
             .send(user, requestBody(sql, params, call), isResent, call.signal)
-            .then(recover);
+            .then(recover, fail);
         },
         sync: ({ signal }) => this.#syncQueries(signal),
       },

@@ -15,7 +15,7 @@ import type {
 import { type Envelope, errorOf, type Http, responseError } from "./http.js";
 import type { Platform } from "./platform.js";
 import { newRequestId } from "./request-id.js";
-import { WriteAttempts } from "./resend.js";
+import { allowForHiddenResend, WriteAttempts } from "./resend.js";
 import { postWithXhr, streamedRequest } from "./send-blob.js";
 import type { TokenSource } from "./tokens.js";
 import type { QueryOptions } from "./types.js";
@@ -152,7 +152,10 @@ export class FileTransfers {
     const write = request_id ? new WriteAttempts() : undefined;
     const response = await this.#request({ path, body, signal, write }).catch(
       (error) => {
-        throw write ? write.errorOf(error) : error;
+        throw allowForHiddenResend(
+          this.#platform,
+          write ? write.errorOf(error) : error,
+        );
       },
     );
     return bodyOf<Envelope>(response, "results").results[0]?.row_count ?? 0;

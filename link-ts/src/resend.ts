@@ -2,6 +2,7 @@
 import { resendDelay } from "./core.js";
 import { KalamError, unlessAborted } from "./errors.js";
 import type { HttpRequest, RawResponse } from "./failover.js";
+import type { Platform } from "./platform.js";
 import { UNDECISIVE_STATUSES } from "./retry-rules.js";
 
 /** The history of one write. */
@@ -16,11 +17,33 @@ export class WriteAttempts {
   /** Returns the error of the whole write for that of its last attempt. The rule is the core's `decides_earlier_attempt`. */
   errorOf(error: unknown): unknown {
     if (!this.#isUndecided || !(error instanceof KalamError)) return error;
-    const { outcome, status, message, cause } = error;
+    const { outcome, status } = error;
     if (outcome === "final" && status && !UNDECISIVE_STATUSES.includes(status))
       return error;
-    return new KalamError({ ...error, message, cause, outcome: "unknown" });
+    return withUnknownOutcome(error);
   }
+}
+
+/**
+ * Returns the error to report for an HTTP request. A browser resends a request if a reused connection closes, and does
+ * not reveal that. A response that rejects a request may therefore follow an attempt that has committed.
+ */
+export function allowForHiddenResend(
+  platform: Platform,
+  error: unknown,
+): unknown {
+  const isRejection =
+    error instanceof KalamError &&
+    error.outcome === "not_applied" &&
+    error.status;
+  return platform.resendsPosts && isRejection
+    ? withUnknownOutcome(error)
+    : error;
+}
+
+function withUnknownOutcome(error: KalamError): KalamError {
+  const { message, cause } = error;
+  return new KalamError({ ...error, message, cause, outcome: "unknown" });
 }
 
 /** The idempotent writes of one client that wait for a response. */

@@ -62,6 +62,16 @@ export class FaultyProxy {
       else socket.resume();
   }
 
+  /** Makes the open connections silent for good, as a NAT does that has forgotten them. New connections work. */
+  forget(lost: "both directions" | "responses"): void {
+    for (const socket of this.#sockets)
+      if (
+        lost === "both directions" ||
+        socket.remotePort === Number(this.#target.port)
+      )
+        socket.pause();
+  }
+
   #join(downstream: Socket): void {
     if (this.isRefusing) {
       downstream.destroy();
