@@ -96,13 +96,13 @@ export function useLiveQuery<T = Row, S extends string = string>(
   sql: CheckedSql<S> | null,
   ...[params = [], options = {}]: SqlArguments<S, LiveQueryOptions<RowOf<S, T>>>
 ): LiveQueryState<RowOf<S, T>> {
-  const { initialRows, keepPrevious = true, ...offline } = options;
+  const { initialRows, keepPrevious = true, ...others } = options;
   const client = useKalam();
   const stable = useStable(params);
   // biome-ignore lint/correctness/useExhaustiveDependencies: callers pass new options on every render.
   const store = useMemo(
     // React subscribes again when a hidden Activity is shown.
-    () => queryStore<T>(client, sql, stable, { ...offline, keepsRows: true }),
+    () => queryStore<T>(client, sql, stable, { ...others, keepsRows: true }),
     [client, sql, stable],
   );
   const state = useSyncExternalStore(
@@ -247,10 +247,9 @@ export function useQuery<T = Row, S extends string = string>(
   return { rows, isLoading, error, refetch };
 }
 
-/** Returns the same array while its serialized values are unchanged. Callers pass a new array on every render. */
+/** Returns the same array while its serialized values are unchanged. Callers pass a new array, or modify theirs. */
 function useStable(params: readonly unknown[]): readonly unknown[] {
   const text = toParams(params);
-  const kept = useRef({ text, params });
-  if (kept.current.text !== text) kept.current = { text, params };
-  return kept.current.params;
+  // biome-ignore lint/correctness/useExhaustiveDependencies: `text` is the serialized parameters.
+  return useMemo(() => (text ? [...params] : []), [text]);
 }

@@ -60,9 +60,11 @@ export class ListRange<T> {
         continue;
       }
       const change = edit.kind === "insert" ? 1 : -1;
-      const others = Math.min(length, length + change);
-      const beyond = this.#isBackward ? edit.index : others - edit.index;
-      if (beyond < this.#hidden) this.#hidden += change;
+      const otherRows = Math.min(length, length + change);
+      const rowsFurtherOut = this.#isBackward
+        ? edit.index
+        : otherRows - edit.index;
+      if (rowsFurtherOut < this.#hidden) this.#hidden += change;
       length += change;
     }
     this.#rows = this.query.rows;

@@ -98,7 +98,10 @@ export class ListSide<T> {
     const { pageSize, startAt } = this.#owner.spec;
     const sides = startAt === undefined ? 1 : 2;
     if (this.#ranges.length >= RANGES_MAX / sides) await this.#merge();
-    const needed = Math.min(Math.max(pageSize, this.#wanted), RESULT_ROWS_MAX);
+    const needed = Math.min(
+      Math.max(pageSize, this.#wanted, 1),
+      RESULT_ROWS_MAX,
+    );
     const size = Math.max(needed, Math.min(this.rows.length, RANGE_ROWS_MAX));
     await this.#addRange(size).catch((error: KalamError) => {
       if (size === needed || !isOverLimit(error)) throw error;

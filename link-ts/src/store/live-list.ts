@@ -99,7 +99,8 @@ export function listStore<T>(
   options: LiveListOptions<T> | null,
 ): HydratedStore<LiveListPages<T>> {
   if (!options) return constantStore({ ...LOADING, isSkipped: true });
-  const spec = JSON.parse(listKey(options));
+  // Parsing the key copies the parameters, which the caller may change later.
+  const spec: ListSpec = JSON.parse(listKey(options));
   const { store } = new LiveList(client, spec, options.initialRows ?? []);
   const initial = store.get();
   const { get, subscribe } = store;
@@ -129,7 +130,7 @@ class LiveList<T> {
   #next: ListSide<T> | undefined;
   #previous: ListSide<T> | undefined;
   /** The controller that closes all live queries of the list. */
-  #queries = new AbortController();
+  #closer = new AbortController();
   /** Whether the sides are closed. Their rows stay visible until the replacements have loaded. */
   #isOutdated = true;
   /** Set while the list has subscribers. */
@@ -146,10 +147,7 @@ class LiveList<T> {
 
   #start(): void {
     if (this.#stopRetrying) return;
-    this.#stopRetrying = this.#client.onConnect(() => {
-      for (const side of [this.#next, this.#previous])
-        if (side?.error) this.#loadPage(side);
-    });
+    this.#stopRetrying = this.#client.onConnect(() => this.#retry());
     void this.#reload();
   }
 
@@ -161,7 +159,7 @@ class LiveList<T> {
 
   /** Closes the sides and discards their rows. */
   #clear(): void {
-    this.#queries.abort();
+    this.#closer.abort();
     this.#isOutdated = true;
     this.#next = this.#previous = undefined;
     this.#publish();
@@ -172,10 +170,10 @@ class LiveList<T> {
    * rows: an open-ended range would load every row that has just become visible.
    */
   async #reload(): Promise<void> {
-    this.#queries.abort();
-    this.#queries = new AbortController();
+    this.#closer.abort();
+    this.#closer = new AbortController();
     this.#isOutdated = true;
-    const { signal } = this.#queries;
+    const { signal } = this.#closer;
     const owner = {
       client: this.#client,
       spec: this.#spec,
@@ -218,12 +216,18 @@ class LiveList<T> {
 
   readonly #loadPrevious = (): void => this.#loadPage(this.#previous);
 
-  /** Adds a page to `wanted`. It also repeats a failed load of the other side, which has made the whole list fail. */
-  #loadPage(wanted: ListSide<T> | undefined): void {
+  #loadPage(side: ListSide<T> | undefined): void {
+    // A failure of the other side has made the whole list fail.
+    this.#retry();
+    if (!this.#isOutdated && side?.hasMore && !side.isLoading)
+      void side.load(this.#spec.pageSize);
+  }
+
+  /** Repeats the loads that have failed. */
+  #retry(): void {
     if (this.#isOutdated) return;
     for (const side of [this.#next, this.#previous])
-      if (side?.error || (side === wanted && side?.hasMore && !side.isLoading))
-        void side.load(this.#spec.pageSize);
+      if (side?.error) void side.load(this.#spec.pageSize);
   }
 
   /** Notifies the subscribers, unless only hidden rows have changed. */

@@ -78,7 +78,7 @@ export function queryStore<T>(
   // Cleared once the query has loaded. If it is loading again after that, the user has changed.
   let placeholder: LiveQueryState<T> | undefined = initial;
   let shared: Store<LiveQueryState<T>> | undefined;
-  const subscriptions = new Set<() => void>();
+  const subscribers = new Set<object>();
 
   const get = () => {
     const state = (shared ?? findQuery(spec))?.get() ?? LOADING;
@@ -92,14 +92,16 @@ export function queryStore<T>(
   };
   const subscribe = (listener: (state: LiveQueryState<T>) => void) => {
     shared ??= joinQuery(spec);
+    // Registered first, because the listener is called immediately and may subscribe and unsubscribe too.
+    const subscriber = {};
+    subscribers.add(subscriber);
     const end = shared.subscribe(({ status }) => {
       if (status !== "loading") placeholder = undefined;
       listener(get());
     });
-    subscriptions.add(end);
     return () => {
       end();
-      if (subscriptions.delete(end) && subscriptions.size === 0) leave();
+      if (subscribers.delete(subscriber) && subscribers.size === 0) leave();
     };
   };
   return { get, subscribe, getInitial: () => initial ?? LOADING };

@@ -22,7 +22,7 @@ interface SharedQuery<T> {
   isUsable(): boolean;
 }
 
-type Queries<T> = Map<unknown, SharedQuery<T>>;
+type QueriesByKey<T> = Map<unknown, SharedQuery<T>>;
 
 export const LOADING: LiveQueryState<never> = {
   rows: [],
@@ -87,8 +87,10 @@ function keyOf<T>(spec: QuerySpec<T>): unknown {
 }
 
 /** Returns the queries of a client. Each entry point has its own copy of this module, and they must share one map. */
-function queriesOf<T>(client: KalamClient): Queries<T> {
-  const scope = globalThis as { [SHARED]?: WeakMap<KalamClient, Queries<T>> };
+function queriesOf<T>(client: KalamClient): QueriesByKey<T> {
+  const scope = globalThis as {
+    [SHARED]?: WeakMap<KalamClient, QueriesByKey<T>>;
+  };
   scope[SHARED] ??= new WeakMap();
   const queries = scope[SHARED].get(client) ?? new Map();
   scope[SHARED].set(client, queries);

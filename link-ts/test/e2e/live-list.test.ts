@@ -262,6 +262,15 @@ test("a list loads single pages of a view whose rows are too large to read ahead
   expect(list.ids()).toEqual(sequence(1, 5));
 });
 
+test("a page size of 0 does not download the whole table", async () => {
+  const client = connect();
+  const list = watch(client, { table: "numbers", by: "id", pageSize: 0 });
+  expect(await list.settled()).toMatchObject({ rows: [], hasMore: true });
+  expect(client.getSubscriptions()).toMatchObject([
+    { sql: expect.stringContaining("<=") },
+  ]);
+});
+
 test("a list pages through a system table", async () => {
   const client = connect();
   for (const name of ["listed1", "listed2", "listed3"])

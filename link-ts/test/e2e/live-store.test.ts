@@ -205,6 +205,18 @@ test("a failed or closed query is not shared with later subscribers", async () =
   await later().reaches("live 1,2");
 });
 
+test("a listener that reads its store by subscribing, as Svelte's `get` does, still sees a failure", async () => {
+  const store = liveStore<Note>(connect(), "SELECT id FROM nothing");
+  let status = "";
+  onTestFinished(
+    store.subscribe((state) => {
+      status = state.status;
+      store.subscribe(() => {})();
+    }),
+  );
+  await becomes(() => status).toBe("failed");
+});
+
 test("a query that has failed with its connection stays shared, and a new subscriber reconnects", async () => {
   const { remote, setOffline } = await proxiedClient();
   const first = watch(fixed(remote, 2));

@@ -137,9 +137,12 @@ test("useLiveQuery keeps the groups of an aggregate sorted", async () => {
   await page.close();
 });
 
-test("parameters that are objects are compared by their values", async () => {
+test("parameters are compared by their values, not by their identity", async () => {
   const { page } = await open(browser, pages.url);
   await shows(page, "objects", "1 1");
+  await shows(page, "modified", "lobby");
+  await page.click("#room");
+  await shows(page, "modified", "attic");
   await page.close();
 });
 

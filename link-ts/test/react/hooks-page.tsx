@@ -84,6 +84,17 @@ function Objects() {
   );
 }
 
+/** Passes the same array on every render, with other values. */
+function Modified({ room }: { room: string }) {
+  const [params] = useState<string[]>([]);
+  params[0] = room;
+  const { rows } = useLiveQuery<Note>(
+    "SELECT * FROM hooks.notes WHERE room = $1",
+    params,
+  );
+  return <p id="modified">{rows[0]?.room}</p>;
+}
+
 /** Shows the number of notes in each wing. */
 function Counts() {
   const { rows } = useLiveQuery<{ name: string; notes: bigint }>(
@@ -130,6 +141,7 @@ function Page() {
       <Chosen room={room} />
       <Failing />
       <Objects />
+      <Modified room={room} />
       <Counts />
       <Hidden />
       <button id="room" type="button" onClick={() => setRoom("attic")}>
