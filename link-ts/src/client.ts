@@ -6,7 +6,12 @@ import { Consumer } from "./consumer.js";
 import { ConsumerGroup } from "./consumer-group.js";
 import { loadCore, statementBounds } from "./core.js";
 import type { SocketConstructor } from "./core-host.js";
-import type { IfRegistered, TableName, TableType } from "./database-types.js";
+import type {
+  IfRegistered,
+  RegisteredFormats,
+  TableName,
+  TableType,
+} from "./database-types.js";
 import { type KalamError, uncaught, unlessAborted } from "./errors.js";
 import { FileTransfers } from "./file-transfers.js";
 import { FollowedChanges } from "./follow-changes.js";
@@ -59,7 +64,7 @@ import { WriteQueues } from "./write-queues.js";
  * createClient(options);
  * ```
  */
-export interface ClientOptions {
+export interface ClientOptions extends RegisteredFormats {
   /**
    * The server's URL, such as `http://host:8080`. Pass the URLs of a cluster's nodes to fail over between them. The scheme
    * is `http`, `https`, `ws` or `wss`.
@@ -73,14 +78,6 @@ export interface ClientOptions {
   password?: string;
   /** The namespace for unqualified table names, in queries and live queries. Defaults to `default`. */
   namespace?: string;
-  /**
-   * The representation of TIMESTAMP and DATETIME values: a `Date` (`"date"`, the default), microseconds since the Unix
-   * epoch (`"number"`) or an ISO 8601 string (`"string"`). A number is exact only for the years 1685 to 2254, which fit
-   * in a safe integer.
-   */
-  timestamps?: ValueOptions["timestamps"];
-  /** The representation of BIGINT values. Defaults to `"bigint"`. Use `"string"` if rows go to `JSON.stringify`. */
-  bigint?: "bigint" | "string";
   /**
    * Whether writes run in the order of their calls, unless a call says otherwise. Defaults to true. In Cloudflare Workers,
    * which end a request's I/O with its response, it defaults to false.
@@ -134,6 +131,7 @@ export class KalamClient<D = any> extends Queries<D> {
     const values = {
       timestamps: options.timestamps ?? "date",
       bigint: options.bigint,
+      values: options.values,
     };
     const load = () => loadCore(platform.loadModule);
     const http = new Http(urls, options.fetch ?? globalFetch, {

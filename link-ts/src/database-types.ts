@@ -104,7 +104,7 @@ export type CallParameters<D, N, Options> =
     : [args: RoutineType<D, N, "Args">, options?: Options];
 
 /**
- * The project's schema, as the member `Database`. It is empty until the file from `kalam gen ts --statements` augments it.
+ * The project's schema, as the member `Database`, and the {@link ValueFormats} that its types assume. It is empty until the file from `kalam gen ts --statements` augments it.
  *
  * @example
  * ```ts
@@ -126,6 +126,43 @@ export type RegisteredDatabase = Register extends { Database: infer D }
   ? D
   : // biome-ignore lint/suspicious/noExplicitAny: without a schema, tables and rows are not checked.
     any;
+
+/**
+ * The client options that decide the JavaScript types of values. In a project with {@link Register}, they must be those that
+ * the types were generated for.
+ *
+ * @example
+ * ```ts
+ * const formats: ValueFormats = { values: "decoded", bigint: "string" };
+ * createClient({ url, ...formats });
+ * ```
+ */
+export interface ValueFormats {
+  /**
+   * The representation of TIMESTAMP and DATETIME values: a `Date` (`"date"`, the default), microseconds since the Unix
+   * epoch (`"number"`) or an ISO 8601 string (`"string"`). A number is exact only for the years 1685 to 2254, which fit
+   * in a safe integer.
+   */
+  timestamps?: "date" | "number" | "string";
+  /** The representation of BIGINT values. Defaults to `"bigint"`. Use `"string"` if rows go to `JSON.stringify`. */
+  bigint?: "bigint" | "string";
+  /**
+   * With `"decoded"`, JSON is parsed, DATE and TIME are ISO 8601 strings, and the elements of arrays are converted like other
+   * values. With `"encoded"`, the default, they keep the form that they have in the server's response.
+   */
+  values?: "encoded" | "decoded";
+}
+
+/**
+ * The {@link ValueFormats} that {@link Register} allows: `timestamps`, `bigint` and `values`.
+ *
+ * @example
+ * ```ts
+ * const connect = (formats: RegisteredFormats) => createClient({ url, ...formats });
+ * ```
+ */
+export type RegisteredFormats = ValueFormats &
+  (Register extends { ValueFormats: infer F } ? F : unknown);
 
 /** `D`, but only in a project with {@link Register}. An older `Database` lacks the tables without a primary key. */
 export type IfRegistered<D> = [keyof Register] extends [never]

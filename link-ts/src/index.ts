@@ -11,12 +11,14 @@ export type {
   CallParameters,
   Register,
   RegisteredDatabase,
+  RegisteredFormats,
   RoutineName,
   RoutineType,
   TableName,
   TableRow,
   TableType,
   TableTypes,
+  ValueFormats,
 } from "./database-types.js";
 export { KalamError, type KalamErrorInit } from "./errors.js";
 export type {

@@ -6,6 +6,7 @@ import {
   createClient,
   type KalamClient,
 } from "kalam-link";
+import { projectFormats } from "./testing/project-formats.js";
 import { ServerProcess } from "./testing/server-process.js";
 
 /**
@@ -28,7 +29,8 @@ export interface TestServerOptions {
 }
 
 /**
- * Options for {@link TestServer.clientFor}.
+ * Options for {@link TestServer.clientFor}. `values`, `bigint` and `timestamps` default to the settings under `kalam` in the
+ * `package.json` of the working directory, which the generated types assume.
  *
  * @example
  * ```ts
@@ -36,7 +38,9 @@ export interface TestServerOptions {
  * ```
  */
 export interface TestClientOptions
-  extends Omit<ClientOptions, "url" | "auth" | "username" | "password"> {
+  extends Partial<
+    Omit<ClientOptions, "url" | "auth" | "username" | "password">
+  > {
   /** The role of the account, if the call creates it. Defaults to `user`. */
   role?: "user" | "service" | "dba";
 }
@@ -106,7 +110,12 @@ export async function startServer(
       if (!accounts.has(user)) accounts.set(user, createAccount(user, role));
       await accounts.get(user);
       const auth = Auth.basic(user, password);
-      const client = createClient({ ...others, url, auth });
+      const client = createClient({
+        ...projectFormats(),
+        ...others,
+        url,
+        auth,
+      });
       clients.push(client);
       return client;
     },

@@ -96,13 +96,21 @@ export function isRounded(cell: unknown): boolean {
  * a timestamp was rounded.
  */
 export function parseExactly<T>(json: string): T {
-  let isInString = false;
   return JSON.parse(
-    json.replace(/\\.|"|[-\d][-+.\deE]*/g, (piece) => {
-      if (piece === '"') isInString = !isInString;
-      return !isInString && /^-?\d+$/.test(piece) && isRounded(Number(piece))
-        ? `"${piece}"`
-        : piece;
-    }),
+    replaceNumbers(json, (text) =>
+      /^-?\d+$/.test(text) && isRounded(Number(text)) ? `"${text}"` : text,
+    ),
   );
+}
+
+/** Replaces each number in JSON text. */
+export function replaceNumbers(
+  json: string,
+  replace: (text: string) => string,
+): string {
+  let isInString = false;
+  return json.replace(/\\.|"|[-\d][-+.\deE]*/g, (piece) => {
+    if (piece === '"') isInString = !isInString;
+    return isInString || piece === '"' ? piece : replace(piece);
+  });
 }

@@ -40,6 +40,8 @@ export type DataType =
 export interface Field {
   name: string;
   data_type: DataType;
+  /** The type of the elements, if the column is an array. Older servers do not send it. */
+  element_type?: DataType;
   /** The zero-based position of the column in a row. */
   index: number;
   /** The column's constraints: `pk` (primary key), `nn` (not null) and `uq` (unique). */

@@ -1,7 +1,9 @@
 // Converts between JavaScript values and cells, which are the raw JSON values of the wire format.
 import { fromBase64, toBase64 } from "./base64.js";
 import type { Edit, SubscriptionCoreEvent } from "./core.js";
+import { dateText, timeText } from "./dates.js";
 import { KalamError } from "./errors.js";
+import { jsonSources, readJson, sourceOf } from "./json-values.js";
 import {
   isRounded,
   longText,
@@ -11,7 +13,7 @@ import {
   type TimeCell,
   timeCell,
 } from "./timestamps.js";
-import type { Field, Row } from "./types.js";
+import type { DataType, Field, Row } from "./types.js";
 
 /** The settings for converting cells to JavaScript values. */
 export interface ValueOptions {
@@ -20,10 +22,11 @@ export interface ValueOptions {
    */
   timestamps: "date" | "number" | "string";
   bigint?: "bigint" | "string" | undefined;
+  values?: "encoded" | "decoded" | undefined;
 }
 
 /** The parts of a field that conversion needs. */
-export type Column = Pick<Field, "name" | "data_type">;
+export type Column = Pick<Field, "name" | "data_type" | "element_type">;
 
 /** A function that converts one cell. It returns `null` unchanged. */
 type Convert = (cell: unknown) => unknown;
@@ -52,12 +55,51 @@ const toFileInfo: Convert = (cell) => {
 };
 const toNumbers: Convert = (cell) =>
   Array.isArray(cell) ? cell.map(toNumber) : cell;
+const toDateText: Convert = (cell) =>
+  typeof cell === "number" ? dateText(cell) : cell;
+const toTimeOfDay: Convert = (cell) =>
+  typeof cell === "number" ? timeText(cell) : cell;
 
 /** Returns the converter for a column, or `undefined` if its cells need no conversion. */
 function conversion(field: Column, options: ValueOptions): Convert | undefined {
-  if (typeof field.data_type !== "string")
-    return "Embedding" in field.data_type ? toNumbers : undefined;
-  switch (field.data_type) {
+  const element = elementType(field, options);
+  if (!element) return scalarConversion(field.data_type, options);
+  const convert = scalarConversion(element, options);
+  // A computed array can have several dimensions. The elements of these types can be arrays themselves.
+  const isFlat = convert === toBytes || convert === toNumbers;
+  const toElement: Convert = (item) => {
+    if (Array.isArray(item) && !isFlat) return item.map(toElement);
+    return convert ? convert(item) : item;
+  };
+  return (cell) => {
+    // A topic's message has the array as JSON text.
+    const items = typeof cell === "string" ? parseExactly(cell) : cell;
+    if (!Array.isArray(items)) return items;
+    const values = items.map(toElement);
+    if (element === "Json") jsonSources().set(values, items);
+    return values;
+  };
+}
+
+/** Returns the type of an array's elements, if they are converted. */
+function elementType(field: Column, options: ValueOptions) {
+  return options.values === "decoded" ? field.element_type : undefined;
+}
+
+function scalarConversion(
+  type: DataType,
+  options: ValueOptions,
+): Convert | undefined {
+  if (typeof type !== "string")
+    return "Embedding" in type ? toNumbers : undefined;
+  const isDecoded = options.values === "decoded";
+  switch (type) {
+    case "Json":
+      return isDecoded ? readJson : undefined;
+    case "Date":
+      return isDecoded ? toDateText : undefined;
+    case "Time":
+      return isDecoded ? toTimeOfDay : undefined;
     case "BigInt":
       return options.bigint === "string" ? undefined : toBigInt;
     case "Timestamp":
@@ -74,6 +116,10 @@ function conversion(field: Column, options: ValueOptions): Convert | undefined {
     default:
       return undefined;
   }
+}
+
+function hasRounded(cell: unknown): boolean {
+  return Array.isArray(cell) ? cell.some(hasRounded) : isRounded(cell);
 }
 
 /** Makes column names unique. Duplicates become `name_2`, `name_3`, …, as in the CLI. */
@@ -100,15 +146,20 @@ export class RowReader {
       name,
       conversion(columns[index] as Column, options),
     ]);
-    this.#times = this.#columns.flatMap(([name, convert], index) =>
-      convert === toDate || convert === toTimeText ? { name, index } : [],
-    );
+    this.#times = this.#columns.flatMap(([name], index) => {
+      const column = columns[index] as Column;
+      const type = elementType(column, options) ?? column.data_type;
+      const convert = scalarConversion(type, options);
+      return convert === toDate || convert === toTimeText
+        ? { name, index }
+        : [];
+    });
   }
 
   /** Returns whether JSON parsing has rounded a timestamp in the row. */
   readonly isRounded = (row: Row | unknown[] | undefined): boolean =>
     this.#times.some(({ name, index }) =>
-      isRounded(Array.isArray(row) ? row[index] : row?.[name]),
+      hasRounded(Array.isArray(row) ? row[index] : row?.[name]),
     );
 
   /** Converts the cells of a freshly parsed object in place. */
@@ -140,11 +191,11 @@ export function exactEvent(
     reset?: Row[];
     edits?: Edit[];
   };
-  const hasRounded =
+  const needsReparse =
     (rows ?? reset)?.some(reader.isRounded) ||
     old_values?.some(reader.isRounded) ||
     edits?.some((edit) => reader.isRounded(edit[2]));
-  return hasRounded ? parseExactly(json) : event;
+  return needsReparse ? parseExactly(json) : event;
 }
 
 /** Encodes a JavaScript value as a request parameter. */
@@ -157,11 +208,15 @@ export function toCell(given: unknown): unknown {
   if (value instanceof Date) return toCell(timeCell(value));
   if (ArrayBuffer.isView(value))
     return Array.from(bytesOf(value) ?? (value as Float32Array));
-  if (Array.isArray(value)) return value.map(toItem);
+  if (typeof value !== "object" || value === null) return value;
+  const source = sourceOf(value, toJson);
+  if (source) return source;
   // JSON and FILE columns accept a string.
-  if (typeof value === "object" && value !== null)
-    return JSON.stringify(value, jsonReplacer);
-  return value;
+  return Array.isArray(value) ? value.map(toItem) : toJson(value);
+}
+
+function toJson(value: unknown): string {
+  return JSON.stringify(value, jsonReplacer);
 }
 
 /** Converts a value that `JSON.stringify` would turn into `{}` or quote, and rejects a value that has no data. */
@@ -216,14 +271,10 @@ export function toCells(params: readonly unknown[]): unknown[] {
 function toItem(given: unknown): unknown {
   const item = toPlain(given);
   if (item instanceof Date) return shortText(item);
+  if (Array.isArray(item)) return item.map(toItem);
   const isObject =
-    typeof item === "object" &&
-    item !== null &&
-    !Array.isArray(item) &&
-    !ArrayBuffer.isView(item);
-  return isObject
-    ? JSON.parse(JSON.stringify(item, jsonReplacer))
-    : toCell(item);
+    typeof item === "object" && item !== null && !ArrayBuffer.isView(item);
+  return isObject ? JSON.parse(toJson(item)) : toCell(item);
 }
 
 /** A `JSON.stringify` replacer that encodes `bigint` values, binary data and collections. */

@@ -1,8 +1,10 @@
 // Starts an attempt, which takes an answer's row from the previous attempt and keeps that attempt's tool results.
+
 import type { Queries, Row } from "kalam-link";
 import { updateSet } from "../build-statements.js";
 import { KalamError } from "../errors.js";
 import { checkpointOf } from "./compaction.js";
+import { queryMessage } from "./json-columns.js";
 import {
   attemptOf,
   BY_KEY,
@@ -31,7 +33,8 @@ export async function claim(
 ): Promise<Claim | undefined> {
   const options = signal ? { signal } : {};
   for (let reads = 0; reads < READS_MAX; reads += 1) {
-    const old = await db.queryOne<MessageRow>(
+    const old = await queryMessage(
+      db,
       `SELECT *, _seq FROM ${MESSAGES} WHERE ${BY_KEY} AND ${condition}`,
       params,
       options,
@@ -49,7 +52,8 @@ export async function claim(
         { conversation_id, id },
         { ...content, ...values },
       );
-      return db.queryOne<MessageRow>(
+      return queryMessage(
+        db,
         `${update.sql} AND _seq = $${update.params.length + 1} RETURNING *, _seq`,
         [...update.params, _seq],
         options,

@@ -1,7 +1,9 @@
 // The newest rows of a conversation. Unlike `LiveList`, it uses one query with a LIMIT, which an offline client can store
 // and patch.
+
 import type { KalamClient, LiveQuery } from "kalam-link";
 import { isPending } from "../pending-rows.js";
+import { withJsonText } from "./json-columns.js";
 import { OmittedContent, unlessLarge } from "./large-rows.js";
 import { MESSAGES, type MessageRow, UNSENT } from "./rows.js";
 
@@ -125,7 +127,9 @@ export class History {
         if (!query.error) this.#page = page;
       }
       this.error = query.error;
-      this.#update(edits.flatMap((edit) => ("old" in edit ? edit.old : [])));
+      this.#update(
+        edits.flatMap((edit) => ("old" in edit ? withJsonText(edit.old) : [])),
+      );
     });
     return page;
   }
@@ -133,7 +137,9 @@ export class History {
   #update(replaced: readonly MessageRow[]): void {
     if (!this.#page) return;
     const { query, limit, isLoading } = this.#page;
-    const rows = query.error ? undefined : this.#omitted.fill(query.rows);
+    const rows = query.error
+      ? undefined
+      : this.#omitted.fill(query.rows.map(withJsonText));
     if (rows) this.#show(rows.sort(byPosition), limit);
     else if (!this.error) this.#fetching ??= this.#fetch();
     if (rows || this.error)

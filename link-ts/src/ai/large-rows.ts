@@ -1,6 +1,8 @@
 // Reads conversations whose rows exceed the size limit of one result. A query omits large content, which is fetched by key.
+
 import type { Queries } from "kalam-link";
 import { isPending, pendingRows } from "../pending-rows.js";
+import { queryMessage } from "./json-columns.js";
 import {
   attemptOf,
   BY_KEY,
@@ -40,7 +42,8 @@ export function fetchContent(
   id: string,
   options = {},
 ): Promise<MessageRow | undefined> {
-  return db.queryOne<MessageRow>(
+  return queryMessage(
+    db,
     `SELECT ${CONTENT}, status, request_id, attempt_id, _seq FROM ${MESSAGES} WHERE ${BY_KEY}`,
     [conversation, id],
     options,

@@ -1,7 +1,9 @@
 // Reads the newest messages of a conversation once, for a server-rendered page or for a prompt.
+
 import type { UIMessage } from "ai";
 import type { Queries } from "kalam-link";
 import { ChatFiles, mapFiles } from "./files.js";
+import { withJsonText } from "./json-columns.js";
 import { CONTENT_BYTES, fetchContent, unlessLarge } from "./large-rows.js";
 import { MESSAGES, type MessageRow, PAGE_SIZE, toMessage } from "./rows.js";
 
@@ -54,7 +56,7 @@ export async function loadRows(
   );
   const rows: MessageRow[] = [];
   let bytes = 0;
-  for (const one of result.rows<MessageRow>()) {
+  for (const one of result.rows<MessageRow>().map(withJsonText)) {
     bytes += Number(one.bytes);
     if (bytes > BYTES_MAX) return { rows, isPartial: true };
     const content =

@@ -1,10 +1,12 @@
 // Closes the logs that no attempt will compact: those of abandoned or archived answers, and of large answers that an outbox has stopped.
+
 import type { Queries } from "kalam-link";
 import { updateSet } from "../build-statements.js";
 import { isPending } from "../pending-rows.js";
 import { claimOf, keepingResults } from "./claim.js";
 import { checkpointOf, contentSoFar } from "./compaction.js";
 import type { ChatRequest } from "./handler.js";
+import { withJsonText } from "./json-columns.js";
 import { BY_KEY, MESSAGES, type MessageRow } from "./rows.js";
 
 const IS_OPEN = "(status = 'running' OR (status = 'stopped' AND chunks <> ''))";
@@ -22,7 +24,7 @@ export async function closeEarlierLogs({
     { signal },
   );
   for (const old of earlier.rows<MessageRow>())
-    await closeLog(db, old, { signal });
+    await closeLog(db, withJsonText(old), { signal });
 }
 
 /** Closes the logs of the stopped answers that a device receives. Until then, their messages lack the log's content. */

@@ -28,7 +28,8 @@ export const chatKeys = {
 } as const;
 
 /**
- * A row of `ai.messages`, including the columns that you have added.
+ * A row of `ai.messages`, including the columns that you have added. `parts`, `metadata` and `body` are JSON text, even if the
+ * client has `values: "decoded"`.
  *
  * @example
  * ```ts

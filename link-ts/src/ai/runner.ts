@@ -1,4 +1,5 @@
 // Runs one attempt of a claimed answer, for a worker or a route: calls the handler, logs its chunks, and stores the outcome.
+
 import type { UIMessageChunk } from "ai";
 import { KalamError } from "../errors.js";
 import { type Claim, claimOf, keepingResults } from "./claim.js";
@@ -6,6 +7,7 @@ import { compact } from "./compaction.js";
 import { DeclinedError } from "./declined-error.js";
 import { ChatFiles } from "./files.js";
 import type { AttemptOptions, ChatHandler, ChatRequest } from "./handler.js";
+import { queryMessage } from "./json-columns.js";
 import { closeEarlierLogs } from "./open-logs.js";
 import { OutputReader } from "./output.js";
 import { loadPrompt } from "./prompt.js";
@@ -127,7 +129,7 @@ function readClaimed({
   signal,
 }: ChatRequest): Promise<MessageRow | undefined> {
   const sql = `SELECT * FROM ${MESSAGES} WHERE ${BY_KEY} AND attempt_id = $3 AND status = $4`;
-  return db.queryOne<MessageRow>(sql, Object.values(claimOf(row)), { signal });
+  return queryMessage(db, sql, Object.values(claimOf(row)), { signal });
 }
 
 /** Takes no signal, because a heartbeat that follows this write aborts it. */

@@ -69,7 +69,7 @@ export class OfflineDriver {
       end: (id) => this.#maps.delete(id),
       convert: (cells, columns) => {
         const row = decodeValues(
-          normalize(cells, columns),
+          normalize(cells, columns, parts.values),
           columns,
           parts.values,
         );

@@ -2,6 +2,8 @@
 // that JSON has no type for is accompanied by its type.
 import { toBase64 } from "../base64.js";
 import { isWritable } from "../build-statements.js";
+import { timeMicros } from "../dates.js";
+import type { TimeCell } from "../timestamps.js";
 import type { DataType, Row } from "../types.js";
 import {
   type Column,
@@ -18,7 +20,8 @@ const DAY_MICROS = 86_400_000_000;
 function typeOf(value: unknown): DataType | undefined {
   if (typeof value === "bigint") return "BigInt";
   if (value instanceof Date) return "Timestamp";
-  return value instanceof Uint8Array ? "Bytes" : undefined;
+  if (value instanceof Uint8Array) return "Bytes";
+  return value?.constructor === Object ? "Json" : undefined;
 }
 
 /** Encodes the values that are not `undefined`. */
@@ -43,24 +46,54 @@ export function encodeWritten(values: Row): Row {
 }
 
 /** Rewrites the dates and times of a patched row to the form in which the server would return them. */
-export function normalize(cells: Row, columns: readonly Column[]): Row {
-  for (const { name, data_type } of columns) {
-    const isDate = data_type === "Date";
-    if (!isDate && data_type !== "Timestamp" && data_type !== "DateTime")
-      continue;
+export function normalize(
+  cells: Row,
+  columns: readonly Column[],
+  options: ValueOptions,
+): Row {
+  const isDecoded = options.values === "decoded";
+  for (const { name, data_type, element_type } of columns) {
     const cell = cells[name];
-    const isText =
-      typeof cell === "string" &&
-      !Number.isNaN(Date.parse(cell)) &&
-      Number.isNaN(Number(cell));
-    if (isDate && (isText || cells[TYPE + name]))
-      cells[name] = Math.floor(
-        (isText ? Date.parse(cell) * 1_000 : Number(cell)) / DAY_MICROS,
-      );
-    else if (isText) cells[name] = Date.parse(cell) * 1_000;
-    delete cells[TYPE + name];
+    if (cell === undefined) continue;
+    cells[name] =
+      isDecoded && element_type && Array.isArray(cell)
+        ? cell.map((item) => storedForm(item, element_type, false, options))
+        : storedForm(cell, data_type, !!cells[TYPE + name], options);
+    if (hasDay(data_type)) delete cells[TYPE + name];
   }
   return cells;
+}
+
+function hasDay(type: DataType): boolean {
+  return type === "Date" || type === "Timestamp" || type === "DateTime";
+}
+
+/** Returns a date or a time as a number, and any other cell unchanged. With `isMicros`, the cell was a `Date`. */
+function storedForm(
+  cell: unknown,
+  type: DataType,
+  isMicros: boolean,
+  options: ValueOptions,
+): unknown {
+  const isDecoded = options.values === "decoded";
+  if (type === "Time" && isDecoded) return timeMicros(cell);
+  if (!hasDay(type)) return cell;
+  const isText =
+    typeof cell === "string" &&
+    !Number.isNaN(Date.parse(cell)) &&
+    Number.isNaN(Number(cell));
+  const micros = isText ? Date.parse(cell) * 1_000 : cell;
+  if (type === "Date")
+    return isText || isMicros ? Math.floor(Number(micros) / DAY_MICROS) : cell;
+  return isText && isDecoded && options.timestamps !== "number"
+    ? exactMicros(cell)
+    : micros;
+}
+
+/** Parses a timestamp, including the digits that `Date.parse` drops. */
+function exactMicros(text: string): TimeCell {
+  const rest = /:\d\d\.\d{3}(\d{1,3})/.exec(text)?.[1] ?? "";
+  return String(BigInt(Date.parse(text)) * 1000n + BigInt(rest.padEnd(3, "0")));
 }
 
 /** Decodes a patched row. The types of `columns` take precedence. */
@@ -72,12 +105,12 @@ export function decodeValues(
   const row: Row = {};
   for (const [name, cell] of Object.entries(cells)) {
     if (name.startsWith(TYPE)) continue;
-    const data_type =
-      columns.find((column) => column.name === name)?.data_type ??
-      (cells[TYPE + name] as DataType) ??
-      "Text";
+    const column = columns.find((one) => one.name === name) ?? {
+      name,
+      data_type: (cells[TYPE + name] as DataType) ?? "Text",
+    };
     try {
-      row[name] = new RowReader([{ name, data_type }], options).convert({
+      row[name] = new RowReader([column], options).convert({
         [name]: cell,
       })[name];
     } catch {
@@ -95,10 +128,14 @@ export function mapCells(
   options: ValueOptions,
   map: (row: Row) => Row | undefined,
 ): Row | undefined {
-  const row = decodeValues(normalize(cells, columns), columns, options);
+  const row = decodeValues(
+    normalize(cells, columns, options),
+    columns,
+    options,
+  );
   const mapped = map({ ...row });
   if (!mapped) return undefined;
-  const result = normalize(encodeValues(mapped), columns);
+  const result = normalize(encodeValues(mapped), columns, options);
   for (const name of Object.keys(row))
     if (mapped[name] === row[name])
       Object.assign(result, {

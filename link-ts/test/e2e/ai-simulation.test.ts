@@ -41,6 +41,7 @@ describe.each([
           pageSize: 100,
           route: backend.runner.route,
           hasOutbox: name === "laptop",
+          values: seed % 2 ? "decoded" : "encoded",
         }),
       ),
     );

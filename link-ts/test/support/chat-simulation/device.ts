@@ -25,6 +25,7 @@ export type Route = (request: Request, user: User) => Promise<Response>;
 
 type DeviceOptions = ChatTransportOptions & {
   hasOutbox: boolean;
+  values?: "encoded" | "decoded";
   route?: Route | undefined;
 };
 
@@ -59,14 +60,14 @@ export class Device {
     name: string,
     id: string,
     url: string,
-    { hasOutbox, route, ...options }: DeviceOptions,
+    { hasOutbox, values = "encoded", route, ...options }: DeviceOptions,
   ): Promise<Device> {
     const proxy = new FaultyProxy(url);
     await proxy.start();
     onTestFinished(() => proxy.stop());
     const device = new Device(name, id, proxy);
     for (const user of USERS) {
-      const client = await device.#connect(url, user, hasOutbox);
+      const client = await device.#connect(url, user, hasOutbox, values);
       device.#clients.set(user, client);
       const routing = route && device.#routing(route, user);
       device.#transports.set(
@@ -151,8 +152,14 @@ export class Device {
     };
   }
 
-  async #connect(url: string, user: User, hasOutbox: boolean) {
+  async #connect(
+    url: string,
+    user: User,
+    hasOutbox: boolean,
+    values: "encoded" | "decoded",
+  ) {
     const options = {
+      values,
       url: this.#proxy.url,
       auth: Auth.basic(user, PASSWORD),
       reconnect: { delayFirstMs: 5, delayMaxMs: 40 },

@@ -49,6 +49,8 @@ export function startRoute(url: string, handler: ChatHandler): Runner {
     const service = createClient({
       url,
       auth,
+      // The worker has the default.
+      values: "decoded",
       fetch: async (...request) => {
         await frozen;
         return fetch(...request);
