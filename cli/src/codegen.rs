@@ -1,6 +1,7 @@
 //! `kalam gen ts`: generates TypeScript types for the tables and routines of a namespace, and for a project's SQL strings.
 //! The output is deterministic.
 
+mod formats;
 mod scan;
 mod statements;
 mod tokens;
@@ -11,12 +12,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{Subcommand, ValueEnum};
+use clap::Subcommand;
 use kalam_link::{Client, Json, json};
 
 use crate::catalog::real_namespace;
 use crate::catalog::routines;
 use crate::error::SubcommandError;
+pub use formats::{BigInts, Timestamps, Values};
 pub use scan::source_paths;
 use statements::Statements;
 
@@ -88,26 +90,15 @@ pub struct TypeScript {
     #[arg(long, requires = "out")]
     pub check: bool,
     /// Type for TIMESTAMP and DATETIME columns: a Date, a number of microseconds since 1970, or an ISO 8601 string
-    #[arg(long, value_enum, default_value = "date", value_name = "FORM")]
-    pub timestamps: Timestamps,
-    /// Type for BIGINT columns
-    #[arg(long, value_enum, default_value = "bigint", value_name = "FORM")]
-    pub bigint: BigInts,
-}
-
-/// The TypeScript type to use for timestamps.
-#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Timestamps {
-    Date,
-    Number,
-    String,
-}
-
-/// The TypeScript type to use for 64-bit integers.
-#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BigInts {
-    Bigint,
-    String,
+    /// [default: from package.json, or date]
+    #[arg(long, value_enum, value_name = "FORM")]
+    pub timestamps: Option<Timestamps>,
+    /// Type for BIGINT columns [default: from package.json, or bigint]
+    #[arg(long, value_enum, value_name = "FORM")]
+    pub bigint: Option<BigInts>,
+    /// Types for JSON, DATE, TIME and array columns [default: from package.json, or encoded]
+    #[arg(long, value_enum, value_name = "FORM")]
+    pub values: Option<Values>,
 }
 
 /// A column, as described by `information_schema.columns`.
@@ -126,7 +117,8 @@ pub struct Column {
 pub type Tables = BTreeMap<String, Vec<Column>>;
 
 pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
-    let Language::Ts(options) = args.language;
+    let Language::Ts(mut options) = args.language;
+    formats::fill_from_manifest(&mut options)?;
     let namespace = real_namespace(client, &options.namespace).await?;
     let tables = tables(client, &namespace).await?;
     let mut routines = routines::read(client).await?;
@@ -138,7 +130,7 @@ pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
     write(&code, options.out.as_deref(), options.check)?;
     if let (Some(path), Some(schema)) = (&options.statements, &options.out) {
         let statements = Statements::read(client, &options).await?;
-        let code = statements.code(path, schema, typescript::database_name(&tables));
+        let code = statements.code(path, schema, typescript::database_name(&tables), &options);
         let written = write(&code, Some(path), options.check);
         if !statements.errors.is_empty() {
             let errors = statements.errors;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{BigInts, Column, Error, Tables, Timestamps, TypeScript};
+use super::{BigInts, Column, Error, Tables, Timestamps, TypeScript, Values};
 use crate::catalog::routines::{Parameter, Routine};
 
 /// The type of a FILE value. It is inline, so that it needs no import and cannot collide with a table's interface.
@@ -15,6 +15,10 @@ const FILE_TYPE: &str = "{
     mime: string;
     sha256: string;
   }";
+
+/// The type of a decoded JSON value. Unlike `unknown`, it can be written back, and unlike a recursive type, it can be cast to any
+/// interface.
+const JSON_TYPE: &str = "object | string | number | boolean";
 
 /// Returns the source of the generated file.
 pub fn code(tables: &Tables, routines: &[Routine], options: &TypeScript) -> Result<String, Error> {
@@ -187,10 +191,11 @@ fn write_type<'a>(
 pub fn types(column: &Column, options: &TypeScript) -> Result<(String, String), Error> {
     if let Some(element) = column.kind.strip_suffix("[]") {
         let kind = element.to_owned();
-        // The SDK does not convert the elements.
+        // The client converts the elements only for decoded values.
+        let is_decoded = options.values == Some(Values::Decoded);
         let unconverted = TypeScript {
-            timestamps: Timestamps::Number,
-            bigint: BigInts::String,
+            timestamps: Some(Timestamps::Number),
+            bigint: Some(BigInts::String),
             ..options.clone()
         };
         let (read, written) = types(
@@ -198,9 +203,9 @@ pub fn types(column: &Column, options: &TypeScript) -> Result<(String, String), 
                 kind,
                 ..column.clone()
             },
-            &unconverted,
+            if is_decoded { options } else { &unconverted },
         )?;
-        let read = if element == "BYTES" {
+        let read = if element == "BYTES" && !is_decoded {
             "number[]"
         } else {
             &read
@@ -231,16 +236,21 @@ fn scalar_types(
     options: &TypeScript,
 ) -> Result<(&'static str, &'static str), Error> {
     let kind = column.kind.split('(').next().unwrap_or_default();
-    let bigint = match options.bigint {
+    let bigint = match options.bigint.unwrap_or_default() {
         BigInts::Bigint => "bigint",
         BigInts::String => "string",
     };
-    let timestamp = match options.timestamps {
+    let timestamp = match options.timestamps.unwrap_or_default() {
         Timestamps::Date => "Date",
         Timestamps::Number => "number",
         Timestamps::String => "string",
     };
+    let is_decoded = options.values == Some(Values::Decoded);
     Ok(match kind {
+        "DATE" if is_decoded => ("string", "Date | number | string"),
+        "TIME" if is_decoded => ("string", "number | string"),
+        "JSON" | "JSONB" if is_decoded => (JSON_TYPE, JSON_TYPE),
+        "VECTOR" if is_decoded => ("number[]", "number[] | Float32Array | string"),
         "BIGINT" => (bigint, "bigint | number | string"),
         "SMALLINT" | "INT" | "FLOAT" | "DOUBLE" => ("number", "number"),
         "DATE" => ("number", "Date | number | string"),
@@ -326,8 +336,9 @@ mod tests {
             out: None,
             statements: None,
             check: false,
-            timestamps,
-            bigint: BigInts::Bigint,
+            timestamps: Some(timestamps),
+            bigint: None,
+            values: None,
         }
     }
 
@@ -377,6 +388,27 @@ mod tests {
             expected.replace("c9: Date | null", "c9: number | null"),
             numbers
         );
+    }
+
+    #[test]
+    fn decoded_values_change_json_dates_times_and_array_elements() {
+        let decoded = TypeScript {
+            values: Some(Values::Decoded),
+            ..options(Timestamps::Date)
+        };
+        for (kind, by_default, when_decoded) in [
+            ("DATE", "number", "string"),
+            ("TIME", "number", "string"),
+            ("JSONB", "string", JSON_TYPE),
+            ("VECTOR", "string", "number[]"),
+            ("BIGINT[]", "(string | null)[]", "(bigint | null)[]"),
+            ("TIMESTAMP[]", "(number | null)[]", "(Date | null)[]"),
+            ("BYTES[]", "(number[] | null)[]", "(Uint8Array | null)[]"),
+        ] {
+            let read = |options: &TypeScript| types(&column("c", kind, false), options).unwrap().0;
+            assert_eq!(read(&options(Timestamps::Date)), by_default);
+            assert_eq!(read(&decoded), when_decoded);
+        }
     }
 
     #[test]

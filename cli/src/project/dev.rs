@@ -17,7 +17,7 @@ use super::process_group::ProcessGroup;
 use super::python_packages::install_python_packages;
 use super::worker::Worker;
 use super::{CONFIG, MANIFEST, MIGRATIONS, ProjectError, mailbox, print, read_json, service_key};
-use crate::codegen::{self, BigInts, Language, Timestamps, TypeScript};
+use crate::codegen::{self, BigInts, Language, Timestamps, TypeScript, Values};
 use crate::connection::{ConnectionArgs, DEV_DATA as DATA, connect};
 use crate::error::Error;
 use crate::format_error::print_error;
@@ -59,6 +59,10 @@ struct Settings {
     types: BTreeMap<String, PathBuf>,
     /// The file for the types of the project's SQL strings. Their default namespace is the first of `types`, alphabetically.
     statements: Option<PathBuf>,
+    /// The client option of this name, which the generated types must match. So are the next two.
+    timestamps: Option<Timestamps>,
+    bigint: Option<BigInts>,
+    values: Option<Values>,
     /// The service account as which the script `worker` runs.
     worker: Option<String>,
     /// The service account whose API key the script `dev` receives, for the routes of the web app.
@@ -291,6 +295,9 @@ async fn update(client: &Client, notices: Option<Notices>, color: Color) {
         let Settings {
             types,
             mut statements,
+            timestamps,
+            bigint,
+            values,
             ..
         } = read_manifest()?.kalam;
         for (namespace, out) in types {
@@ -300,8 +307,9 @@ async fn update(client: &Client, notices: Option<Notices>, color: Color) {
                 out: Some(out),
                 statements: statements.take(),
                 check: false,
-                timestamps: Timestamps::Date,
-                bigint: BigInts::Bigint,
+                timestamps,
+                bigint,
+                values,
             });
             codegen::run(codegen::Args { language }, client).await?;
             if notices.is_some() {

@@ -181,6 +181,7 @@ async fn sql_strings_get_types_and_errors_name_their_lines() {
     declare module "kalam-link" {
       interface Register {
         Database: Database;
+        ValueFormats: { timestamps?: "date"; bigint?: "bigint"; values?: "encoded" };
       }
 
       interface Statements {

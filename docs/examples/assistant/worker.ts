@@ -13,6 +13,7 @@ const service = createClient({
   url: KALAM_URL.split(","),
   auth: Auth.jwt(KALAM_TOKEN),
   namespace: "ai",
+  values: "decoded",
 });
 
 async function main() {

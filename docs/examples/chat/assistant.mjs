@@ -17,6 +17,7 @@ const client = createClient({
     ? Auth.jwt(KALAM_TOKEN)
     : Auth.basic("assistant", "Difference-1822"),
   namespace: "chat_app",
+  values: "decoded",
 });
 
 /**

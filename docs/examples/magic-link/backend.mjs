@@ -6,7 +6,7 @@ import { Auth, createClient } from "kalam-link";
 
 const { KALAM_URL, KALAM_KEY, SECRET, APP_ORIGIN, PORT } = process.env;
 if (!(SECRET?.length >= 32 && APP_ORIGIN)) throw new Error("APP_ORIGIN is missing, or SECRET is short");
-const db = createClient({ url: KALAM_URL, auth: Auth.jwt(KALAM_KEY) });
+const db = createClient({ url: KALAM_URL, auth: Auth.jwt(KALAM_KEY), values: "decoded" });
 const derive = (purpose, text = "") => createHmac("sha256", SECRET).update(`${purpose}:${text}`).digest("base64url");
 const cookieKey = Buffer.from(derive("cookie"));
 const sendMail = async (to, link) => console.log(`mail to ${JSON.stringify(to)}: ${link}`); // your mail service

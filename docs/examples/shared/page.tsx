@@ -7,7 +7,8 @@ import { session, type User, url } from "./session";
 export function Page({ user, children }: { user: User; children: ReactNode }) {
   const [client, setClient] = useState<KalamClient>();
   useEffect(() => {
-    const created = createClient({ url, auth: session.authOf(user.id) });
+    const auth = session.authOf(user.id);
+    const created = createClient({ url, auth, values: "decoded" });
     setClient(created);
     return () => void created.disconnect();
   }, [user.id]);

@@ -23,6 +23,7 @@ export function useOfflineClient<Database>(
       name,
       user,
       keys,
+      values: "decoded",
     });
     opening.then(
       (opened) => isMounted && setClient(opened),

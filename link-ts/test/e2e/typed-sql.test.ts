@@ -1,6 +1,12 @@
 // The file from `kalam gen ts --statements` makes tsc check SQL strings, their parameters and their rows.
 // @tier slow
-import { mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import {
+  mkdirSync,
+  mkdtempSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import ts from "typescript";
@@ -10,6 +16,8 @@ import { TestServer } from "../support/server.js";
 const SCHEMA = `CREATE NAMESPACE app;
   CREATE TABLE app.notes (id BIGINT PRIMARY KEY, title TEXT NOT NULL, body TEXT, stars INT NOT NULL);
   CREATE TABLE app.tags (note BIGINT PRIMARY KEY, name TEXT NOT NULL);
+  CREATE TABLE app.events (id BIGINT PRIMARY KEY, day DATE NOT NULL, data JSON NOT NULL, times TIMESTAMP[] NOT NULL);
+  CREATE FUNCTION app.noon() RETURNS TIME LANGUAGE sql AS $$ SELECT '12:00:00'::TIME $$;
   CREATE VIEW app.titles AS SELECT id, title FROM app.notes;
   CREATE STREAM TABLE app.online (room TEXT NOT NULL) WITH (TTL_SECONDS = 60)`;
 
@@ -58,6 +66,7 @@ const WITHOUT_MAP = `
 has<Row | undefined>()(await client.queryOne(BY_TITLE));
 has<KalamClient>()(client);
 has<KalamClient>()(useKalam());
+createClient({ url: "", bigint: "string", timestamps: "number", values: "decoded" });
 const mock: Pick<KalamClient, "query"> = { query: async (sql: string, params?: readonly unknown[]) => ({}) as QueryAnswer };
 const generic = <T, S extends string>(sql: S): Promise<T | undefined> => client.queryOne<T, S>(sql, values);
 const older = createClient<{ "app.notes": { Row: {}; Insert: {}; Update: {}; Key: {} } }>({ url: "" });
@@ -120,12 +129,27 @@ await client.transaction([RATE]); // params
 await client.transaction((tx) => tx.query(RATE, [5])); // Source has 1 element
 await client.transaction(async (tx) => (await tx.queryOne(BY_TITLE, ["a"]))?.title); // 'title' does not exist
 await outbox.transaction([[RATE, ["five", 1n]]]); // 'string' is not assignable
+createClient({ url: "", bigint: "string" }); // '"string"' is not assignable
+createClient({ url: "", timestamps: "number" }); // '"number"' is not assignable
+await createOfflineClient({ url: "", name: "app", user: "ann", values: "decoded" }); // '"decoded"' is not assignable
 await outbox.delete("app.nots", { id: 1n }); // "app.nots"
 await useKalam().delete("app.nots", { id: 1n }); // "app.nots"
 await vue.useKalam().delete("app.nots", { id: 1n }); // "app.nots"
 useLiveList({ table: "app.notes", by: "titel" }); // "titel"
 await client.streamInto("notes", { id: 1n }, "bdy", []); // "bdy"
 client.presence("app.online", { rom: "a" }); // 'rom' does not exist`;
+
+/** A project whose `package.json` has other formats. The command's flag takes precedence for `timestamps`. */
+const FORMATS = { values: "decoded", bigint: "string", timestamps: "number" };
+const DECODED = `${PRELUDE.replace('url: ""', 'url: "", values: "decoded", bigint: "string", timestamps: "string"')}
+type Event = { id: string; day: string; data: object | string | number | boolean; times: (string | null)[] };
+const [event] = (await client.query("SELECT * FROM events")).rows();
+has<Event | undefined>()(event);
+if (event) has<Event[]>()((await client.insert("events", event)).map((row) => ({ ...row })));
+has<string | null>()((await client.call("noon"))[0].noon);
+createClient({ url: "", bigint: "string", timestamps: "string" }); // 'values' is missing
+createClient({ url: "", values: "decoded", timestamps: "string" }); // 'bigint' is missing
+createClient({ url: "", values: "encoded", bigint: "string", timestamps: "string" }); // '"encoded"' is not assignable`;
 
 const directory = mkdtempSync(join(tmpdir(), "kalam-typed-sql-"));
 const programOf = (calls: string) =>
@@ -139,7 +163,17 @@ beforeAll(async () => {
     server.shell("-c", SCHEMA);
     writeFileSync(join(directory, "app.ts"), APP);
     const files = ["--out", "schema.ts", "--statements", "statements.d.ts"];
-    server.shellIn(directory, "gen", "ts", "--namespace", "app", ...files);
+    const command = ["gen", "ts", "--namespace", "app", ...files];
+    // The other project's sources do not include a hidden directory.
+    const decoded = join(directory, ".decoded");
+    mkdirSync(decoded);
+    writeFileSync(join(decoded, "app.ts"), DECODED);
+    writeFileSync(
+      join(decoded, "package.json"),
+      JSON.stringify({ kalam: FORMATS }),
+    );
+    server.shellIn(decoded, ...command, "--timestamps", "string");
+    server.shellIn(directory, ...command);
   } catch (error) {
     failure = error;
   } finally {
@@ -174,6 +208,14 @@ function errorsOf(files: string[], options: ts.CompilerOptions) {
     ]);
 }
 
+/** Returns each line that has a comment, with a matcher for its message. */
+function mistakesIn(source: string) {
+  return source.split("\n").flatMap((line) => {
+    const [, message] = line.split("; // ");
+    return message ? [[line, expect.stringContaining(message)]] : [];
+  });
+}
+
 test("the command reports each invalid statement with its file and line", () => {
   const expected = APP.split("\n").flatMap((line, index) =>
     line.includes("// Invalid SQL") ? `app.ts:${index + 1}` : [],
@@ -190,11 +232,14 @@ test.each([
   ["CommonJS", "commonjs", { module: NodeNext }],
 ])("tsc finds every mistake with the types for %s", (_, type, options) => {
   writeFileSync(join(directory, "package.json"), JSON.stringify({ type }));
-  const expected = APP.split("\n").flatMap((line) => {
-    const [, message] = line.split("; // ");
-    return message ? [[line, expect.stringContaining(message)]] : [];
-  });
-  expect(errorsOf(["app.ts", "statements.d.ts"], options)).toEqual(expected);
+  expect(errorsOf(["app.ts", "statements.d.ts"], options)).toEqual(
+    mistakesIn(APP),
+  );
+});
+
+test("the formats in package.json decide the types, and every client must have them", () => {
+  const files = [".decoded/app.ts", ".decoded/statements.d.ts"];
+  expect(errorsOf(files, { module: Preserve })).toEqual(mistakesIn(DECODED));
 });
 
 test("without the generated file, nothing is checked", () => {

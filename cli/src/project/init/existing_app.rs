@@ -36,7 +36,8 @@ const url = String({URL} ?? "http://127.0.0.1:8080").split(",");
 export const session = new AccountSession({ url });
 
 /** Returns a client for a signed-in user, such as `session.user.id`. */
-export const connect = (user: string) => createClient<Database>({ url, auth: session.authOf(user) });
+export const connect = (user: string) =>
+  createClient<Database>({ url, auth: session.authOf(user), values: "decoded" });
 "#;
 
 /// The app in the current directory.

@@ -12,7 +12,7 @@ let client: KalamClient | undefined;
 /** Returns the client that can act on behalf of every user, with `service().as(user)`. */
 export function service(): KalamClient {
   const { url, key } = settings();
-  client ??= createClient({ url, auth: Auth.jwt(key) });
+  client ??= createClient({ url, auth: Auth.jwt(key), values: "decoded" });
   return client;
 }
 

@@ -21,7 +21,8 @@ export function connect(user: string): KalamClient {
       );
     return Auth.jwt(await response.text());
   };
-  const client = clients.get(user) ?? createClient({ url, auth });
+  const client =
+    clients.get(user) ?? createClient({ url, auth, values: "decoded" });
   // A server renders the pages of all users, so it keeps no clients.
   if (typeof window !== "undefined") clients.set(user, client);
   return client;

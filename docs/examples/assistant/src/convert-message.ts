@@ -80,7 +80,7 @@ function noteOf(message: UIMessage | undefined, row: MessageRow) {
   if (row.status === "waiting") return "Waiting…";
   if (row.status === "running")
     return message?.parts.at(-1)?.type === "text" ? undefined : "Thinking…";
-  return FINISH_NOTES[JSON.parse(row.metadata ?? "null")?.finishReason];
+  return FINISH_NOTES[Object(message?.metadata).finishReason];
 }
 
 function convertPart(part: UIMessage["parts"][number]): Parts {

@@ -29,13 +29,13 @@ export interface BranchMessages {
   id: string | null;
   position: bigint;
   role: string | null;
-  parts: string | null;
-  metadata: string | null;
+  parts: object | string | number | boolean | null;
+  metadata: object | string | number | boolean | null;
   text: string | null;
   status: string | null;
   error: string | null;
   request_id: string | null;
-  body: string | null;
+  body: object | string | number | boolean | null;
   attempt_id: string | null;
   chunks: string | null;
 }
@@ -73,13 +73,13 @@ export interface Messages {
   id: string;
   position: bigint;
   role: string;
-  parts: string;
-  metadata: string | null;
+  parts: object | string | number | boolean;
+  metadata: object | string | number | boolean | null;
   text: string;
   status: string;
   error: string | null;
   request_id: string | null;
-  body: string | null;
+  body: object | string | number | boolean | null;
   attempt_id: string | null;
   chunks: string;
 }
@@ -90,7 +90,7 @@ export interface Passages {
   attachment_id: bigint;
   number: number;
   body: string;
-  embedding: string | null;
+  embedding: number[] | null;
   embedding_model: string;
 }
 
@@ -171,13 +171,13 @@ export interface Database {
       id?: string | null;
       position: bigint | number | string;
       role?: string | null;
-      parts?: string | object | null;
-      metadata?: string | object | null;
+      parts?: object | string | number | boolean | null;
+      metadata?: object | string | number | boolean | null;
       text?: string | null;
       status?: string | null;
       error?: string | null;
       request_id?: string | null;
-      body?: string | object | null;
+      body?: object | string | number | boolean | null;
       attempt_id?: string | null;
       chunks?: string | null;
     };
@@ -188,13 +188,13 @@ export interface Database {
       id?: string | null;
       position?: bigint | number | string;
       role?: string | null;
-      parts?: string | object | null;
-      metadata?: string | object | null;
+      parts?: object | string | number | boolean | null;
+      metadata?: object | string | number | boolean | null;
       text?: string | null;
       status?: string | null;
       error?: string | null;
       request_id?: string | null;
-      body?: string | object | null;
+      body?: object | string | number | boolean | null;
       attempt_id?: string | null;
       chunks?: string | null;
     };
@@ -258,13 +258,13 @@ export interface Database {
       id: string;
       position?: bigint | number | string;
       role: string;
-      parts: string | object;
-      metadata?: string | object | null;
+      parts: object | string | number | boolean;
+      metadata?: object | string | number | boolean | null;
       text?: string;
       status?: string;
       error?: string | null;
       request_id?: string | null;
-      body?: string | object | null;
+      body?: object | string | number | boolean | null;
       attempt_id?: string | null;
       chunks?: string;
     };
@@ -273,13 +273,13 @@ export interface Database {
       id?: string;
       position?: bigint | number | string;
       role?: string;
-      parts?: string | object;
-      metadata?: string | object | null;
+      parts?: object | string | number | boolean;
+      metadata?: object | string | number | boolean | null;
       text?: string;
       status?: string;
       error?: string | null;
       request_id?: string | null;
-      body?: string | object | null;
+      body?: object | string | number | boolean | null;
       attempt_id?: string | null;
       chunks?: string;
     };
@@ -368,11 +368,11 @@ export interface Database {
   };
   "ai.attach()": {
     Args:
-      | readonly [string | null, string | null, string | object | null, string | null]
+      | readonly [string | null, string | null, object | string | number | boolean | null, string | null]
       | {
           conversation: string | null;
           message: string | null;
-          upload: string | object | null;
+          upload: object | string | number | boolean | null;
           extracted: string | null;
         };
     Returns: [];

@@ -24,7 +24,7 @@ export function ShareControls({ id }: { id: string }) {
 
   const share = async () => {
     const messages = await client.query(
-      "SELECT id, role, text, CASE WHEN role = 'user' THEN parts::TEXT END AS parts FROM ai.messages WHERE conversation_id = $1 AND text <> '' ORDER BY position",
+      "SELECT id, role, text, CASE WHEN role = 'user' THEN parts END AS parts FROM ai.messages WHERE conversation_id = $1 AND text <> '' ORDER BY position",
       [id],
     );
     if (!messages.rows().some(({ role }) => role === "assistant"))
@@ -44,7 +44,7 @@ export function ShareControls({ id }: { id: string }) {
           text: "",
           attachment: await client.copyFile("ai.attachments", file, COPIES),
         });
-      for (const part of JSON.parse(parts ?? "[]") as UIMessage["parts"]) {
+      for (const part of (parts ?? []) as UIMessage["parts"]) {
         const attachment =
           part.type === "file" && (await copyImage(client, part, COPIES));
         if (attachment) copies.push({ role, text: "", attachment });

@@ -4,6 +4,7 @@ import type { Database } from "./schema.js";
 declare module "kalam-link" {
   interface Register {
     Database: Database;
+    ValueFormats: { timestamps?: "date"; bigint?: "bigint"; values: "decoded" };
   }
 
   interface Statements {
@@ -138,13 +139,13 @@ declare module "kalam-link" {
         };
       };
     };
-    "SELECT id, role, text, CASE WHEN role = 'user' THEN parts::TEXT END AS parts FROM ai.messages WHERE conversation_id = $1 AND text <> '' ORDER BY position": {
+    "SELECT id, role, text, CASE WHEN role = 'user' THEN parts END AS parts FROM ai.messages WHERE conversation_id = $1 AND text <> '' ORDER BY position": {
       Params: [string | null];
       Row: {
         id: string;
         role: string;
         text: string;
-        parts: string | null;
+        parts: object | string | number | boolean | null;
       };
     };
     "SELECT message_id, file FROM ai.attachments WHERE conversation_id = $1 ORDER BY id": {

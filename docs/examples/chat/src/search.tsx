@@ -40,7 +40,7 @@ function Hits({ room, query }: { room: string; query: string }): ReactNode {
 function highlighted({ body, highlights }: RowOf<typeof HITS>): ReactNode[] {
   // The offsets count code points, whereas the indexes of a string count UTF-16 units.
   const characters = Array.from(body);
-  const offsets: number[] = [0, ...JSON.parse(highlights ?? "[]").flat()];
+  const offsets = [0, ...((highlights ?? []) as number[][]).flat()];
   return offsets.map((start, index) => {
     const part = characters.slice(start, offsets[index + 1]).join("");
     return index % 2 === 1 ? <mark key={start}>{part}</mark> : part;

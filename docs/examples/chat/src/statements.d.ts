@@ -4,6 +4,7 @@ import type { Database } from "./schema.js";
 declare module "kalam-link" {
   interface Register {
     Database: Database;
+    ValueFormats: { timestamps?: "date"; bigint?: "bigint"; values: "decoded" };
   }
 
   interface Statements {
@@ -156,7 +157,7 @@ declare module "kalam-link" {
         id: bigint;
         author: string;
         body: string;
-        highlights: string | null;
+        highlights: object | string | number | boolean | null;
       };
     };
     "SELECT id, body FROM chat_app.messages WHERE room = $1 AND is_draft": {

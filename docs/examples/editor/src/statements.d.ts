@@ -4,6 +4,7 @@ import type { Database } from "./schema.js";
 declare module "kalam-link" {
   interface Register {
     Database: Database;
+    ValueFormats: { timestamps?: "date"; bigint?: "bigint"; values: "decoded" };
   }
 
   interface Statements {
