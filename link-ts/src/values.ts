@@ -65,10 +65,12 @@ function conversion(field: Column, options: ValueOptions): Convert | undefined {
   const element = elementType(field, options);
   if (!element) return scalarConversion(field.data_type, options);
   const convert = scalarConversion(element, options);
-  // A computed array can have several dimensions. The elements of these types can be arrays themselves.
-  const isFlat = convert === toBytes || convert === toNumbers;
+  // A computed array can have several dimensions. Bytes and vectors can be arrays of numbers themselves.
+  const isList = convert === toBytes || convert === toNumbers;
+  const isElement = (item: unknown[]) =>
+    isList && item.every((one) => typeof one === "number");
   const toElement: Convert = (item) => {
-    if (Array.isArray(item) && !isFlat) return item.map(toElement);
+    if (Array.isArray(item) && !isElement(item)) return item.map(toElement);
     return convert ? convert(item) : item;
   };
   return (cell) => {
@@ -76,7 +78,8 @@ function conversion(field: Column, options: ValueOptions): Convert | undefined {
     const items = typeof cell === "string" ? parseExactly(cell) : cell;
     if (!Array.isArray(items)) return items;
     const values = items.map(toElement);
-    if (element === "Json") jsonSources().set(values, items);
+    if (element === "Json" && !items.some(Array.isArray))
+      jsonSources().set(values, items);
     return values;
   };
 }

@@ -57,11 +57,22 @@ export function normalize(
     if (cell === undefined) continue;
     cells[name] =
       isDecoded && element_type && Array.isArray(cell)
-        ? cell.map((item) => storedForm(item, element_type, false, options))
+        ? cell.map((item) => storedElement(item, element_type, options))
         : storedForm(cell, data_type, !!cells[TYPE + name], options);
     if (hasDay(data_type)) delete cells[TYPE + name];
   }
   return cells;
+}
+
+function storedElement(
+  item: unknown,
+  type: DataType,
+  options: ValueOptions,
+): unknown {
+  // The server returns each element of a `JSON[]` as text.
+  return type === "Json" && item !== null && typeof item !== "string"
+    ? JSON.stringify(item)
+    : storedForm(item, type, false, options);
 }
 
 function hasDay(type: DataType): boolean {

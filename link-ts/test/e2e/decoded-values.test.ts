@@ -16,7 +16,12 @@ import { kalamCollectionOptions } from "../../dist/tanstack-db.js";
 import { clientFactories } from "../support/clients.js";
 import { memoryStorage } from "../support/memory-storage.js";
 import { Random } from "../support/random.js";
-import { type Sample, SCALARS, VECTORS } from "../support/random-values.js";
+import {
+  ARRAYS,
+  type Sample,
+  SCALARS,
+  VECTORS,
+} from "../support/random-values.js";
 import { TestServer, until } from "../support/server.js";
 
 const ROWS = 60;
@@ -62,6 +67,7 @@ const plain = (rows: Iterable<Row>) =>
 
 describe.each([
   { name: "scalars", seed: 1, types: { ...SCALARS, ...VECTORS } },
+  { name: "arrays", seed: 2, types: ARRAYS },
 ])("$name", ({ name, seed, types }) => {
   const random = new Random(seed);
   const columns = Object.entries(types).map(([type, sample]) => ({
@@ -283,6 +289,19 @@ test("by default, values keep their encoding", async () => {
       t: 1_000_000,
       a: ["7"],
     });
+});
+
+test("computed arrays are decoded in every dimension", async () => {
+  const row = await decoding().queryOne(
+    `SELECT array_agg(day) AS days, ARRAY[ARRAY[1], ARRAY[2]] AS nested, array_agg(bytes) AS bytes, array_agg(list) AS lists
+     FROM (SELECT '2024-02-29'::DATE AS day, '\\x01'::BYTEA AS bytes, ARRAY['\\x02'::BYTEA] AS list) one`,
+  );
+  expect(row).toEqual({
+    days: ["2024-02-29"],
+    nested: [[1n], [2n]],
+    bytes: [Uint8Array.of(1)],
+    lists: [[Uint8Array.of(2)]],
+  });
 });
 
 test("an unchanged JSON object keeps its text, and a changed one is serialized", async () => {

@@ -57,7 +57,7 @@ export const SCALARS: Record<string, (random: Random) => Sample> = {
   FLOAT: (random) => number(random.pick([0.1, -3, NaN, Infinity])),
   DOUBLE: (random) =>
     number(random.pick([random.next(), 1e300, NaN, -Infinity])),
-  "DECIMAL(30,2)": (random) => same(`${integer(random, 64n)}.50`),
+  "DECIMAL(38,10)": (random) => same(`${integer(random, 64n)}.5000000001`),
   TEXT: (random) =>
     same(random.pick(["", "null", "[1]", '"a\\', "2024-01-01", "😀"])),
   UUID: (random) =>
