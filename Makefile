@@ -27,7 +27,7 @@ $(SETUP) $(OPTIONAL_SETUP): setup-%:
 # The npm package takes minutes to build, so it is rebuilt only when its sources change. LINK stands for all its files.
 LINK := link-ts/dist/wasm/kalam_link_wasm_bg.wasm
 LINK_SOURCES := Cargo.toml Cargo.lock rust-toolchain.toml package-lock.json LICENSE link-core/Cargo.toml link-wasm/Cargo.toml \
-	scripts/setup.sh link-ts/build.mjs link-ts/package.json link-ts/tsconfig.json $(shell find link-ts/src link-wasm/src link-wasm/link-npm link-core/src)
+	scripts/setup.sh link-ts/build.mjs link-ts/package.json link-ts/tsconfig.json $(shell find link-ts/build link-ts/src link-wasm/src link-wasm/link-npm link-core/src)
 
 $(LINK): $(LINK_SOURCES) | setup-ui
 	@node link-ts/cached-build.mjs $^

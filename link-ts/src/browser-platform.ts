@@ -1,18 +1,18 @@
 // The platform of browsers, Web Workers and Service Workers.
 import packed from "virtual:core";
-import { KalamError } from "./errors.js";
-import { globalSocket, type Platform, unpack } from "./platform.js";
+import importConvertedCore from "virtual:import-converted-core";
+import { type Platform, requireSocket, unpack } from "./platform.js";
 
 export const platform: Platform = {
-  loadModule: () => unpack(packed),
+  // A Content-Security-Policy, or Safari's Lockdown Mode, can forbid WebAssembly.
+  loadModule: () =>
+    unpack(packed).catch((cause) =>
+      importConvertedCore().catch((second) => {
+        throw new Error(`${cause}; the JavaScript core failed too: ${second}`, {
+          cause,
+        });
+      }),
+    ),
   resendsPosts: true,
-  loadSocket: () => {
-    const socket = globalSocket();
-    if (socket) return socket;
-    throw new KalamError({
-      code: "UNSUPPORTED",
-      message: "WebSocket is not available",
-      hint: "set the `WebSocket` option",
-    });
-  },
+  loadSocket: requireSocket,
 };

@@ -250,7 +250,7 @@ export class Connection {
   /** Makes the core connect immediately, unless it is connected. */
   #dial(host: Host): void {
     if (this.#isClosedByApp) return;
-    this.#unwatch ??= watchNetwork((hint) =>
+    this.#unwatch ??= watchNetwork(this.#options.platform, (hint) =>
       this.#host?.run((link) => link[hint]()),
     );
     host.run((link) => link.connect());

@@ -1,6 +1,6 @@
 // Provides the core with I/O. The core makes all protocol decisions but has no sockets or clock of its own.
 import type { CoreEvent, TokenNeed } from "./core.js";
-import { Link, websocketUrl } from "./core.js";
+import { isTrap, Link, websocketUrl } from "./core.js";
 import { KalamError } from "./errors.js";
 import { Socket } from "./socket.js";
 import type { ReconnectOptions, SocketLike } from "./types.js";
@@ -105,7 +105,7 @@ export class Host {
     try {
       call(this.#link);
     } catch (cause) {
-      if (!(cause instanceof WebAssembly.RuntimeError)) throw cause;
+      if (!isTrap(cause)) throw cause;
       this.#handleCrash(cause);
       return;
     }

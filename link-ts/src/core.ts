@@ -2,6 +2,7 @@
 import {
   enclosable,
   Failover,
+  initConverted,
   initSync,
   isIdempotentWrite,
   isOrdered,
@@ -44,8 +45,10 @@ export {
   withNamespace,
 };
 
-/** A platform's way to obtain the WebAssembly module. */
-export type LoadModule = () => Promise<WebAssembly.Module>;
+/** A platform's way to obtain the WebAssembly module, or the exports of its conversion to JavaScript. */
+export type LoadModule = () => Promise<
+  WebAssembly.Module | { createExports: unknown }
+>;
 
 /** Matches the errors with which Chromium, Firefox and Safari block WebAssembly under a Content-Security-Policy. */
 const BLOCKED = /\bCSP\b|Content.Security.Policy/i;
@@ -56,7 +59,8 @@ let loading: Promise<void> | undefined;
 export function loadCore(load: LoadModule): Promise<void> {
   loading ??= load()
     .then((module) => {
-      initSync({ module });
+      if ("createExports" in module) initConverted(module);
+      else initSync({ module });
     })
     .catch((cause) => {
       loading = undefined;
@@ -64,12 +68,17 @@ export function loadCore(load: LoadModule): Promise<void> {
         code: "UNSUPPORTED",
         message: `cannot load WebAssembly: ${String(cause)}`,
         hint: BLOCKED.test(String(cause))
-          ? "a Content-Security-Policy must have 'wasm-unsafe-eval' in `script-src`"
+          ? "a Content-Security-Policy must have 'wasm-unsafe-eval' in `script-src`, or the site must serve the converted core from kalam-link/dist"
           : undefined,
         cause,
       });
     });
   return loading;
+}
+
+/** Returns whether the core has trapped. `WebAssembly.RuntimeError` is not defined in every runtime. */
+export function isTrap(error: unknown): boolean {
+  return (error as Error | undefined)?.name === "RuntimeError";
 }
 
 /**

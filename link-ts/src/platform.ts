@@ -3,6 +3,7 @@ import { fromBase64 } from "./base64.js";
 import type { LoadModule } from "./core.js";
 import type { SocketConstructor } from "./core-host.js";
 import type { perRequest } from "./per-request.js";
+import { KalamError } from "./errors.js";
 
 /** The behaviour that differs between runtimes. */
 export interface Platform {
@@ -19,11 +20,24 @@ export interface Platform {
   streamsUploads?: true;
   /** Returns a WebSocket constructor, synchronously if one is available. */
   loadSocket: () => SocketConstructor | Promise<SocketConstructor>;
+  /** Replaces `visibilitychange` in a native app. Returns a function that removes the listener. */
+  watchAppState?: (listener: (isActive: boolean) => void) => () => void;
 }
 
 /** Returns the runtime's global `WebSocket`, if there is one. */
 export function globalSocket(): SocketConstructor | undefined {
   return globalThis.WebSocket as unknown as SocketConstructor | undefined;
+}
+
+/** Returns the runtime's global `WebSocket`, or throws. */
+export function requireSocket(): SocketConstructor {
+  const socket = globalSocket();
+  if (socket) return socket;
+  throw new KalamError({
+    code: "UNSUPPORTED",
+    message: "WebSocket is not available",
+    hint: "set the `WebSocket` option",
+  });
 }
 
 /** Calls the global `fetch`. It is looked up for each request, so that a mock applies to an existing client. */
@@ -64,8 +78,13 @@ async function readAll(
 
 /** Reports the browser's online, offline and visibility events. Returns a function that removes the listeners. */
 export function watchNetwork(
+  { watchAppState }: Platform,
   notify: (hint: "online" | "offline" | "visible") => void,
 ): () => void {
+  if (watchAppState)
+    return watchAppState((isActive) => {
+      if (isActive) notify("visible");
+    });
   const target = globalThis as unknown as Partial<EventTarget>;
   if (!target.addEventListener) return () => {};
   const online = () => notify("online");

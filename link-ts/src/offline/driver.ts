@@ -11,6 +11,7 @@ import { TokenNeed } from "../core.js";
 import { guarded, KalamError } from "../errors.js";
 import { toError } from "../http.js";
 import { pendingRows } from "../pending-rows.js";
+import type { Platform } from "../platform.js";
 import { newRequestId } from "../request-id.js";
 import { WriteAttempts } from "../resend.js";
 import type { Row } from "../types.js";
@@ -80,7 +81,7 @@ export class OfflineDriver {
   }
 
   /** Opens the storage. The WebSocket stays open from now on, because its state tells the outbox when to retry. */
-  open(): void {
+  open({ watchAppState }: Platform): void {
     const { connection } = this.#parts;
     const {
       name,
@@ -100,9 +101,11 @@ export class OfflineDriver {
     // The core must know its user before it connects.
     connection.withHost((host) =>
       host.run((link) => {
-        this.#tabs = new Tabs(this.#name, () =>
-          this.#run((link) => link.announced()),
-        );
+        // React Native has neither tabs nor `BroadcastChannel`.
+        if (typeof BroadcastChannel !== "undefined")
+          this.#tabs = new Tabs(this.#name, () =>
+            this.#run((link) => link.announced()),
+          );
         if (
           !(link as Link).openOffline(
             user,
@@ -127,6 +130,10 @@ export class OfflineDriver {
     this.#cleanups.push(release);
     this.#listen("online", (link) => link.retry());
     this.#listen("visibilitychange", (link) => link.save());
+    if (watchAppState)
+      this.#cleanups.push(
+        watchAppState(() => this.#run((link) => link.save())),
+      );
   }
 
   close(): void {

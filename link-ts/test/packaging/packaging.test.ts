@@ -14,11 +14,12 @@ import {
 import { tmpdir } from "node:os";
 import { delimiter, dirname, join } from "node:path";
 import { transformSync } from "esbuild";
+import { EdgeRuntime } from "edge-runtime";
 import type { Browser } from "playwright-core";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { isLong } from "../support/form.js";
 import { launch, open, Pages } from "../support/pages.js";
-import { binary, TestServer } from "../support/server.js";
+import { binary, TestServer, until } from "../support/server.js";
 import { startWorkerd } from "../support/workerd.js";
 
 const repository = join(import.meta.dirname, "../../..");
@@ -83,7 +84,7 @@ const PRINTED = /^\[.*'Mountains or the sea\?'.*\]$/s;
 function program(load: string, done: string): string {
   return `${load}
 async function main() {
-  const client = createClient({ url: "${server.url}", auth: Auth.basic("root", "${server.password}") });
+  const client = createClient({ url: globalThis.location?.origin ?? "${server.url}", auth: Auth.basic("root", "${server.password}") });
   await client.query("CREATE NAMESPACE IF NOT EXISTS pack");
   await client.query("CREATE TABLE IF NOT EXISTS pack.t (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), body TEXT) WITH (TYPE='USER')");
   await client.insert("pack.t", { body: "hello" });
@@ -97,18 +98,68 @@ main().then((output) => ${done}(output), (error) => ${done}(String(error)));
 }
 
 const ESM = 'import { Auth, createClient } from "kalam-link";';
+/** Matches the converted core, also if a bundler has renamed, minified or inlined it. */
+const CONVERTED_CODE = /Error\(.unreachable.\)/;
+const CONVERTED = { title: "hello", isConverted: true };
 const PAGE = "(text => { document.title = text; })";
 
-async function titleOf(files: string): Promise<string> {
+/** Creates a directory with a page and its script, and returns its path. */
+function createPage(
+  name: string,
+  script: string,
+  tags = '<script type="module" src="/main.js"></script>',
+): string {
+  const app = join(directory, name);
+  mkdirSync(app);
+  writeFileSync(join(app, "index.html"), `<!doctype html>${tags}`);
+  writeFileSync(join(app, "main.js"), script);
+  return app;
+}
+
+function copyBundles(target: string, ...names: string[]): void {
+  for (const name of names)
+    cpSync(
+      join(directory, "node_modules/kalam-link/dist", name),
+      join(target, name),
+    );
+}
+
+/** Opens a page, and returns its title once it has one, and whether it has downloaded the converted core. */
+async function visit(files: string, path = "") {
   const pages = new Pages(files);
+  pages.forwardTo(server.url);
   await pages.start();
-  const { page, errors } = await open(browser, pages.url);
-  await page.waitForFunction(() => document.title !== "");
+  const { page, errors } = await open(browser, pages.url + path);
+  await until(
+    async () => errors.length > 0 || (await page.title()) !== "",
+    "a title",
+  );
   const title = await page.title();
   expect(errors).toEqual([]);
   await page.close();
   await pages.stop();
+  return {
+    title,
+    isConverted: pages.served.some((body) => CONVERTED_CODE.test(String(body))),
+  };
+}
+
+/** Returns the title of a page that allows WebAssembly. */
+async function titleOf(files: string): Promise<string> {
+  const { title, isConverted } = await visit(files);
+  expect(isConverted).toBe(false);
   return title;
+}
+
+/** Opens the same page with a policy that forbids WebAssembly, and connections to other origins. */
+function visitWithPolicy(files: string) {
+  const page = readFileSync(join(files, "index.html"), "utf8");
+  const policy = `<meta http-equiv="Content-Security-Policy" content="default-src 'self'">`;
+  writeFileSync(
+    join(files, "strict.html"),
+    page.replace("<!doctype html>", `$&${policy}`),
+  );
+  return visit(files, "/strict.html");
 }
 
 test("the first program of the README, with the package `ws` and with Node's own WebSocket", () => {
@@ -199,25 +250,69 @@ for (const [name, build] of [
       '<!doctype html><script type="module" src="/main.js"></script>',
     );
     expect(await titleOf(app)).toBe("hello");
+    // Unlike webpack, esbuild does not copy the files that a module refers to by URL.
+    if (name === "esbuild") copyBundles(app, "converted-core.js");
+    expect(await visitWithPolicy(app)).toEqual(CONVERTED);
   });
 
-test("a Content-Security-Policy that blocks WebAssembly is named in the hint", async () => {
-  const app = join(directory, "policy-app");
-  mkdirSync(app);
-  cpSync(
-    join(directory, "node_modules/kalam-link/dist/browser.js"),
-    join(app, "browser.js"),
+test("a page built with Vite, with a policy that forbids WebAssembly", async () => {
+  const app = createPage("strict-vite-app", program(ESM, PAGE));
+  run("npx", ["vite", "build", "strict-vite-app", "--logLevel", "warn"]);
+  expect(await visitWithPolicy(join(app, "dist"))).toEqual(CONVERTED);
+});
+
+test("a page without a bundler, also with a policy that forbids WebAssembly", async () => {
+  const app = createPage(
+    "module-app",
+    program(ESM.replace("kalam-link", "./lib/browser.js"), PAGE),
   );
-  writeFileSync(
-    join(app, "index.html"),
-    `<!doctype html><meta http-equiv="Content-Security-Policy" content="script-src 'self'"><script type="module" src="/main.js"></script>`,
+  copyBundles(join(app, "lib"), "browser.js", "converted-core.js");
+  expect(await titleOf(app)).toBe("hello");
+  expect(await visitWithPolicy(app)).toEqual(CONVERTED);
+});
+
+test("a classic script tag, also with a policy that forbids WebAssembly", async () => {
+  const app = createPage(
+    "script-app",
+    program("const { Auth, createClient } = KalamLink;", PAGE),
+    '<script src="/lib/browser.global.js"></script><script src="/main.js"></script>',
   );
-  writeFileSync(
-    join(app, "main.js"),
+  copyBundles(join(app, "lib"), "browser.global.js", "converted-core.js");
+  expect(await titleOf(app)).toBe("hello");
+  expect(await visitWithPolicy(app)).toEqual(CONVERTED);
+});
+
+test("offline mode, with a policy that forbids WebAssembly", async () => {
+  server.shell(
+    "-c",
+    "CREATE USER TABLE outbox_notes (id INT PRIMARY KEY, body TEXT)",
+  );
+  const app = createPage(
+    "offline-app",
+    `import { Auth, createOfflineClient } from "./offline.js";
+     async function main() {
+       const auth = Auth.basic("root", "${server.password}");
+       const keys = { "default.outbox_notes": ["id"] };
+       const client = await createOfflineClient({ url: location.origin, auth, name: "app", user: "root", keys });
+       await (await client.outbox.insert("default.outbox_notes", { id: 1, body: "hello" })).committed();
+       return (await client.queryOne("SELECT body FROM outbox_notes")).body;
+     }
+     main().catch(String).then(${PAGE});`,
+  );
+  copyBundles(app, "offline.js", "converted-core-offline.js");
+  expect(await visitWithPolicy(app)).toEqual(CONVERTED);
+});
+
+test("a Content-Security-Policy that blocks WebAssembly is named in the hint, if the converted core is missing", async () => {
+  const app = createPage(
+    "policy-app",
     `import { createClient } from "./browser.js";
-     createClient({ url: "${server.url}" }).query("SELECT 1").then(() => "loaded", ({ hint }) => String(hint)).then(${PAGE});`,
+     createClient({ url: location.origin }).query("SELECT 1").then(() => "loaded", ({ hint }) => String(hint)).then(${PAGE});`,
   );
-  expect(await titleOf(app)).toContain("wasm-unsafe-eval");
+  copyBundles(app, "browser.js");
+  expect((await visitWithPolicy(app)).title).toMatch(
+    /wasm-unsafe-eval.*converted core/,
+  );
 });
 
 test("a worker of a page built with Vite", async () => {
@@ -324,6 +419,29 @@ test("a client at module level serves consecutive and concurrent requests in wor
   for (let id = 0; id < 6; id += 1) await check(id);
   await Promise.all(Array.from({ length: 20 }, (_, at) => check(6 + at)));
   expect(Number(await textOf(`${url}connections`))).toBeGreaterThanOrEqual(26);
+});
+
+test("the edge runtime of Next.js", async () => {
+  writeFileSync(join(directory, "next-edge.js"), program(ESM, "finish"));
+  const code = run("npx", [
+    "esbuild",
+    "next-edge.js",
+    "--bundle",
+    "--minify",
+    "--conditions=edge-light,worker",
+    "--log-level=warning",
+  ]);
+  // Next.js rejects or warns about these calls during the build.
+  expect(code).not.toMatch(
+    /WebAssembly\.(compile|instantiate)|\beval\(|new Function\(/,
+  );
+  const output = new Promise((finish) =>
+    new EdgeRuntime({
+      codeGeneration: { strings: false, wasm: false },
+      extend: (context) => Object.assign(context, { finish }),
+    }).evaluate(code),
+  );
+  expect(await output).toBe("hello");
 });
 
 test("types resolve in every module resolution mode", {

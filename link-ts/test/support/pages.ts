@@ -76,6 +76,8 @@ export class Pages {
   readonly #scheme: string;
   readonly #tunnels = new Set<Duplex>();
   #backend: URL | undefined;
+  /** The contents of the files that have been served. */
+  readonly served: (string | Buffer)[] = [];
   url = "";
 
   constructor(
@@ -105,6 +107,7 @@ export class Pages {
       response.writeHead(body === undefined ? 404 : 200, {
         "content-type": TYPES[name.split(".").at(-1) ?? ""] ?? "text/plain",
       });
+      if (body) this.served.push(body);
       response.end(body);
     };
     this.#server = tls ? createSecureServer(tls, serve) : createServer(serve);

@@ -78,7 +78,7 @@ function moduleOf(examples: Example[]): string {
     import * as composables from "./src/vue.js";
     import { kalamPlugin, type LiveListRefs, type LiveQueryRefs } from "./src/vue.js";
     import { kalamCollectionOptions, type KalamCollectionConfig, type RowKey } from "./src/tanstack-db.js";
-    import { createOfflineClient, isPending } from "./src/entry/offline.js";
+    import { createOfflineClient, isPending, sqliteStorage } from "./src/entry/offline.js";
     import type { ${names(entries[5] as string).join(", ")} } from "./src/entry/offline.js";
     import { YjsProvider, type YjsOptions } from "./src/yjs.js";
     import { AccountSession, parseLink, type AccountLink, type AccountOptions, type AccountUser } from "./src/accounts.js";
@@ -95,6 +95,7 @@ function moduleOf(examples: Example[]): string {
     declare const room: string;
     declare function freshToken(): Promise<string>;
     declare function render(rows: readonly Message[]): void;
+    declare function openDatabaseAsync(name: string): Promise<SqliteDatabase>;
     declare function Chat(): ReactNode;`;
   const functions = examples.map(({ name, code, entry }, index) => {
     const body = code
@@ -128,6 +129,7 @@ function names(entry: string): string[] {
     "RetryError",
     "createOfflineClient",
     "isPending",
+    "sqliteStorage",
   ];
   return checker
     .getExportsOfModule(module)

@@ -40,6 +40,8 @@ async function storeSite() {
       .flatMap(({ file, css = [], assets = [] }) => [file, ...css, ...assets])
       // Every current browser prefers the WOFF2 version of a font.
       .filter((path) => !/\.(ttf|woff)$/.test(path))
+      // kalam-link needs this file only if WebAssembly is forbidden.
+      .filter((path) => !path.includes("converted-core"))
       .map((path) => PAGE + path),
   );
   const cache = await caches.open(CACHE);
