@@ -225,6 +225,7 @@ fn app_command(npm: &Path, manifest: &Manifest, port: u16, server_url: &str) -> 
         .args(["run", "--silent", "dev"])
         .env("PORT", port.to_string())
         .env("VITE_KALAM_URL", server_url)
+        .env("EXPO_PUBLIC_KALAM_URL", server_url)
         .env("NEXT_PUBLIC_KALAM_URL", server_url);
     let script = manifest.scripts.get("dev").map_or("", String::as_str);
     // By default, Next.js listens on all interfaces, and serves its development scripts only to `localhost`.
@@ -234,7 +235,10 @@ fn app_command(npm: &Path, manifest: &Manifest, port: u16, server_url: &str) -> 
     ) {
         command.args(["--", "--hostname", HOST]);
     }
-    // Unlike Next.js, Vite ignores PORT.
+    // Unlike Next.js, Expo and Vite ignore PORT.
+    if script == "expo start" {
+        command.args(["--", "--port", &port.to_string()]);
+    }
     if script == "vite" {
         command.args([
             "--",

@@ -11,7 +11,7 @@ use clap::builder::PossibleValuesParser;
 
 use super::{MANIFEST, ProjectError, REQUIREMENTS, print};
 use crate::error::Error;
-use existing_app::ExistingApp;
+use existing_app::{ExistingApp, Framework};
 
 include!(concat!(env!("OUT_DIR"), "/templates.rs"));
 
@@ -32,7 +32,7 @@ const AI_SDK: &str = "ai-sdk";
 /// The contents of files by their paths.
 type Files = BTreeMap<String, Vec<u8>>;
 
-/// Create a web app in the current directory, or add KalamDB to a Vite or Next.js app
+/// Create a web app in this directory, or add KalamDB to a Vite, Next.js or Expo app
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
     /// Example app to start from
@@ -46,7 +46,7 @@ pub struct Args {
 pub fn run(args: &Args) -> Result<ExitCode, Error> {
     let (template, app) = (&args.template, ExistingApp::find());
     let mut files = files_of(args)?;
-    if template == AI_SDK && !app.as_ref().is_some_and(|app| app.is_next) {
+    if template == AI_SDK && app.as_ref().map(|app| app.framework) != Some(Framework::Next) {
         return Err(ProjectError::NoNextApp.into());
     }
     if app.is_none() {

@@ -1,4 +1,4 @@
-//! Adds a template's migrations, client, and worker or routes to an existing Vite or Next.js app, without its screens.
+//! Adds a template's migrations, client, and worker or routes to an existing Vite, Next.js or Expo app, without its screens.
 
 use std::fs;
 use std::io::Write as _;
@@ -40,17 +40,70 @@ export const connect = (user: string) =>
   createClient<Database>({ url, auth: session.authOf(user), values: "decoded" });
 "#;
 
+const EXPO_CLIENT: &str = r#"// The connection to KalamDB. `kalam dev` sets the URL.
+import * as SecureStore from "expo-secure-store";
+import { createClient } from "kalam-link";
+import { AccountSession } from "kalam-link/accounts";
+import { Platform } from "react-native";
+import type { Database } from "./kalam-schema";
+
+export const url = String(process.env.EXPO_PUBLIC_KALAM_URL ?? "http://127.0.0.1:8080").split(",");
+
+// SecureStore allows only letters, digits, `.`, `-` and `_` in a key.
+const safe = (key: string) => key.replace(/[^\w.-]/g, "_");
+const storage = {
+  getItem: (key: string) => SecureStore.getItem(safe(key)),
+  setItem: (key: string, value: string) => SecureStore.setItem(safe(key), value),
+};
+
+/** Signs users up, in and out. The session survives a restart of the app. */
+export const session = new AccountSession(Platform.OS === "web" ? { url } : { url, storage });
+
+/** Returns a client for a signed-in user, such as `session.user.id`. */
+export const connect = (user: string) => createClient<Database>({ url, auth: session.authOf(user) });
+"#;
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Framework {
+    Next,
+    Expo,
+    Vite,
+}
+
+impl Framework {
+    /// The package that identifies each framework. Vite is last, because other apps use it for their tests.
+    const PACKAGES: [(&str, Self); 3] = [
+        ("next", Self::Next),
+        ("expo", Self::Expo),
+        ("vite", Self::Vite),
+    ];
+
+    /// Returns the source of the module that connects to the server.
+    fn client(self) -> String {
+        match self {
+            Self::Next => CLIENT.replace("{URL}", "process.env.NEXT_PUBLIC_KALAM_URL"),
+            Self::Expo => EXPO_CLIENT.to_owned(),
+            Self::Vite => CLIENT.replace("{URL}", "import.meta.env.VITE_KALAM_URL"),
+        }
+    }
+}
+
 /// The app in the current directory.
 pub(super) struct ExistingApp {
     manifest: Json,
-    pub is_next: bool,
+    pub framework: Framework,
 }
 
 impl ExistingApp {
     pub fn find() -> Option<Self> {
         let manifest: Json = read_json(Path::new(MANIFEST)).ok()?;
-        let is_next = depends_on(&manifest, "next");
-        (is_next || depends_on(&manifest, "vite")).then_some(Self { manifest, is_next })
+        let (_, framework) = Framework::PACKAGES
+            .into_iter()
+            .find(|(package, _)| depends_on(&manifest, package))?;
+        Some(Self {
+            manifest,
+            framework,
+        })
     }
 
     /// Adds all files of a template that consists of Next.js routes and their modules.
@@ -91,10 +144,6 @@ impl ExistingApp {
             format!("{directory}/kalam.ts"),
             format!("{directory}/kalam-schema.ts"),
         );
-        let url = match self.is_next {
-            true => "process.env.NEXT_PUBLIC_KALAM_URL",
-            false => "import.meta.env.VITE_KALAM_URL",
-        };
         let schema = files.remove("src/schema.ts").unwrap_or_default();
         let backend = [
             MIGRATIONS,
@@ -107,7 +156,7 @@ impl ExistingApp {
         ];
         files.retain(|path, _| backend.iter().any(|start| path.starts_with(start)));
         files.extend([
-            (client.clone(), CLIENT.replace("{URL}", url).into()),
+            (client.clone(), self.framework.client().into()),
             (types.clone(), schema),
         ]);
         for path in template["kalam"]["types"]
@@ -120,10 +169,15 @@ impl ExistingApp {
         // `kalam dev` generates this file from the app's own SQL.
         template["kalam"]["statements"] = json!(format!("{directory}/kalam-statements.d.ts"));
         self.add(&files, &template)?;
+        let install = match self.framework {
+            // Only Expo knows the version that matches the app's SDK.
+            Framework::Expo => " with `npm install && npx expo install expo-secure-store`",
+            Framework::Next | Framework::Vite => "",
+        };
         print(&format!(
-            "Added {MIGRATIONS}/, {CONFIG} and the client in {client}. Install the new packages, and run `kalam dev`."
+            "Added {MIGRATIONS}/, {CONFIG} and the client in {client}. Install the new packages{install}, and run `kalam dev`."
         ));
-        if !self.is_next {
+        if self.framework == Framework::Vite {
             print(
                 "Add \"**/.kalam/**\" to Vite's `server.fs.deny`, so that it does not serve the local database.",
             );
@@ -174,6 +228,10 @@ impl ExistingApp {
             "dependencies.kalam-link={}",
             template["dependencies"]["kalam-link"]
         )];
+        // `kalam dev` runs this script, which Expo's templates call `start`.
+        if self.framework == Framework::Expo && self.manifest["scripts"]["dev"].is_null() {
+            settings.push(r#"scripts.dev="expo start""#.to_owned());
+        }
         if !has_worker {
             kalam
                 .as_object_mut()
