@@ -1,10 +1,10 @@
-"""Asks the worker a question, and prints its answer."""
+"""Gives the worker a task, and prints its result."""
 
 from kalam_link import Client
 
-ada = Client("http://localhost:8080", user="ada", password="Analytical-1843", namespace="ai")
-ada.query("INSERT INTO turns (conversation, question) VALUES ($1, $2)", ["second", "What is a topic?"])
-for turns in ada.live("SELECT answer FROM turns WHERE conversation = 'second' AND status = 'done'"):
-    if turns:
-        print(turns[0]["answer"])
+ada = Client("http://localhost:8080", user="ada", password="Analytical-1843", namespace="agent")
+ada.query("INSERT INTO tasks (thread, prompt) VALUES ($1, $2)", ["second", "Tides"])
+for tasks in ada.live("SELECT result FROM tasks WHERE thread = 'second' AND status = 'done'"):
+    if tasks:
+        print(tasks[0]["result"])
         break

@@ -1,4 +1,4 @@
-"""The worker of the guide "Build an AI agent", in Python."""
+"""The worker of the guide "Build a background agent", in Python."""
 
 import asyncio
 import os
@@ -7,21 +7,21 @@ from collections.abc import AsyncIterator
 
 from kalam_link import AsyncClient, Event, KalamError, PermanentError
 
-service = AsyncClient(os.environ["KALAM_URL"], token=os.environ["KALAM_TOKEN"], namespace="ai")
+service = AsyncClient(os.environ["KALAM_URL"], token=os.environ["KALAM_TOKEN"], namespace="agent")
 
 
 async def model(event: Event) -> AsyncIterator[str]:
     """Call your language model here."""
-    if event.row["question"] == "Think hard":
+    if event.row["prompt"] == "Think hard":
         await asyncio.sleep(3600)
-    yield f"You asked: {event.row['question']}"
+    yield f"Report on: {event.row['prompt']}"
 
 
-async def answer(event: Event) -> None:
+async def run_task(event: Event) -> None:
     as_user, id = service.as_user(event.user), event.row["id"]
     try:
-        await as_user.stream_into("turns", {"id": id}, "answer", model(event))
-        await as_user.query("UPDATE turns SET status = 'done' WHERE id = $1 AND status = 'waiting'", [id])
+        await as_user.stream_into("tasks", {"id": id}, "result", model(event))
+        await as_user.query("UPDATE tasks SET status = 'done' WHERE id = $1 AND status = 'waiting'", [id])
     except KalamError as error:
         # Another attempt would pay for the model again, and then fail in the same way.
         if error.code == "QUOTA_EXCEEDED":
@@ -30,8 +30,8 @@ async def answer(event: Event) -> None:
 
 
 async def main() -> None:
-    is_waiting = ("SELECT id FROM turns WHERE id = $1 AND status = 'waiting'", ["id"])
-    consumer = service.consume("questions", "assistant", answer, run_while=is_waiting)
+    is_waiting = ("SELECT id FROM tasks WHERE id = $1 AND status = 'waiting'", ["id"])
+    consumer = service.consume("new_tasks", "runners", run_task, run_while=is_waiting)
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, consumer.stop)
     await consumer.run()
 

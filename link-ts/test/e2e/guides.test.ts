@@ -1,5 +1,7 @@
 // Runs each guide's SQL, then its TypeScript as one program, and compares the output with the code's comments.
 // @tier slow
+import { readdirSync } from "node:fs";
+import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { blocksOf, runProgram } from "../support/doc-examples.js";
 import { TestServer } from "../support/server.js";
@@ -16,4 +18,20 @@ test.each(guides)("the guide to %s", async (name) => {
   expect(expected.length).toBeGreaterThan(0);
   const printed = await runProgram(program, server);
   expect(printed.map(String)).toEqual(expected.map(([, text]) => text));
+});
+
+test("the agent's SQL runs in a project from the assistant template", async () => {
+  const server = await TestServer.start();
+  onTestFinished(() => server.dispose());
+  const migrations = join(
+    import.meta.dirname,
+    "../../../docs/examples/assistant/migrations",
+  );
+  for (const name of readdirSync(migrations).sort())
+    server.shell("-f", join(migrations, name));
+  // `kalam dev` creates this account for the template's worker.
+  server.shell("-c", "CREATE USER assistant WITH INTERNAL ROLE service");
+  for (const sql of blocksOf("docs/guides/agents.md", "sql"))
+    server.shell("-c", sql);
+  expect(server.shell("-c", "SHOW TOPICS")).toMatch(/agent\.new_tasks/);
 });

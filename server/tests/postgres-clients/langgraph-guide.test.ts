@@ -36,7 +36,7 @@ test("checkpoints and memories are private, and are erased with their user", {
   const [schema = ""] = blocksOf(WORKER_GUIDE, "sql");
   const root = connect();
   await root.query(schema);
-  const key = await root.query("CREATE API KEY 'worker' FOR 'assistant'");
+  const key = await root.query("CREATE API KEY 'worker' FOR 'runner'");
   expect(await run(frameworksPython, ["-c", setup])).toMatchObject({
     code: 0,
     stderr: "",
@@ -45,7 +45,7 @@ test("checkpoints and memories are private, and are erased with their user", {
   writeFileSync(join(server().folder, "agent.py"), agent);
   const worker = example("worker.py").replace(/async def model.*?\n\n/s, call);
   const env = {
-    DATABASE_URL: url("assistant"),
+    DATABASE_URL: url("runner"),
     KALAM_URL: server().url,
     KALAM_TOKEN: key.rows[0].api_key,
     PYTHONPATH: join(import.meta.dirname, "../../../link-core/python"),
@@ -95,7 +95,7 @@ test("checkpoints and memories are private, and are erased with their user", {
     }
   };
   for (const table of TABLES)
-    await root.query(`STORAGE FLUSH TABLE ai.${table}`);
+    await root.query(`STORAGE FLUSH TABLE agent.${table}`);
   await until(
     () => filesOfGrace().length === TABLES.length,
     "the rows are cold",
@@ -106,7 +106,7 @@ test("checkpoints and memories are private, and are erased with their user", {
   const asGrace = connect({ connectionString: url("grace:Compiler-1952") });
   for (const table of TABLES)
     await expect(
-      asGrace.query(`DELETE FROM ai.${table}`),
+      asGrace.query(`DELETE FROM agent.${table}`),
     ).rejects.toMatchObject({ code: "42501" });
 
   await root.query(erase);
@@ -116,7 +116,7 @@ test("checkpoints and memories are private, and are erased with their user", {
   );
   for (const table of TABLES) {
     const { rows } = await root.query(
-      `SELECT DISTINCT _user FROM all_users('ai.${table}')`,
+      `SELECT DISTINCT _user FROM all_users('agent.${table}')`,
     );
     expect(rows).toEqual([{ _user: "alan" }]);
   }
