@@ -41,6 +41,9 @@ test("`kalam init` gives an Expo app a client and a `dev` script", () => {
   expect(project.read("lib/kalam.ts")).toContain(
     "process.env.EXPO_PUBLIC_KALAM_URL",
   );
+  // The generated types must agree with the client.
+  const { values } = JSON.parse(project.read("package.json")).kalam;
+  expect(project.read("lib/kalam.ts")).toContain(`values: "${values}"`);
 });
 
 test.runIf(isLong)(

@@ -60,7 +60,8 @@ const storage = {
 export const session = new AccountSession(Platform.OS === "web" ? { url } : { url, storage });
 
 /** Returns a client for a signed-in user, such as `session.user.id`. */
-export const connect = (user: string) => createClient<Database>({ url, auth: session.authOf(user) });
+export const connect = (user: string) =>
+  createClient<Database>({ url, auth: session.authOf(user), values: "decoded" });
 "#;
 
 #[derive(Clone, Copy, PartialEq)]
