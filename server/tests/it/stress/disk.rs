@@ -14,12 +14,14 @@ use crate::text_generator::SeededRng;
 
 const SECTOR_BYTES: u64 = 512;
 
-/// The effect on each write to the backup directory. The values are those of `disk_faults.c`.
+/// The effect on each write to the backup directory, or the fsync before which the process is killed. The values are those of `disk_faults.c`.
 #[derive(Clone, Copy)]
 pub enum WriteFault {
     None = 0,
     Slow = 1,
     Full = 2,
+    CrashInManifest = 3,
+    CrashInClosedLog = 4,
 }
 
 /// The disk of the processes that preload its library and have its settings.
@@ -59,8 +61,10 @@ impl Disk {
     }
 
     /// Keeps a random subset of the sectors that were appended to a stopped server's files after their last fsync.
-    pub fn lose_unsynced_sectors(&self, data: &Path, random: &mut SeededRng) {
+    /// It changes the files in `copy`, which may be `data` itself.
+    pub fn lose_unsynced_sectors(&self, data: &Path, copy: &Path, random: &mut SeededRng) {
         let synced_sizes = self.synced_sizes();
+        let lost_one_in = random.pick(&[2, 2, 8, 64]);
         for path in files(data) {
             let metadata = fs::metadata(&path).unwrap();
             let born = (metadata.created()).map(|time| time.duration_since(UNIX_EPOCH).unwrap());
@@ -69,16 +73,15 @@ impl Disk {
             if metadata.len() <= synced {
                 continue;
             }
+            let path = copy.join(path.strip_prefix(data).unwrap());
             let file = File::options().write(true).open(&path).unwrap();
             let shorter = synced + random.below(metadata.len() - synced);
             let size = random.pick(&[shorter, metadata.len()]);
             file.set_len(size).unwrap();
-            // RocksDB takes a hole in its manifest for corruption. It accepts a short one.
-            let is_manifest = path.to_str().unwrap().contains("MANIFEST-");
-            let mut start = if is_manifest { size } else { synced };
+            let mut start = synced;
             while start < size {
                 let end = (start + 1).next_multiple_of(SECTOR_BYTES).min(size);
-                if random.below(2) == 0 {
+                if random.one_in(lost_one_in) {
                     let zeros = vec![0; (end - start) as usize];
                     file.write_all_at(&zeros, start).unwrap();
                 }

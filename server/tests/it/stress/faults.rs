@@ -55,7 +55,7 @@ async fn lose_power(stress: &Stress) -> Checked {
     nodes.iter_mut().for_each(ClusterProcess::kill);
     for node in nodes.iter() {
         let disk = &stress.database.machine.disk;
-        disk.lose_unsynced_sectors(&node.data(), &mut stress.random.borrow_mut());
+        disk.lose_unsynced_sectors(&node.data(), &node.data(), &mut stress.random.borrow_mut());
     }
     join_all(nodes.iter_mut().map(ClusterProcess::start)).await;
     Ok(())

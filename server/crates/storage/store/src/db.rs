@@ -4,6 +4,7 @@ mod checkpoint;
 pub(crate) mod commit_capture;
 mod disk_space;
 pub(crate) mod erasure;
+mod power_loss;
 pub(crate) mod reclaim;
 mod rocksdb_options;
 mod verify_files;
@@ -42,7 +43,8 @@ use crate::record_cache::RecordCache;
 use crate::row_cache::{RowCache, RowCacheStatistics};
 use crate::search_cache::SearchCache;
 use crate::system_records::{self, AtRisk};
-use crate::wal::inspect::{self as inspect_wal, LogCorruption};
+use crate::wal::inspect as inspect_wal;
+use crate::wal::preallocation::Preallocation;
 use crate::wal::sync_marker::SyncMarker;
 use crate::worker::Workers;
 use crate::write_batch::{Batch, Sync};
@@ -233,6 +235,8 @@ pub(crate) struct StoreState {
     pub(crate) stale_ranges: StaleRanges,
     /// The `SYNCED` file. `None` if the database is in memory or read-only.
     synced: Option<SyncMarker>,
+    /// `None` in the same cases.
+    pub(crate) preallocation: Option<Preallocation>,
     files: OnceLock<StorageRegistry>,
     /// The configured disk reserve. Without it, the reserve depends on the size of the file system.
     reserve_bytes: OnceLock<u64>,
@@ -276,49 +280,20 @@ impl Store {
     /// read. [`recover`](Self::recover) opens the database without them.
     pub fn open(dir: &Path, options: &StoreOptions) -> Result<Self, Error> {
         check_files(dir)?;
-        Self::check_log(dir, options)?;
+        power_loss::repair_manifest(dir, options)?;
+        if let Some(hole) = power_loss::check_log(dir, options)? {
+            power_loss::end_log(dir, &hole)?;
+        }
         Self::open_in(dir, options, &database_options(options))
-    }
-
-    /// Fails if the write-ahead log has lost synced commits. Changes nothing on disk, so that the log can still be
-    /// restored from a copy.
-    fn check_log(dir: &Path, options: &StoreOptions) -> Result<(), Error> {
-        let synced = SyncMarker::read(dir).map_err(|source| directory_error(dir, source))?;
-        let log = inspect_wal::inspect(dir).map_err(|source| directory_error(dir, source))?;
-        if log.damage.is_none() && !log.has_invalid_record && log.last_sequence >= synced {
-            return Ok(());
-        }
-        // Commits that are missing from the log may already be in SST files.
-        let replayed = Self::open_read_only(dir, options)?;
-        let is_short = replayed.inner.database.latest_sequence_number() < synced;
-        if let Some(damage) = log.damage {
-            let at_risk =
-                system_records::AT_RISK.get(&replayed.snapshot(), &system_records::EmptyKey)?;
-            // When the machine crashes, unsynced writes can reach the disk out of order and leave holes in the log.
-            let was_at_risk = match at_risk.unwrap_or_default() {
-                AtRisk::Nothing => false,
-                AtRisk::Streams | AtRisk::Everything | AtRisk::Applied => !damage.was_synced,
-            };
-            let LogCorruption { path, offset, .. } = damage;
-            if was_at_risk && !is_short {
-                tracing::warn!(path = %path.display(), offset, "the write-ahead log ends here; later commits were never synced");
-            } else {
-                return Err(Error::CorruptLog { path, offset });
-            }
-        }
-        if is_short {
-            return Err(Error::ShortLog {
-                path: dir.to_owned(),
-            });
-        }
-        Ok(())
     }
 
     /// Opens the database in `dir`, replaying its write-ahead log up to the first corruption. Later commits are lost,
     /// and the log is removed. If a log file is missing, the whole log is discarded.
     pub fn recover(dir: &Path, options: &StoreOptions) -> Result<Self, Error> {
         let mut settings = database_options(options);
-        let opened = check_files(dir).and_then(|()| Self::open_in(dir, options, &settings));
+        let opened = check_files(dir)
+            .and_then(|()| power_loss::prepare_recovery(dir, options))
+            .and_then(|()| Self::open_in(dir, options, &settings));
         let store = match opened {
             Err(Error::MissingLog { .. }) => {
                 // RocksDB would otherwise continue with the next log file and ignore the gap.
@@ -368,6 +343,7 @@ impl Store {
         Self {
             visibility: has_raft_log.then(Arc::default),
             inner: Arc::new(StoreState {
+                preallocation: synced.as_ref().map(|_| Preallocation::new(database.path())),
                 database,
                 has_raft_log,
                 cache,
@@ -607,7 +583,6 @@ const FIRST_MANIFEST: &[u8] = b"MANIFEST-000001\n";
 fn check_files(dir: &Path) -> Result<(), Error> {
     let to_error = |source| directory_error(dir, source);
     std::fs::create_dir_all(dir).map_err(to_error)?;
-    verify_files::check_manifest(dir)?;
     let (mut has_logs, mut has_tables) = (false, false);
     for entry in std::fs::read_dir(dir).map_err(to_error)? {
         let path = entry.map_err(to_error)?.path();

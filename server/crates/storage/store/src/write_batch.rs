@@ -390,6 +390,9 @@ impl Batch {
         options.set_sync(sync == Sync::Yes);
         let database = &self.inner.database;
         let gate = &self.inner.commit_gate;
+        if let Some(preallocation) = &self.inner.preallocation {
+            preallocation.before_commit(writes.size_in_bytes(), sync, gate);
+        }
         let _committing = gate.read().unwrap_or_else(PoisonError::into_inner);
         // Read this before the write. Afterwards it could include a later commit from another thread, which is not
         // synced.

@@ -25,7 +25,7 @@ use crate::raft_records::RaftKey;
 use crate::snapshot::Snapshot;
 
 /// The subdirectory of the database that holds the links.
-const DIRECTORY: &str = "checkpoint";
+pub(super) const DIRECTORY: &str = "checkpoint";
 
 /// The files of a database as of one commit. Dropping the checkpoint deletes its links.
 pub struct Checkpoint {
@@ -86,7 +86,7 @@ impl Store {
         sequence: u64,
         options: &StoreOptions,
     ) -> Result<Self, Error> {
-        verify_files::verify(dir, sequence, SstFiles::Read)?;
+        verify_files::verify(dir, &[], sequence, SstFiles::Read)?;
         Self::open_in(dir, options, &database_options(options))
     }
 
@@ -144,7 +144,7 @@ impl Checkpoint {
     /// The contents of the write-ahead log and the MANIFEST are still in memory. After a failure, the database replaces
     /// both, so that neither the next checkpoint nor the next start depends on them.
     pub fn verify(&self, sst_files: SstFiles) -> Result<(), Error> {
-        let verified = verify_files::verify(&self.directory, self.sequence, sst_files);
+        let verified = verify_files::verify(&self.directory, &self.files, self.sequence, sst_files);
         if let Err(Error::CorruptFile { .. } | Error::CorruptFiles { .. }) = verified {
             let mut batch = self.store.batch();
             // No commit has the sequence number 0, so this changes nothing.

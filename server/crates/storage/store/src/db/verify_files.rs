@@ -3,12 +3,12 @@
 
 use std::ffi::{CStr, c_char};
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read as _};
 use std::path::Path;
 
 use rocksdb::{AsRawPtr as _, ErrorKind};
 
-use super::{Store, StoreOptions, directory_error};
+use super::{CheckpointFile, Store, StoreOptions, directory_error};
 use crate::error::Error;
 use crate::wal::record_checksums::{CorruptRecord, find_corrupt, is_log};
 
@@ -25,8 +25,13 @@ pub enum SstFiles {
 }
 
 /// Fails unless every checksum of the checkpoint in `dir` matches, and its commits reach the RocksDB sequence number
-/// `sequence`. Changes no file.
-pub(super) fn verify(dir: &Path, sequence: u64, sst_files: SstFiles) -> Result<(), Error> {
+/// `sequence`. Changes no file. It reads the files in `growing` only up to their listed length.
+pub(super) fn verify(
+    dir: &Path,
+    growing: &[CheckpointFile],
+    sequence: u64,
+    sst_files: SstFiles,
+) -> Result<(), Error> {
     let to_error = |source| directory_error(dir, source);
     for entry in fs::read_dir(dir).map_err(to_error)? {
         let name = entry
@@ -34,8 +39,10 @@ pub(super) fn verify(dir: &Path, sequence: u64, sst_files: SstFiles) -> Result<(
             .file_name()
             .to_string_lossy()
             .into_owned();
+        let listed = growing.iter().find(|file| file.name == name);
+        let bytes = listed.map_or(u64::MAX, |file| file.bytes);
         if is_log(&name)
-            && let Some(CorruptRecord { offset, .. }) = scan(dir, &name).map_err(to_error)?
+            && let Some(CorruptRecord { offset, .. }) = scan(dir, &name, bytes).map_err(to_error)?
         {
             return Err(Error::CorruptFile { name, offset });
         }
@@ -63,23 +70,8 @@ pub(super) fn verify(dir: &Path, sequence: u64, sst_files: SstFiles) -> Result<(
     }
 }
 
-/// Fails if RocksDB would ignore the end of the current MANIFEST. It would then delete the newest SST files as unused.
-/// RocksDB detects the other kinds of corruption itself.
-pub(super) fn check_manifest(dir: &Path) -> Result<(), Error> {
-    // Opening the database reports a file that cannot be read.
-    let current = fs::read_to_string(dir.join("CURRENT")).unwrap_or_default();
-    let name = current.trim_end().to_owned();
-    match scan(dir, &name) {
-        Ok(Some(CorruptRecord {
-            offset,
-            has_wrong_length: true,
-        })) => Err(Error::CorruptFile { name, offset }),
-        _ => Ok(()),
-    }
-}
-
-fn scan(dir: &Path, name: &str) -> io::Result<Option<CorruptRecord>> {
-    find_corrupt(File::open(dir.join(name))?)
+fn scan(dir: &Path, name: &str, bytes: u64) -> io::Result<Option<CorruptRecord>> {
+    find_corrupt(File::open(dir.join(name))?.take(bytes))
 }
 
 /// Calls `VerifyChecksum`, which the `rocksdb` crate does not wrap.

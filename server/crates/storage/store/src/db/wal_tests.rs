@@ -4,7 +4,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use crate::wal::inspect::{LogCorruption, inspect};
+use crate::wal::inspect::{BLOCK_BYTES, LogCorruption, inspect};
+use crate::wal::preallocation::SMALL_COMMITS_MIN;
 use tempfile::TempDir;
 
 use crate::system_records::{self, AtRisk, EmptyKey};
@@ -18,7 +19,7 @@ fn open(directory: &TempDir) -> Result<Store, Error> {
 }
 
 fn damage(dir: &Path) -> io::Result<Option<LogCorruption>> {
-    inspect(dir).map(|findings| findings.damage)
+    inspect(dir, 0, 0).map(|findings| findings.damage)
 }
 
 /// Simulates a crash before the last fsync completed, or before its entry in `SYNCED` reached the disk.
@@ -208,6 +209,117 @@ fn unsynced_commits_may_reach_the_disk_with_holes() {
     lose(&directory, &ranges[5]);
     assert!(damage(directory.path()).unwrap().is_some());
     assert_eq!(numbers(&open(&directory).unwrap()), [0, 1, 2, 3, 4]);
+}
+
+/// RocksDB skips zeros up to the end of their block, and reports nothing if the next block starts with a commit.
+#[test]
+fn i12_no_commit_that_follows_a_hole_is_applied() {
+    for recovers in [false, true] {
+        let directory = TempDir::new().unwrap();
+        let store = open(&directory).unwrap();
+        put_at_risk(&store, AtRisk::Everything);
+        let first = commit(&directory, &store, 1, (Family::Rows, Sync::No));
+        let mut batch = store.batch();
+        // The length of this value takes two more bytes than that of the first.
+        let overhead = (first.end - first.start) as usize - 100 + 2;
+        let filling = vec![2; BLOCK_BYTES - first.end as usize - overhead];
+        batch.put(Family::Rows, 2_u32.to_be_bytes().to_vec(), filling);
+        batch.commit(Sync::No).unwrap();
+        let third = commit(&directory, &store, 3, (Family::Rows, Sync::No));
+        assert_eq!(third.start, BLOCK_BYTES as u64);
+        drop(store);
+        lose(&directory, &(first.end..third.start));
+        if recovers {
+            drop(Store::recover(directory.path(), &StoreOptions::default()).unwrap());
+        }
+        assert_eq!(numbers(&open(&directory).unwrap()), [1]);
+    }
+}
+
+#[test]
+fn i12_no_commit_that_follows_a_truncated_log_is_applied() {
+    let directory = TempDir::new().unwrap();
+    let store = open(&directory).unwrap();
+    put_at_risk(&store, AtRisk::Everything);
+    let ranges = [1, 2, 3].map(|n| commit(&directory, &store, n, (Family::Rows, Sync::No)));
+    drop(store);
+    let (path, whole) = (log(&directory), fs::read(log(&directory)).unwrap());
+    fs::write(&path, &whole[..ranges[0].end as usize]).unwrap();
+    let next_log = directory.path().join("000099.log");
+    fs::write(next_log, &whole[ranges[2].start as usize..]).unwrap();
+    assert_eq!(numbers(&open(&directory).unwrap()), [1]);
+}
+
+/// Writes enough small synced commits for the log to be preallocated, and returns the log as a crash would leave it.
+fn preallocated_log(directory: &TempDir, store: &Store) -> Vec<u8> {
+    for _ in 0..SMALL_COMMITS_MIN {
+        commit(directory, store, 1, (Family::Rows, Sync::Yes));
+    }
+    let later = [2, 3, 4].map(|n| commit(directory, store, n, (Family::Rows, Sync::Yes)));
+    assert!(later.iter().all(Range::is_empty), "the log has grown");
+    fs::read(log(directory)).unwrap()
+}
+
+#[test]
+fn i12_preallocated_zeros_hide_no_lost_commit() {
+    let directory = TempDir::new().unwrap();
+    let whole = preallocated_log(&directory, &open(&directory).unwrap());
+    let end = whole.iter().rposition(|byte| *byte != 0).unwrap() as u64 + 1;
+    for lost in [0..512, end - 1_024..end - 512, end - 50..end] {
+        fs::write(log(&directory), &whole).unwrap();
+        lose(&directory, &lost);
+        let error = open(&directory).err();
+        let is_reported = matches!(
+            error,
+            Some(Error::CorruptLog { .. } | Error::ShortLog { .. })
+        );
+        assert!(is_reported, "{lost:?}: {error:?}");
+    }
+    fs::write(log(&directory), &whole).unwrap();
+    assert_eq!(numbers(&open(&directory).unwrap()), [1, 2, 3, 4]);
+}
+
+#[test]
+fn a_checkpoint_has_no_preallocated_zeros() {
+    let directory = TempDir::new().unwrap();
+    let store = open(&directory).unwrap();
+    let whole = preallocated_log(&directory, &store);
+    let checkpoint = store.checkpoint_after(&store.snapshot()).unwrap();
+    let mut files = checkpoint.files.iter();
+    let listed = files.find(|file| file.name.ends_with(".log")).unwrap();
+    let end = whole.iter().rposition(|byte| *byte != 0).unwrap() as u64 + 1;
+    assert_eq!(listed.bytes, end);
+    checkpoint.verify(crate::SstFiles::Read).unwrap();
+}
+
+/// Flushes a store, and zeroes a sector of what the flush has added to the MANIFEST. Returns the log that the flush has deleted.
+fn flush_with_a_hole(directory: &TempDir) -> (PathBuf, Vec<u8>) {
+    let store = open(directory).unwrap();
+    for (number, family) in (1..).zip(Family::ALL) {
+        commit(directory, &store, number, (family, Sync::Yes));
+    }
+    let current = fs::read_to_string(directory.path().join("CURRENT")).unwrap();
+    let manifest = directory.path().join(current.trim_end());
+    let before = fs::metadata(&manifest).unwrap().len() as usize;
+    let deleted = (log(directory), fs::read(log(directory)).unwrap());
+    store.flush().unwrap();
+    commit(directory, &store, 7, (Family::Rows, Sync::Yes));
+    drop(store);
+    change(&manifest, |bytes| {
+        bytes[before.next_multiple_of(512)..][..512].fill(0);
+        let rest = &bytes[before.next_multiple_of(512) + 512..];
+        assert!(rest.iter().any(|byte| *byte != 0));
+    });
+    deleted
+}
+
+#[test]
+fn i12_a_hole_in_the_manifest_is_repaired_only_if_no_file_is_missing() {
+    let directory = TempDir::new().unwrap();
+    let (path, deleted) = flush_with_a_hole(&directory);
+    assert!(matches!(open(&directory), Err(Error::CorruptFile { .. })));
+    fs::write(path, deleted).unwrap();
+    assert_eq!(numbers(&open(&directory).unwrap()), [1, 7]);
 }
 
 /// Returns whether the store opens when its log has a hole among unsynced commits and ends with the commits in `last`.

@@ -2,7 +2,8 @@
 //!
 //! RocksDB treats the first invalid record as the end of the log. That is correct for a record that was being written
 //! during a crash, because it was never acknowledged. If later commits follow, however, the record was corrupted
-//! afterwards, and acknowledged commits would be lost silently (I12).
+//! afterwards, and acknowledged commits would be lost silently (I12). RocksDB also skips zeros, and continues with the next log
+//! after a truncated one. After a power loss, it could therefore apply a commit that follows a lost one.
 //!
 //! The format is described in RocksDB's wiki under "Write Ahead Log File Format". The log consists of 32 KiB blocks of
 //! checksummed records, and a commit that does not fit into a block continues in the next. Every commit starts with its
@@ -11,6 +12,7 @@
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 pub(crate) const BLOCK_BYTES: usize = 32 << 10;
@@ -27,19 +29,33 @@ const MASK: u32 = 0xa282_ead8;
 pub struct LogInspection {
     /// The first corruption, if any.
     pub damage: Option<LogCorruption>,
+    /// The first sequence number of the first complete commit.
+    pub first_sequence: Option<u64>,
     /// The last sequence number of the last complete commit, or 0 if there is none.
     pub last_sequence: u64,
-    /// Whether any record is invalid. A replay may then stop before `last_sequence`.
+    /// Whether a commit follows an invalid record. A replay may then stop before `last_sequence`.
     pub has_invalid_record: bool,
 }
 
-/// The location of an invalid record that is followed by valid commits.
+/// The location of a missing commit that is followed by valid commits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogCorruption {
     pub path: PathBuf,
     pub offset: u64,
     /// True if a later fsync completed, which proves that the record was once intact on disk.
     pub was_synced: bool,
+    /// The first missing sequence number. If no commit precedes it, this is the last missing one.
+    pub sequence: u64,
+}
+
+impl LogCorruption {
+    /// Makes RocksDB's replay stop here, by writing a record with a wrong checksum. It has the size of two headers, because
+    /// RocksDB skips the end of a block that is smaller than one.
+    pub fn end_log(&self) -> io::Result<()> {
+        let log = File::options().write(true).open(&self.path)?;
+        log.write_all_at(&[1; 2 * HEADER_BYTES], self.offset)?;
+        log.sync_data()
+    }
 }
 
 /// Removes all logs of the database in `dir`.
@@ -50,7 +66,7 @@ pub fn remove(dir: &Path) -> io::Result<()> {
 }
 
 /// Returns the logs in `dir` with their numbers, in order.
-fn logs(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+pub(crate) fn logs(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut logs = Vec::new();
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
@@ -65,10 +81,15 @@ fn logs(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     Ok(logs)
 }
 
-/// Inspects the logs in `dir`. It reads all of them, which is no more than a replay reads.
-pub fn inspect(dir: &Path) -> io::Result<LogInspection> {
-    let logs = logs(dir)?;
-    let mut reader = LogReader::default();
+/// Inspects the logs in `dir` from the number `first_log` on, which is no more than a replay reads. The commits up to the
+/// sequence number `synced` are known to have been durable.
+pub fn inspect(dir: &Path, first_log: u64, synced: u64) -> io::Result<LogInspection> {
+    let mut logs = logs(dir)?;
+    logs.retain(|(number, _)| *number >= first_log);
+    let mut reader = LogReader {
+        synced,
+        ..LogReader::default()
+    };
     for (log, (_, path)) in logs.iter().enumerate() {
         match File::open(path) {
             Ok(file) => reader.read(log, file)?,
@@ -77,14 +98,16 @@ pub fn inspect(dir: &Path) -> io::Result<LogInspection> {
             Err(error) => return Err(error),
         }
     }
-    let damage = reader.missing.map(|position| LogCorruption {
+    let damage = reader.missing.map(|(position, sequence)| LogCorruption {
         path: logs[position.log].1.clone(),
         offset: position.offset,
         was_synced: reader.was_synced,
+        sequence,
     });
     let last_sequence = reader.next.unwrap_or(0).saturating_sub(1);
     Ok(LogInspection {
         damage,
+        first_sequence: reader.first,
         last_sequence,
         has_invalid_record: reader.has_invalid_record,
     })
@@ -100,16 +123,20 @@ struct RecordPosition {
 /// A parser that reads the logs in order.
 #[derive(Default)]
 struct LogReader {
+    synced: u64,
+    first: Option<u64>,
     /// The expected sequence number of the next commit, once one has been read. After a torn write at the end of a log,
     /// the next log continues with it.
     next: Option<u64>,
-    /// The first invalid record since the last complete commit. It may turn out to be the end of the log.
+    /// The first invalid record or end of a file since the last complete commit. It may turn out to be the end of the log.
     broken: Option<RecordPosition>,
+    /// Whether a record has been invalid since that commit.
+    has_skipped_bytes: bool,
     has_invalid_record: bool,
     /// A commit whose last record is still to come, with the part of its header read so far.
     open: Option<(RecordPosition, Vec<u8>)>,
-    /// The first invalid record that is followed by commits.
-    missing: Option<RecordPosition>,
+    /// The position and the sequence number of the first missing commit that is followed by commits.
+    missing: Option<(RecordPosition, u64)>,
     /// True if the last commit comes after `missing` and was meant to be synced. The machine may have crashed during
     /// that fsync.
     syncing: bool,
@@ -132,17 +159,20 @@ impl LogReader {
             Read::by_ref(&mut file)
                 .take(BLOCK_BYTES as u64)
                 .read_to_end(&mut block)?;
-            self.read_block(&block, RecordPosition { log, offset: start });
+            let end = self.read_block(&block, RecordPosition { log, offset: start });
             // Stop at a partial block. Anything that a running server appends meanwhile would not start at a block
             // boundary.
             if block.len() < BLOCK_BYTES {
+                let offset = start + end as u64;
+                self.broken.get_or_insert(RecordPosition { log, offset });
                 return Ok(());
             }
             start += block.len() as u64;
         }
     }
 
-    fn read_block(&mut self, block: &[u8], start: RecordPosition) {
+    /// Returns the offset in the block at which its records end.
+    fn read_block(&mut self, block: &[u8], start: RecordPosition) -> usize {
         let mut at = 0;
         while block.len() - at >= HEADER_BYTES {
             let position = RecordPosition {
@@ -153,7 +183,7 @@ impl LogReader {
             at += length;
             let Some(record) = record else {
                 self.broken.get_or_insert(position);
-                self.has_invalid_record = true;
+                self.has_skipped_bytes = true;
                 self.open = None;
                 continue;
             };
@@ -164,6 +194,7 @@ impl LogReader {
                 self.syncing = self.missing.is_some() && header.last() == Some(&LOG_DATA);
             }
         }
+        at
     }
 
     /// Returns the commit's header if this record completes a commit.
@@ -199,23 +230,27 @@ impl LogReader {
         self.open.take().map(|(_, header)| header)
     }
 
-    /// Returns the invalid record if this commit does not continue where the last complete one ended.
+    /// Returns the position and the sequence number of a missing commit, if this one does not continue where the last
+    /// complete one ended.
     fn missing_before(
         &mut self,
         header: &[u8],
         position: RecordPosition,
-    ) -> Option<RecordPosition> {
+    ) -> Option<(RecordPosition, u64)> {
         let (sequence, rest) = header.split_first_chunk()?;
         let (count, _) = rest.split_first_chunk()?;
         let (sequence, count) = (u64::from_le_bytes(*sequence), u32::from_le_bytes(*count));
+        self.first.get_or_insert(sequence);
         let expected = self.next.replace(sequence + u64::from(count));
+        self.has_invalid_record |= std::mem::take(&mut self.has_skipped_bytes);
         let broken = self.broken.take()?;
-        let is_missing = match expected {
-            Some(expected) => sequence > expected,
-            // No earlier commit is known. An invalid record in the same log must still have been a commit.
-            None => broken.log == position.log,
-        };
-        is_missing.then_some(broken)
+        let previous = sequence.saturating_sub(1);
+        match expected {
+            Some(expected) => (sequence > expected).then_some((broken, expected)),
+            // An invalid record in the same log must have been a commit. An earlier log may always have been empty.
+            None if broken.log == position.log => Some((broken, previous)),
+            None => (count > 0 && previous > self.synced).then_some((broken, previous)),
+        }
     }
 }
 

@@ -19,7 +19,7 @@ pub fn is_log(name: &str) -> bool {
     name.ends_with(".log") || name.starts_with("MANIFEST-")
 }
 
-/// Returns the first corrupt record. The file may grow meanwhile.
+/// Returns the first corrupt record. The file may grow meanwhile, and may end with preallocated zeros.
 pub fn find_corrupt(mut file: impl Read) -> io::Result<Option<CorruptRecord>> {
     let (mut block, mut start) = (Vec::with_capacity(BLOCK_BYTES), 0);
     loop {
@@ -34,6 +34,9 @@ pub fn find_corrupt(mut file: impl Read) -> io::Result<Option<CorruptRecord>> {
         if let [c0, c1, c2, c3, l0, l1, checked @ ..] = &block[at..]
             && !checked.is_empty()
         {
+            if block[at..].iter().all(|byte| *byte == 0) && has_only_zeros(&mut file)? {
+                return Ok(None);
+            }
             let end = at + HEADER_BYTES + usize::from(u16::from_le_bytes([*l0, *l1]));
             let has_wrong_length = has_prefix_with(unmask([*c0, *c1, *c2, *c3]), checked);
             let is_incomplete = block.len() < end && end <= BLOCK_BYTES && !has_wrong_length;
@@ -48,6 +51,12 @@ pub fn find_corrupt(mut file: impl Read) -> io::Result<Option<CorruptRecord>> {
         }
         start += BLOCK_BYTES as u64;
     }
+}
+
+fn has_only_zeros(file: impl Read) -> io::Result<bool> {
+    let mut bytes = io::BufReader::new(file).bytes();
+    let other = bytes.find(|byte| !matches!(byte, Ok(0)));
+    Ok(other.transpose()?.is_none())
 }
 
 fn has_prefix_with(checksum: u32, bytes: &[u8]) -> bool {
