@@ -141,7 +141,11 @@ fn family_options(family: Family, options: &StoreOptions, cache: &Cache) -> Opti
             settings.set_memtable_whole_key_filtering(true);
             settings.set_memtable_prefix_bloom_ratio(0.02);
         }
-        Family::Stream => blocks.set_block_size(8 << 10),
+        Family::Stream => {
+            blocks.set_block_size(8 << 10);
+            // Rows that are written once and rarely read are worth a third less space for a little more CPU time.
+            settings.set_compression_type(DBCompressionType::Zstd);
+        }
         Family::Tombstones => {}
         // The log is read sequentially, and only for a follower that has fallen behind.
         Family::Raft => blocks.set_block_size(64 << 10),
