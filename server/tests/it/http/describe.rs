@@ -105,6 +105,14 @@ async fn parameters_and_columns_have_their_declared_types() {
             " -> TEXT BIGINT INT TIMESTAMP BIGINT",
         ),
         (
+            "SELECT id, (SELECT name FROM a WHERE id = 99), greatest(mood, mood)::TEXT FROM a ORDER BY id",
+            " -> INT TEXT? TEXT?",
+        ),
+        (
+            "SELECT (SELECT name FROM a WHERE id = 99) FROM a INTERSECT SELECT NULL",
+            " -> TEXT?",
+        ),
+        (
             "SELECT upper(name) FROM a GROUP BY ROLLUP (name)",
             " -> TEXT?",
         ),

@@ -8,6 +8,7 @@ mod datafusion_session;
 mod filter_pushdown;
 mod from_datafusion;
 mod name_scope;
+mod nullable_subqueries;
 mod parallelize_scans;
 mod parameters;
 mod plan_cache;

@@ -58,7 +58,10 @@ impl Planner for DataFusionPlanner {
     fn logical_fields(&self, task: &PlanningTask) -> Result<Vec<Field>, Error> {
         let target = PlanTarget::Rows(ResultConsumer::Client);
         self.inspect(task, |names| {
-            Ok(fields_of(logical(task, names, target)?.schema().inner()))
+            let plan = logical(task, names, target)?;
+            let mut fields = fields_of(plan.schema().inner());
+            crate::nullable_subqueries::correct(&plan, &mut fields);
+            Ok(fields)
         })
     }
 
