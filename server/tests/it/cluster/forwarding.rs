@@ -185,3 +185,41 @@ async fn a_follower_returns_the_same_errors_and_replays_as_a_single_node() {
     single.stop().await;
     join_all(nodes.map(TestNode::stop)).await;
 }
+
+/// A write by key starts without a read index, on a node that may not have applied the previous write yet.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn i10_a_write_by_key_sees_every_write_that_another_node_has_acknowledged() {
+    let nodes = TestNode::start_cluster(&[]).await;
+    let table = "CREATE SHARED TABLE t (id INT PRIMARY KEY, n INT)";
+    nodes[0].sql_ok("root", table).await;
+    let steps = [
+        ("INSERT INTO t VALUES (1, 0) RETURNING n", json!([[0]])),
+        (
+            "UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n",
+            json!([[1]]),
+        ),
+        (
+            "UPDATE t SET n = 0 WHERE id = 1 AND n = 1 RETURNING n",
+            json!([[0]]),
+        ),
+        (
+            "UPDATE t SET n = 7 WHERE id = 1 AND n = 1 RETURNING n",
+            json!([]),
+        ),
+        (
+            "UPDATE t SET n = n + 2 WHERE id = 1 RETURNING n",
+            json!([[2]]),
+        ),
+        (
+            "UPDATE t SET n = 8 / n WHERE id = 1 RETURNING n",
+            json!([[4]]),
+        ),
+        ("DELETE FROM t WHERE id = 1 RETURNING n", json!([[4]])),
+        ("UPDATE t SET n = 9 WHERE id = 1 RETURNING n", json!([])),
+    ];
+    let turns = steps.iter().cycle().zip(nodes.iter().cycle());
+    for ((sql, expected), node) in turns.take(short_or_long(120, 2_400)) {
+        assert_eq!(rows(node, "root", sql).await, *expected, "{sql}");
+    }
+}

@@ -30,6 +30,11 @@ pub struct PointFilter {
 }
 
 impl PointFilter {
+    #[must_use]
+    pub const fn has_one_key(&self) -> bool {
+        self.candidates.len() == 1
+    }
+
     /// Evaluates the keys to look up, sorted and deduplicated. Each key has one value per key column, in that column's
     /// type.
     ///

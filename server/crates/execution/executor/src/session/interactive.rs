@@ -152,7 +152,7 @@ impl InteractiveTransaction {
             if !is_stale || reruns == RERUNS_MAX {
                 return Ok(result);
             }
-            Box::pin(read_barrier::after_wait(env)).await?;
+            Box::pin(read_barrier::catch_up_now(env)).await?;
             self.transaction = match Box::pin(replay::replay(env, &self.journal, cache)).await {
                 // The client has seen results of the old snapshot, so the transaction keeps it, and COMMIT decides.
                 Err(error) if error.code() == ErrorCode::Conflict => return Ok(result),

@@ -34,13 +34,13 @@ use kalam_model::{
 };
 use kalam_query::request::idempotency::{RequestKey, WriteResult};
 use kalam_query::request::row_locks::RowLocks;
-use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::request::statement_env::{Freshness, StatementEnv};
 use kalam_query::write_set::{KeyDependency, OldRows};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_store::{LastSeqs, Slice};
 
-use super::forwarding;
+use super::{forwarding, read_barrier};
 use locks::Locks;
 pub(crate) use rejections::check_retryable;
 use retry::{RejectedAttempt, RetryCause};
@@ -107,6 +107,8 @@ async fn run_attempts(
     };
     let mut turn = locks::wait_for_turn(env, unit.steps()).await?;
     let mut row_locks = None;
+    let mut may_be_behind =
+        env.meta.freshness == Freshness::Deferred && matches!(unit, CommitUnit::Statement(_));
     for number in 0..attempts_max {
         if retries.should_forward(env, unit) {
             drop((turn.take(), std::mem::take(&mut retries.locks)));
@@ -118,9 +120,17 @@ async fn run_attempts(
         if number >= immediate_attempts {
             env.with_deadline(tokio::time::sleep(PAUSE)).await?;
         }
-        let evaluated = match first.take() {
-            Some(attempt) => Ok(*attempt),
-            None => retries.evaluate(env, unit, number).await,
+        let evaluated = loop {
+            let evaluated = match first.take() {
+                Some(attempt) => Ok(*attempt),
+                None => retries.evaluate(env, unit, number).await,
+            };
+            // Without a changed row, `apply` cannot tell whether this node was behind.
+            if !may_be_behind || evaluated.as_ref().is_ok_and(Attempt::changes_a_row) {
+                break evaluated;
+            }
+            Box::pin(read_barrier::catch_up_now(env)).await?;
+            may_be_behind = false;
         };
         let mut attempt = match evaluated {
             Ok(attempt) => attempt,
@@ -174,8 +184,12 @@ async fn run_attempts(
         let is_shared = retries.locks.shares_commit();
         let proposed = propose(env, command, writes_presence);
         let applied = match retries.locks.hand_over(proposed).await {
-            // The quota check cannot subtract a replaced row that is not committed yet, or that the next writer has replaced.
-            Err(error) if is_shared && error.code() == ErrorCode::QuotaExceeded => {
+            // The quota check cannot subtract a replaced row that is not committed yet, or that another writer has replaced.
+            Err(error)
+                if (is_shared || may_be_behind) && error.code() == ErrorCode::QuotaExceeded =>
+            {
+                // The check has caught up.
+                may_be_behind = false;
                 // Only the outcome of the retry counts as a rejection.
                 let rejected = &engine.rejected_writes().quota;
                 rejected.fetch_sub(1, Ordering::Relaxed);

@@ -1,14 +1,17 @@
 //! Makes reads linearizable in a cluster: before a statement reads, its node catches up with the leader.
 //!
-//! A plain INSERT reads nothing but the catalog, which the request's authentication has already brought up to date. A
+//! A plain INSERT reads nothing but the catalog, which the request's authentication has already brought up to date. An
+//! UPDATE or DELETE by key needs no read index if it changes its row, because `apply` checks that row's version (I10). A
 //! *diagnostic* statement shows an administrator the state of the nodes, and also runs without a majority.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kalam_engine::Engine;
 use kalam_engine::cluster::{PERMISSIONS_AGE_MAX, UserRows};
-use kalam_model::{Caller, Namespace, UserId};
+use kalam_model::{Caller, Namespace, TableKind, UserId};
+use kalam_query::prepared::dml_plan::{PlanKind, TablePlan, ValueSource};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::{Freshness, StatementEnv};
 use kalam_query_runtime::Error;
@@ -17,11 +20,11 @@ use kalam_query_runtime::system::SYSTEM;
 use kalam_sql::ast;
 use kalam_sql::statement::{
     Cell, Insert, InsertSource, ReadBarrier, ResultColumns, Statement, StatementKind, TableRef,
-    Write,
+    Write, WriteSources,
 };
 
 use super::routines::Reach;
-use super::users;
+use super::{dml, users};
 
 /// How long a diagnostic request waits for the leader before it runs with the state that this node has.
 pub const DIAGNOSTIC_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -58,6 +61,9 @@ pub(crate) async fn pass(
     }
     let engine = &env.state.engine;
     let mut is_current = is_current(engine, freshness);
+    if !is_current && reads_only_its_row(env, prepared) {
+        return Ok(Freshness::Deferred);
+    }
     if !is_current && reads(statement, reads_on_insert) {
         let may_skip = || is_diagnostic(env.caller, &env.namespace, statement);
         let rows = user_rows(env, statement);
@@ -83,8 +89,8 @@ pub(crate) async fn before_snapshot(env: &StatementEnv<'_>) -> Result<(), Error>
     Ok(())
 }
 
-/// Catches up with the commits that were acknowledged while a statement was waiting for a lock.
-pub(crate) async fn after_wait(env: &StatementEnv<'_>) -> Result<(), Error> {
+/// Catches up with the commits that were acknowledged until now, such as while a statement was waiting for a lock.
+pub(crate) async fn catch_up_now(env: &StatementEnv<'_>) -> Result<(), Error> {
     let mut env = env.clone();
     env.meta.freshness = Freshness::Unconfirmed;
     before_snapshot(&env).await
@@ -177,6 +183,38 @@ fn reads(statement: &Statement, reads_on_insert: impl FnOnce(&TableRef) -> bool)
         return reads_on_insert(&insert.table) || !is_plain(insert);
     }
     statement.properties().barrier != ReadBarrier::None
+}
+
+/// Returns whether the statement is an UPDATE or DELETE that reads nothing but the one row that it names by its key.
+fn reads_only_its_row(env: &StatementEnv<'_>, prepared: &Prepared) -> bool {
+    let statement = prepared.parsed.statement.without_execute_as();
+    let (reference, sources) = match statement {
+        Statement::Update(update) => (&update.table, &update.sources),
+        Statement::Delete(delete) => (&delete.table, &delete.sources),
+        _ => return false,
+    };
+    let (catalog, id) = (env.catalog(), prepared.table_id(&env.namespace, reference));
+    let Some(table) = id.and_then(|id| catalog.table(id)) else {
+        return false;
+    };
+    let def = &table.def;
+    let stands_alone = *sources == WriteSources::default()
+        && def.kind != TableKind::Stream
+        && def.policies.is_none()
+        && def.triggers.is_empty()
+        && !def.has_file_column()
+        && table.routine_defaults().is_empty()
+        && !catalog.foreign_keys().has_cascades(def.number)
+        && !catalog.foreign_keys().needs_old_rows(def.number);
+    let is_compiled = |(_, source): &(usize, ValueSource)| !matches!(source, ValueSource::Planned);
+    let has_one_key = |plan: Arc<TablePlan>| match &plan.kind {
+        PlanKind::Update(update) if update.assignments.iter().all(is_compiled) => {
+            update.key.as_ref().is_some_and(|key| key.has_one_key())
+        }
+        PlanKind::Delete(delete) => delete.key.as_ref().is_some_and(|key| key.has_one_key()),
+        _ => false,
+    };
+    stands_alone && (prepared.plan(table, || dml::compile(statement, table))).is_ok_and(has_one_key)
 }
 
 /// Returns whether this node has applied the statement's effects when the statement ends. Administrative and topic

@@ -44,6 +44,10 @@ impl KeyFilter {
         }))
     }
 
+    pub const fn has_one_key(&self) -> bool {
+        self.key.has_one_key()
+    }
+
     /// Returns the selected keys, sorted and without duplicates. Returns `None` if the comparison needs the planner.
     pub fn keys(&self, env: &StatementEnv<'_>) -> Result<Option<Vec<RowKey>>, Error> {
         let Some(keys) = self.key.keys(&env.eval())? else {

@@ -103,6 +103,8 @@ pub enum Freshness {
     /// The node may lack some of them, so a statement catches up before it reads.
     #[default]
     Unconfirmed,
+    /// Like `Unconfirmed`, for a write that catches up only if it does not change the one row that it reads.
+    Deferred,
     /// The node has caught up since the request arrived.
     Current,
     /// The request accepts the node's state as it is, and may only read.

@@ -68,6 +68,12 @@ pub(crate) struct Attempt {
     pub has_run_routines: bool,
 }
 
+impl Attempt {
+    pub(super) fn changes_a_row(&self) -> bool {
+        self.results.iter().any(|result| result.row_count > 0)
+    }
+}
+
 impl<'a> CommitUnit<'a> {
     /// Returns the statements whose results the client has not received yet.
     pub(super) fn steps(self) -> &'a [Step<'a>] {
