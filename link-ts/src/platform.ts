@@ -2,8 +2,8 @@
 import { fromBase64 } from "./base64.js";
 import type { LoadModule } from "./core.js";
 import type { SocketConstructor } from "./core-host.js";
-import type { perRequest } from "./per-request.js";
 import { KalamError } from "./errors.js";
+import type { perRequest } from "./per-request.js";
 
 /** The behaviour that differs between runtimes. */
 export interface Platform {

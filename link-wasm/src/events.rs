@@ -133,8 +133,7 @@ fn acknowledgement(ack: &SubscriptionAck, element_types: Option<&str>, object: &
         ("schema", &ack.schema),
         ("others", &unselected_columns(ack)),
     ] {
-        let columns = Vec::from_iter(columns.iter().map(|one| column(one, element_types)));
-        object.raw(name, &array(columns.iter().map(String::as_str)));
+        object.raw(name, &schema(columns, element_types));
     }
     object.number("total_rows", Some(ack.total_rows));
     object.number("limit", ack.limit);
@@ -155,7 +154,12 @@ fn acknowledgement(ack: &SubscriptionAck, element_types: Option<&str>, object: &
     object.raw("batch_control", &batch_control(&ack.batch_control));
 }
 
-/// Encodes a column as a query's result describes it.
+/// Encodes columns as a query's result describes them.
+pub fn schema(columns: &[Field], element_types: Option<&str>) -> String {
+    let columns = Vec::from_iter(columns.iter().map(|one| column(one, element_types)));
+    array(columns.iter().map(String::as_str))
+}
+
 fn column(column: &Field, element_types: Option<&str>) -> String {
     let mut list = String::new();
     append_schema(std::slice::from_ref(column), &mut list);

@@ -187,7 +187,8 @@ export class ListSide<T> {
     };
     const [beyond, within] =
       spec.descending === this.#isBackward ? [">", "<="] : ["<", ">="];
-    if (spec.where) conditions.push(`(${spec.where})`);
+    // The line break ends a comment.
+    if (spec.where) conditions.push(`(${spec.where}\n)`);
     if (after !== undefined) compare(beyond, after);
     else compare(this.#isBackward ? beyond : `${beyond}=`, spec.startAt);
     compare(within, last);

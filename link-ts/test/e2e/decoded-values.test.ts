@@ -264,13 +264,16 @@ describe.each([
     const [source, table] = [await filledTable(), await createTable()];
     const rows = (await decoding().query(`SELECT * FROM ${source}`)).rows();
     const { client, setOffline } = await connectOffline(table);
-    const optimistic = { table, map: (row: Row) => row };
+    const mapped = new Map<unknown, Row>();
+    const map = (row: Row) => mapped.set(row.id, row).get(row.id);
+    const optimistic = { table, map };
     const query = client.live(`SELECT * FROM ${table}`, [], { optimistic });
     await query.ready();
     await setOffline(true);
     const write = await client.outbox.insert(table, rows);
     await until(() => query.rows.length === ROWS, "the rows are shown");
     expect(query.rows.every(isPending)).toBe(true);
+    expect(plain(mapped.values())).toEqual(expected);
     await expectRoundTrip(query.rows, source);
     await setOffline(false);
     await expectRoundTrip((await write.committed()).rows(), source);

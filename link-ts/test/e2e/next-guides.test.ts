@@ -54,7 +54,7 @@ test.each(["", "src/"])(
     );
     expect(JSON.parse(project.read("package.json"))).toEqual({
       dependencies: { next: "16", "kalam-link": "file:vendor/kalam-link.tgz" },
-      kalam: { types: {}, service: "web" },
+      kalam: { types: {}, service: "web", values: "decoded" },
     });
     expect(() => project.kalam("init", "ai-sdk")).toThrow("it already has");
   },

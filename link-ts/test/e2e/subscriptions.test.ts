@@ -136,10 +136,13 @@ test("a process exits after disconnect, even with rows that have yet to expire",
 
 describe("the error of a live query", () => {
   const errorOf = (sql: string) =>
-    client.live(sql).ready().then(
-      () => expect.unreachable(),
-      (error) => error,
-    );
+    client
+      .live(sql)
+      .ready()
+      .then(
+        () => expect.unreachable(),
+        (error) => error,
+      );
 
   test("has the position of a syntax error, like that of a query", async () => {
     const sql = "SELECT id\nFROM n.t WHERE id = = 1";

@@ -2,7 +2,6 @@
 
 use js_sys::Date;
 use kalam_link_core::UserId;
-use kalam_link_core::codec::append_schema;
 use kalam_link_core::json::{Object, append_string, array};
 use kalam_link_core::live_rows::{LiveRows, LiveStatus};
 use kalam_link_core::offline::{
@@ -217,7 +216,8 @@ fn encode_rows(
     let mut columns = String::new();
     let mut map = |row: &str| {
         if columns.is_empty() {
-            append_schema(session.rows(id).map_or(&[], LiveRows::schema), &mut columns);
+            let fields = session.rows(id).map_or(&[][..], LiveRows::schema);
+            columns = events::schema(fields, session.element_types(id));
         }
         maps.map(id.as_str(), row, &columns)
     };

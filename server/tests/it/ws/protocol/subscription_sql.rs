@@ -76,7 +76,10 @@ async fn unsupported_sql_is_rejected_and_the_socket_stays_open() {
     let mut client = Client::open(&node, "root").await;
     for sql in NOT_LIVE.iter().chain(NOT_SQL) {
         client.request("s", sql, json!({})).await;
-        let error = client.error_of("s").await;
+        let mut error = client.error_of("s").await;
+        for optional in ["hint", "position"] {
+            error.as_object_mut().unwrap().remove(optional);
+        }
         assert_eq!(
             keys(&error),
             ["code", "message", "subscription_id", "type"],

@@ -231,6 +231,10 @@ impl Socket {
                     .handle_message_with(message, seq_sum, Timestamp::now());
             }
         }
+        // A socket reads no further message until it has checked the credentials.
+        if !self.conn.is_authenticated() {
+            self.poll_outputs();
+        }
     }
 
     /// Performs the outputs up to the next `sync`, and returns its id. A token is the name of its user.
