@@ -1,6 +1,7 @@
 //! HTTP API tests: every route, the exact format of its responses, and the requests that it rejects.
 
 mod arrow_input;
+mod bulk_inserts;
 pub mod describe;
 mod disconnect;
 mod disk_failures;

@@ -11,6 +11,7 @@ mod faults;
 mod histories;
 mod machine;
 mod maintenance;
+mod power_loss;
 mod restores;
 mod schema_changes;
 mod traffic;
@@ -43,6 +44,7 @@ const SCHEMA: &str = "
     CREATE USER TABLE notes (id BIGINT PRIMARY KEY, body TEXT, folder INT DEFAULT 0 REFERENCES folders, price INT)
         WITH (FLUSH_POLICY = 'rows:{flush_rows}');
     CREATE INDEX ON notes (body); CREATE INDEX ON notes USING fulltext (body);
+    CREATE USER TABLE samples (id BIGINT PRIMARY KEY, body TEXT) WITH (FLUSH_POLICY = 'rows:{flush_rows}');
     CREATE USER TABLE docs (id INT PRIMARY KEY, f FILE);
     CREATE USER TABLE events (id BIGINT PRIMARY KEY, body TEXT);
     CREATE TOPIC news; ALTER TOPIC news ADD SOURCE events ON INSERT;

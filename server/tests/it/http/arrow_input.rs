@@ -19,7 +19,7 @@ const EVENTS: &str =
     "CREATE STREAM TABLE events (id INT NOT NULL, sensor TEXT) WITH (TTL_SECONDS = 3600)";
 const TOTALS: &str = "SELECT count(*)::INT, coalesce(sum(id), 0)::INT FROM events";
 
-fn array(array: impl Array + 'static) -> ArrayRef {
+pub(super) fn array(array: impl Array + 'static) -> ArrayRef {
     Arc::new(array)
 }
 
@@ -30,7 +30,7 @@ fn encode(batch: &RecordBatch, options: IpcWriteOptions) -> Vec<u8> {
     writer.into_inner().unwrap()
 }
 
-fn stream<const N: usize>(columns: [(&str, ArrayRef); N]) -> Vec<u8> {
+pub(super) fn stream<const N: usize>(columns: [(&str, ArrayRef); N]) -> Vec<u8> {
     let batch = RecordBatch::try_from_iter(columns).unwrap();
     encode(&batch, IpcWriteOptions::default())
 }
@@ -47,7 +47,7 @@ fn events(ids: Range<i32>) -> Vec<u8> {
 }
 
 /// Sends a stream to `target`, which is a table name and optionally a query string.
-async fn send(session: &Session, target: &str, body: Vec<u8>) -> Value {
+pub(super) async fn send(session: &Session, target: &str, body: Vec<u8>) -> Value {
     let (table, query) = target.split_once('?').unwrap_or((target, ""));
     let url = format!("{}/v1/api/tables/default/{table}/rows?{query}", session.url);
     let request = session.client.post(url).bearer_auth(&session.token);
@@ -71,14 +71,14 @@ async fn session(node: &TestNode, user: &str) -> Session {
     }
 }
 
-async fn start(schema: &str) -> (TestNode, Session) {
+pub(super) async fn start(schema: &str) -> (TestNode, Session) {
     let node = TestNode::start().await;
     node.sql_ok("root", schema).await;
     let root = session(&node, "root").await;
     (node, root)
 }
 
-async fn rows(session: &Session, sql: &str) -> Value {
+pub(super) async fn rows(session: &Session, sql: &str) -> Value {
     let response = session.try_sql(sql, Value::Null).await.unwrap();
     assert_eq!(response["status"], "success", "{sql}: {response}");
     response["results"].as_array().unwrap().last().unwrap()["rows"].clone()
@@ -421,6 +421,13 @@ async fn i8_rows_obey_scopes_policies_impersonation_quotas_and_request_ids() {
             "{target}"
         );
     }
+    assert_eq!(
+        send(&alice, "board", events(4..30)).await["error"]["row"],
+        17
+    );
+    let ids = UInt64Array::from_iter_values((0..40).map(|id| if id == 30 { u64::MAX } else { id }));
+    let response = send(&alice, "events", stream([("id", array(ids))])).await;
+    assert_eq!(response["error"]["row"], 31, "{response}");
     for (session, totals) in [(&alice, [100, 4_950]), (&bob, [20, 190]), (&root, [0, 0])] {
         assert_eq!(rows(session, TOTALS).await, json!([totals]));
     }

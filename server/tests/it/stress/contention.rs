@@ -51,17 +51,19 @@ async fn read_total(stress: &Stress) -> Checked {
     expect_equal(sql, database.rows(&database.root, sql).await?, json!([[0]]))
 }
 
-/// Copies notes in, and deletes them again. A COPY with an unknown outcome can commit much later, so each attempt has new negative
-/// ids, which the model ignores.
+/// Copies rows in, updates one by its key on any node, and deletes them again. A COPY with an unknown outcome can commit much
+/// later, so each attempt has new negative ids, which the model ignores.
 async fn copy_rows(stress: &Stress) -> Checked {
     let (user, database, count) = (stress.user().await, &stress.database, 1 + stress.below(40));
+    let table = stress.pick(&["notes", "samples"]);
+    let copy = format!("COPY {table} (id, body) FROM STDIN");
     let ids = until(async || {
         let ids = Vec::from_iter((0..count).map(|_| format!("-{}", stress.next_id() + 1)));
         let data = String::from_iter(ids.iter().map(|id| format!("{id}\tcopied\n")));
         let (address, name) = (stress.pick(&database.postgres), [("user", &*user.name)]);
         let client = PgClient::log_in(address, &name, &user.token).await;
         let mut client = client.map_err(|error| error.to_string())?;
-        let copying = client.copy_in("COPY notes (id, body) FROM STDIN", &data, 100);
+        let copying = client.copy_in(&copy, &data, 100);
         let response = copying.await;
         let copied = response["results"][0]["row_count"].as_u64();
         let is_committed = response["error"].is_null() && response["transaction"] == "closed";
@@ -70,9 +72,15 @@ async fn copy_rows(stress: &Stress) -> Checked {
             (is_committed, copied),
             (true, Some(count)),
         )?;
-        Ok(ids.join(", "))
+        Ok(ids)
     });
-    let sql = format!("DELETE FROM notes WHERE id IN ({})", ids.await?);
+    let ids = ids.await?;
+    let sql = format!(
+        "UPDATE {table} SET body = 'updated' WHERE id = {} AND body = 'copied'",
+        ids[0]
+    );
+    expect_equal(&sql, database.write(&user.token, &sql).await?, 1)?;
+    let sql = format!("DELETE FROM {table} WHERE id IN ({})", ids.join(", "));
     expect_equal(&sql, database.write(&user.token, &sql).await?, count)
 }
 

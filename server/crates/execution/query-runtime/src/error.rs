@@ -57,7 +57,7 @@ pub enum Error {
     #[error("invalid request id: it must be 1 to {bytes_max} bytes long")]
     RequestId { bytes_max: usize },
     #[error("invalid Arrow input: {reason}")]
-    ArrowInput { reason: String },
+    ArrowInput { reason: String, row: Option<u64> },
     #[error("only a single SELECT can be streamed")]
     NotStreamable,
     #[error("a request with `max_staleness_ms` can only contain SELECT, EXPLAIN and USE")]
@@ -102,6 +102,8 @@ pub enum Error {
     PolicyViolation {
         reason: String,
         hint: Option<&'static str>,
+        /// The 1-based number of a rejected row of an INSERT.
+        row: Option<u64>,
     },
 
     // Definitions.

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use kalam_engine::{ReadView, Table};
 use kalam_link_core::SeqId;
 use kalam_model::{
-    IndexDef, IndexValues, Row, RowKey, Scope, TableKind, Timestamp, is_provisional,
+    EncodedRows, IndexDef, IndexValues, Row, RowKey, Scope, TableKind, Timestamp, is_provisional,
 };
 use kalam_query_runtime::Error;
 use kalam_store::index::IndexEntries;
@@ -55,6 +55,8 @@ struct SliceWrites {
     slice: Slice,
     /// The pending rows, in the order in which they were first written.
     entries: Vec<Entry>,
+    /// The rows of a bulk insert, which has no entries.
+    encoded: Option<EncodedRows>,
     /// The entries that lookups see, by their key.
     by_key: HashMap<RowKey, usize>,
     /// Whether `entries` has a TRUNCATE, after which no entry depends on a stored row.
@@ -172,6 +174,7 @@ impl WriteSet {
             table: Arc::clone(table),
             scope: scope.clone(),
             entries: Vec::with_capacity(1),
+            encoded: None,
             by_key: HashMap::new(),
             is_truncated: false,
             stored: None,
@@ -206,6 +209,17 @@ impl WriteSet {
                 conditional: false,
             },
         )
+    }
+
+    /// Returns whether the slice can take [encoded rows](Self::insert_encoded), because nothing reads them before the commit.
+    pub fn accepts_encoded_rows(&self, id: SliceId) -> bool {
+        let writes = &self.slices[id.0];
+        self.read_view.is_none() && writes.entries.is_empty() && !writes.authors.is_needed
+    }
+
+    /// Sets all writes of the slice. The caller has checked the rows against the budget.
+    pub fn insert_encoded(&mut self, id: SliceId, rows: EncodedRows) {
+        self.slices[id.0].encoded = Some(rows);
     }
 
     /// Returns whether a live row has this key. It reads no segment file.

@@ -20,6 +20,7 @@ use crate::audit_log::AuditRecord;
 use crate::connector::{ConnectorCommand, SourceStep};
 use crate::constraint::ForeignKeyViolation;
 use crate::definition_change::DefinitionChange;
+use crate::encoded_rows::EncodedRows;
 use crate::index::IndexOrigin;
 use crate::index::{IndexDef, IndexEntry, IndexNumber};
 use crate::member::MemberCommand;
@@ -265,10 +266,13 @@ fn is_zero(seq: &SeqId) -> bool {
 }
 
 impl WriteCommand {
-    /// Returns the number of mutations.
+    /// Returns the number of sequence numbers that the mutations use.
     #[must_use]
     pub fn row_count(&self) -> u64 {
-        let counts = self.writes.iter().map(|write| write.mutations.len() as u64);
+        let counts = self.writes.iter().map(|write| match write.encoded_rows() {
+            Some(rows) => rows.count(),
+            None => write.mutations.len() as u64,
+        });
         counts.sum()
     }
 
@@ -318,6 +322,16 @@ impl WriteCommand {
 // maximum length. It excludes strings and rows.
 
 impl TableWrite {
+    /// Returns the rows of a bulk insert.
+    #[must_use]
+    #[inline]
+    pub fn encoded_rows(&self) -> Option<&EncodedRows> {
+        match &self.mutations[..] {
+            [Mutation::InsertEncoded { rows }] => Some(rows),
+            _ => None,
+        }
+    }
+
     fn encoded_bytes(&self) -> usize {
         const FRAME_BYTES: usize = 87;
         let user = match &self.scope {
@@ -341,19 +355,34 @@ impl Mutation {
     /// The encoded size of a delete without its old row and key.
     pub const DELETE_BYTES: usize = 31;
 
+    #[must_use]
+    #[inline]
+    pub const fn is_insert(&self) -> bool {
+        matches!(self, Self::Insert { .. } | Self::InsertEncoded { .. })
+    }
+
+    /// Returns whether the mutation stores a row.
+    #[must_use]
+    #[inline]
+    pub const fn adds_rows(&self) -> bool {
+        !matches!(self, Self::Delete { .. } | Self::Truncate)
+    }
+
     fn encoded_bytes(&self) -> usize {
+        const BUFFER_FRAME_BYTES: usize = 26;
         self.cold_bytes()
             + match self {
                 Self::Insert { row } => Self::INSERT_BYTES + row.encoded_bytes(),
                 Self::Update { row, .. } => Self::UPDATE_BYTES + row.encoded_bytes(),
                 Self::Delete { .. } | Self::Truncate => Self::DELETE_BYTES,
+                Self::InsertEncoded { rows } => BUFFER_FRAME_BYTES + rows.bytes(),
             }
     }
 
     fn cold_bytes(&self) -> usize {
         const KEY_FRAME_BYTES: usize = 7;
         let (old, key) = match self {
-            Self::Insert { .. } | Self::Truncate => return 0,
+            Self::Insert { .. } | Self::InsertEncoded { .. } | Self::Truncate => return 0,
             Self::Update { old, .. } => (old, None),
             Self::Delete { old, key, .. } => (old, key.as_ref()),
         };
@@ -426,6 +455,8 @@ pub enum Mutation {
     /// Removes all rows of the slice without reading them. It leaves no tombstones and produces no topic messages, so it
     /// is stale if a topic captures the table's deletes. Needs cluster level 2.
     Truncate,
+    /// Works like one `Insert` for each row. It must be the only mutation of its write. Needs cluster level 21.
+    InsertEncoded { rows: EncodedRows },
 }
 
 /// The idempotency record of a write. A second command with the same user and request id is not applied, and gets the

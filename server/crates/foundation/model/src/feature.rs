@@ -118,6 +118,7 @@ features! {
         ParameterBatches 20 1 "routing a batch of parameter rows to the leader of its group"
         Appends 20 22 "markers and tails for growing texts"
         NormalizedOrderingKeys 20 22 "ordering keys that are equal across column types"
+        EncodedInserts 21 1 "bulk inserts whose rows are already encoded"
     }
 }
 

@@ -15,6 +15,7 @@ pub mod declared_index;
 mod declared_type;
 mod definition_change;
 mod edition;
+mod encoded_rows;
 mod enum_type;
 mod feature;
 mod generated_column;
@@ -75,6 +76,7 @@ pub use declared_index::{DeclaredIndex, DeclaredKey, IndexCondition};
 pub use declared_type::{ClientField, ColumnType, DeclaredType, Field, HiddenType, TypeSynonym};
 pub use definition_change::{DefinitionChange, EnumChange};
 pub use edition::{DefinitionKind, Edition};
+pub use encoded_rows::{EncodedRows, EncodedRowsBuilder};
 pub use enum_type::EnumType;
 pub use feature::Feature;
 pub use index::{

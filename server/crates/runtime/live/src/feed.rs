@@ -444,6 +444,13 @@ impl Feed {
             .map_or(Ok(true), |predicate| predicate.matches(&row.0, seq))
     }
 
+    /// Returns the columns that [`matches`](Self::matches) reads, possibly with duplicates.
+    pub(crate) fn filter_columns(&self) -> impl Iterator<Item = usize> {
+        let of_policy = self.policy_filter().into_iter();
+        let of_policy = of_policy.flat_map(|filter| filter.columns().iter().copied());
+        of_policy.chain(self.predicate.iter().flat_map(Predicate::columns))
+    }
+
     /// Returns the per-column restrictions of the query's filter.
     pub(crate) fn restrictions(&self) -> Vec<Restriction> {
         let predicate = self.predicate.as_ref();

@@ -3,6 +3,7 @@
 //! Publishing never waits for a subscriber (I7). The writer thread hands each commit to the router thread. If the
 //! router's queue is full, the affected subscriptions catch up from storage.
 
+mod bulk_inserts;
 pub(crate) mod derived;
 pub(crate) mod feed_index;
 pub(crate) mod router;
@@ -16,7 +17,7 @@ use std::vec::Drain;
 
 use kalam_model::{Change, GroupId, RaftGroup, SeqId, TableNumber, Timestamp, UserId};
 use kalam_state::membership_changes::MembershipChange;
-use kalam_state::{Effects, NodeState};
+use kalam_state::{BulkInsert, Effects, NodeState};
 use kalam_store::Slice;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
@@ -65,6 +66,7 @@ impl Drop for FeedRegistration {
 pub(crate) struct CommitChanges {
     group: RaftGroup,
     changes: Vec<Change>,
+    bulk_inserts: Vec<BulkInsert>,
     /// The slices whose changes are missing from `changes`.
     incomplete_slices: BTreeSet<Slice>,
     /// Changes to the membership rows that policies read.
@@ -96,15 +98,18 @@ impl CommitChanges {
                 .iter()
                 .map(Change::memory_bytes)
                 .chain(member_bytes)
+                .chain(effects.bulk_inserts.iter().map(|bulk| bulk.rows.bytes()))
                 .sum(),
             membership_changes: std::mem::take(&mut effects.membership_changes),
             changes: std::mem::take(&mut effects.changes),
+            bulk_inserts: std::mem::take(&mut effects.bulk_inserts),
             incomplete_slices: std::mem::take(&mut effects.incomplete_slices),
             altered: effects.catalog.is_some(),
             group: effects.group,
             marker: None,
         };
         (!committed.changes.is_empty()
+            || !committed.bulk_inserts.is_empty()
             || !committed.incomplete_slices.is_empty()
             || committed.altered)
             .then_some(committed)
@@ -331,6 +336,17 @@ impl SubscriptionRegistry {
         if !dropped.tables.is_empty() {
             self.overflow_tables(&dropped.tables);
         }
+        let mut last_seq = committed.changes.last().map(|change| change.seq);
+        for insert in &committed.bulk_inserts {
+            last_seq = last_seq.max(Some(insert.last_seq()));
+            // Reading from storage reproduces the error, and fails the subscription.
+            if self.expand(insert, &mut committed.changes).is_err() {
+                committed.incomplete_slices.insert(insert.slice());
+            }
+        }
+        if !committed.bulk_inserts.is_empty() {
+            committed.changes.sort_by_key(|change| change.seq);
+        }
         if !committed.incomplete_slices.is_empty() {
             self.feeds(|feed| committed.incomplete_slices.contains(&*feed.key.slice))
                 .iter()
@@ -349,8 +365,8 @@ impl SubscriptionRegistry {
             membership_changes: &committed.membership_changes,
             dropped_tables: &dropped.tables,
         });
-        if let Some(last) = changes.last() {
-            self.routed.lock().insert(committed.group.data(), last.seq);
+        if let Some(last_seq) = last_seq {
+            self.routed.lock().insert(committed.group.data(), last_seq);
         }
         if let Some((queue, id)) = committed.marker {
             queue.push(Event::Marker { id });
@@ -442,6 +458,8 @@ impl SubscriptionRegistry {
     fn record_dropped(&self, committed: CommitChanges) {
         let mut dropped = self.dropped.lock();
         dropped.tables.extend(tables_of(&committed.changes));
+        let bulk_tables = committed.bulk_inserts.iter().map(BulkInsert::table);
+        dropped.tables.extend(bulk_tables);
         dropped
             .tables
             .extend(committed.incomplete_slices.iter().map(Slice::table));

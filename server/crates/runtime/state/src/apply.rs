@@ -10,6 +10,7 @@
 mod add_primary_key;
 mod all_users_jobs;
 mod api_key;
+mod bulk_insert;
 mod commit_effects;
 mod connectors;
 mod constraint_dependencies;
@@ -59,6 +60,7 @@ use kalam_store::{
     presence_records, raft_groups, stream_table,
 };
 
+pub use bulk_insert::BulkInsert;
 pub use commit_effects::Effects;
 pub use commit_effects::SliceName;
 pub use draft::Draft;
@@ -271,6 +273,7 @@ impl Applier {
         batch.savepoint();
         self.seq_before_command = self.last_seq;
         let changes_before = self.effects.changes.len();
+        let bulk_inserts_before = self.effects.bulk_inserts.len();
         let outgoing_before = self.outgoing.len();
         self.effects.may_lower_usage |= matches!(
             command,
@@ -293,6 +296,7 @@ impl Applier {
         result.or_else(|refusal| {
             batch.rollback_to_savepoint();
             self.effects.changes.truncate(changes_before);
+            self.effects.bulk_inserts.truncate(bulk_inserts_before);
             self.outgoing.truncate(outgoing_before);
             match refusal {
                 ApplyError::Rejected(rejection) => Ok(ApplyResult::Rejected(rejection)),

@@ -49,6 +49,16 @@ pub struct Table {
 type CompiledCheck = (String, CheckCondition);
 
 impl Table {
+    /// Replaces `bytes` with the stored form of a row, for a bulk insert.
+    #[inline]
+    pub fn encode_row(
+        &self,
+        row: &kalam_model::Row,
+        bytes: &mut Vec<u8>,
+    ) -> Result<(), kalam_store::Error> {
+        kalam_store::row_codec::encode_into(&self.layouts, row, bytes)
+    }
+
     /// Creates a table from a non-empty `history`, ordered from the oldest version to the current one.
     fn new(history: Vec<Arc<TableDef>>) -> Self {
         let def = Arc::clone(history.last().expect("a table has at least one version"));

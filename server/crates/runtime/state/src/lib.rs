@@ -37,9 +37,9 @@ mod propose;
 pub mod usage_cache;
 
 pub use apply::{
-    Applier, ApplyFailure, ConstraintChecks, Draft, Effects, Overlay, SliceName, first_stale_read,
-    membership_changes, merge_groups, outdated_tables, partition_of, reconcile_schemas,
-    recover_group, recovery_warnings,
+    Applier, ApplyFailure, BulkInsert, ConstraintChecks, Draft, Effects, Overlay, SliceName,
+    first_stale_read, membership_changes, merge_groups, outdated_tables, partition_of,
+    reconcile_schemas, recover_group, recovery_warnings,
 };
 pub use catalog::{Catalog, ForeignKeyLink, ForeignKeys, Table, TopicCatalog};
 pub use error::Error;

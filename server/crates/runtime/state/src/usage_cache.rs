@@ -103,7 +103,7 @@ impl UsageCache {
                 known_rows += 1;
             }
         }
-        let is_removal = |mutation: &&Mutation| !matches!(mutation, Mutation::Insert { .. });
+        let is_removal = |mutation: &&Mutation| !mutation.is_insert();
         if write.mutations.iter().filter(is_removal).count() > known_rows {
             changes.push(UsageChange::Removal(write.scope.clone()));
         }
@@ -270,6 +270,10 @@ pub const fn old_version(mutation: &Mutation) -> Option<(SeqId, Option<&Row>)> {
 /// Returns the size of the rows that a write stores, by the user whose quota they count towards.
 pub fn added_bytes(layouts: &Layouts, write: &TableWrite) -> BTreeMap<UserId, u64> {
     let mut added = BTreeMap::new();
+    // Encoded rows have no owner column.
+    if let (Some(rows), Scope::User(user)) = (write.encoded_rows(), &write.scope) {
+        added.insert(user.clone(), storage_usage::encoded_rows_bytes(rows));
+    }
     for row in write.mutations.iter().filter_map(new_row) {
         if let Some(user) = storage_usage::charged_user(layouts.current(), &write.scope, row) {
             *added.entry(user).or_default() += storage_usage::row_bytes(layouts, row);

@@ -145,6 +145,15 @@ impl Predicate {
         Ok(self.truth(row, seq)? == Some(true))
     }
 
+    /// Returns the positions of the columns that the filter reads.
+    #[must_use]
+    pub fn columns(&self) -> Vec<usize> {
+        match &self.0 {
+            Filter::Equal { column, .. } => vec![*column],
+            Filter::Any(root, _) => root.positions(),
+        }
+    }
+
     /// Returns whether the whole filter is `column = constant`.
     #[must_use]
     pub const fn is_equality(&self) -> bool {

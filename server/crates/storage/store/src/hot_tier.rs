@@ -1,5 +1,6 @@
 //! The hot tier: live rows by sequence number, their primary key entries, and tombstones of deleted rows.
 
+mod bulk_insert;
 mod key_range;
 mod tails;
 
@@ -8,6 +9,7 @@ use std::ops::{Bound, ControlFlow, Deref, Range, RangeBounds};
 use kalam_link_core::SeqId;
 use kalam_model::{RowKey, SLOTS, Scope, SeqRange, Slot, TableNumber};
 
+pub use bulk_insert::{KeyProblem, insert_encoded};
 pub use key_range::KeyRange;
 pub use tails::{BASE_BYTES_MIN, StoredVersion, check_bases};
 pub(crate) use tails::{delete_bases, is_base, row_bytes};

@@ -135,6 +135,29 @@ fn decode_at(
     Ok(Row(row))
 }
 
+/// Replaces the values of `columns` in a row that has all current columns.
+#[inline]
+pub fn decode_into(
+    layouts: &Layouts,
+    bytes: &[u8],
+    columns: &[usize],
+    row: &mut Row,
+) -> Result<(), Error> {
+    let stored = StoredRow::parse(layouts, bytes)?;
+    columns.iter().try_for_each(|&column| {
+        row.0[column] = Value::Null;
+        stored.read(layouts, column, &mut row.0[column])
+    })
+}
+
+/// Returns whether the bytes have the structure of a row of the current schema version.
+#[must_use]
+#[inline]
+pub fn is_current(layouts: &Layouts, bytes: &[u8]) -> bool {
+    StoredRow::parse(layouts, bytes)
+        .is_ok_and(|stored| std::ptr::eq(stored.layout, layouts.newest()))
+}
+
 /// Decodes the current columns at the positions in `projection`.
 pub(crate) fn decode_columns(
     layouts: &Layouts,

@@ -192,6 +192,12 @@ pub fn row_bytes(layouts: &Layouts, row: &Row) -> u64 {
     with_key(row_codec::encoded_bytes(layouts, row))
 }
 
+/// Works like [`row_bytes`], for all rows of a bulk insert.
+#[must_use]
+pub fn encoded_rows_bytes(rows: &kalam_model::EncodedRows) -> u64 {
+    rows.row_bytes() as u64 + rows.count() * KEY_BYTES
+}
+
 /// Returns the user whose quota a row counts towards.
 #[must_use]
 pub fn charged_user(table: &TableDef, scope: &Scope, row: &Row) -> Option<UserId> {

@@ -5,6 +5,7 @@ mod binary_format;
 use std::borrow::Cow;
 
 use bytes::{Buf, BufMut, BytesMut};
+use kalam_link_core::Value;
 use kalam_sql::parse::copy::{CopyFormat, CsvQuoting};
 
 use crate::protocol::error::{Error, sqlstate};
@@ -34,6 +35,8 @@ pub(crate) enum CopyValue<'a> {
     Text(Cow<'a, str>),
     /// An integer in the binary format.
     Integer(i64),
+    /// A finite double or an ordinary timestamp in the binary format.
+    Typed(Value),
 }
 
 /// A function that receives the position and the value of a column.

@@ -111,6 +111,7 @@ fn read_copy(
                 CopyValue::Null => None,
                 CopyValue::Text(text) => Some(text.into_owned()),
                 CopyValue::Integer(number) => Some(number.to_string()),
+                CopyValue::Typed(value) => Some(format!("{value:?}")),
             });
             Ok(())
         })? {

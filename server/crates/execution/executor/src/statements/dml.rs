@@ -1,6 +1,7 @@
 //! Evaluates an INSERT, UPDATE, DELETE or TRUNCATE into a [`WriteSet`]. The module `commit` proposes the write set.
 
 mod assignments;
+mod bulk_insert;
 mod cascade;
 mod column_reads;
 mod cte_writes;

@@ -86,6 +86,8 @@ impl Error {
         match self {
             Self::PrimaryKey { row, .. }
             | Self::NullColumn { row, .. }
+            | Self::PolicyViolation { row, .. }
+            | Self::ArrowInput { row, .. }
             | Self::Constraint(ConstraintError::Check { row, .. }) => *row,
             Self::KeyTooLong { row }
             | Self::Unique { row, .. }

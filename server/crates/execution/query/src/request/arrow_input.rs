@@ -98,18 +98,25 @@ impl ArrowInput {
     fn read_batch(&self, batch: &RecordBatch, rows: &mut InputRows) -> Result<(), Error> {
         let mut readers = Vec::with_capacity(self.columns.len());
         for ((name, input_type), array) in self.columns.iter().zip(batch.columns()) {
-            let read = reader(*input_type, array)
-                .map_err(|error| invalid(format!("column '{name}': {error}")))?;
+            let read = reader(*input_type, array).map_err(|error| {
+                // A cast fails for a whole array, so find the shortest start of it that fails.
+                let lengths = Vec::from_iter(1..=array.len());
+                let is_valid =
+                    |length: &usize| reader(*input_type, &array.slice(0, *length)).is_ok();
+                invalid_value(
+                    rows.row_count() + lengths.partition_point(is_valid),
+                    name,
+                    error,
+                )
+            })?;
             readers.push((name, array.logical_nulls(), read));
         }
         for index in 0..batch.num_rows() {
             for (name, nulls, read) in &readers {
                 let value = match nulls {
                     Some(nulls) if nulls.is_null(index) => Value::Null,
-                    _ => read(index).map_err(|reason| {
-                        let row = rows.row_count() + 1;
-                        invalid(format!("row {row}: column '{name}': {reason}"))
-                    })?,
+                    _ => read(index)
+                        .map_err(|reason| invalid_value(rows.row_count(), name, reason))?,
                 };
                 rows.push(value);
             }
@@ -275,5 +282,14 @@ fn guarded<T>(bytes: usize, step: impl FnOnce() -> Result<T, Error>) -> Result<T
 fn invalid(reason: impl ToString) -> Error {
     Error::ArrowInput {
         reason: reason.to_string(),
+        row: None,
+    }
+}
+
+fn invalid_value(index: usize, column: &str, reason: impl std::fmt::Display) -> Error {
+    let row = index as u64 + 1;
+    Error::ArrowInput {
+        reason: format!("row {row}: column '{column}': {reason}"),
+        row: Some(row),
     }
 }

@@ -112,6 +112,9 @@ impl FoldedWrites {
             }
             Mutation::Delete { old_seq, .. } => write_set.remove_seq(id, old_seq),
             Mutation::Truncate => write_set.truncate(id),
+            Mutation::InsertEncoded { .. } => {
+                Err(Error::internal("a transaction has encoded rows"))
+            }
         }
     }
 

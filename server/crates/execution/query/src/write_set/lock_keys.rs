@@ -1,8 +1,9 @@
 //! Lists the primary keys and unique values of a write set, for row locks.
 
-use kalam_model::{RowKey, TableKind};
+use kalam_model::{EncodedRows, RowKey, TableKind};
 use kalam_store::index::values_of;
 use kalam_store::read_log::LockKey;
+use kalam_store::row_codec;
 
 use super::{Entry, SliceWrites, WriteSet};
 use crate::request::row_locks::LockWait;
@@ -36,7 +37,14 @@ impl SliceWrites {
         if table.def.kind == TableKind::Stream {
             return;
         }
-        for entry in self.entries.iter().filter(|entry| is_selected(entry)) {
+        let encoded = self.encoded.iter().flat_map(EncodedRows::iter);
+        let decoded = Vec::from_iter(encoded.take(LockKey::PER_STATEMENT_MAX).map(|bytes| Entry {
+            key: None,
+            base: None,
+            row: row_codec::decode(&table.layouts, bytes).ok(),
+            conditional: false,
+        }));
+        for entry in (self.entries.iter().chain(&decoded)).filter(|entry| is_selected(entry)) {
             if keys.len() >= LockKey::PER_STATEMENT_MAX {
                 return;
             }

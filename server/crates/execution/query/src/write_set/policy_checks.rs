@@ -72,7 +72,11 @@ impl RequiredPolicies {
             ),
             None => format!("no {command} policy of `{table}` allows the {row_name}"),
         };
-        Err(Error::PolicyViolation { reason, hint })
+        Err(Error::PolicyViolation {
+            reason,
+            hint,
+            row: None,
+        })
     }
 
     /// Fails if the policies for `purpose` reject the existing row of ON CONFLICT DO UPDATE. The error names no policy,
@@ -91,6 +95,7 @@ impl RequiredPolicies {
         }
         let (command, table) = (purpose.command(), &table.def.id);
         Err(Error::PolicyViolation {
+            row: None,
             reason: format!("the {command} policies of `{table}` do not allow the conflicting row"),
             hint: None,
         })

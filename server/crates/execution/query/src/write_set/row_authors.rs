@@ -10,7 +10,7 @@ use crate::request::statement_env::StatementEnv;
 /// The authors of one slice's pending rows. Nothing is recorded unless a topic may need it.
 #[derive(Default)]
 pub struct Authors {
-    is_needed: bool,
+    pub(super) is_needed: bool,
     /// Whether a topic captures updates or deletes on the table, or `has_unique_references` is true.
     pub needs_old_rows: bool,
     /// Whether a foreign key references unique columns of the table.

@@ -128,6 +128,10 @@ impl WriteSet {
                 next += 1;
                 mutations.push(mutation);
             }
+            if let Some(rows) = writes.encoded {
+                next += rows.count();
+                mutations.push(Mutation::InsertEncoded { rows });
+            }
             let authors = writes.authors.seal(&offsets);
             sealed.offsets.push(offsets);
             if mutations.is_empty() {

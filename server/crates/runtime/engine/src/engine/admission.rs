@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kalam_model::TableId;
-use kalam_model::{Quota, RaftGroup, Role, Scope, TableWrite, UserId, UserRecord, WriteCommand};
+use kalam_model::{
+    Mutation, Quota, RaftGroup, Role, Scope, TableWrite, UserId, UserRecord, WriteCommand,
+};
 use kalam_state::Error;
 use kalam_state::cluster::UserRows;
 use kalam_state::concurrency::run_blocking;
 use kalam_state::disk_reserve::DiskPermit;
-use kalam_state::usage_cache::{
-    Reservation, UsageCache, UserUsage, added_bytes, new_row, old_version,
-};
+use kalam_state::usage_cache::{Reservation, UsageCache, UserUsage, added_bytes, old_version};
 use kalam_store::{Store, idempotent_requests, storage_usage};
 
 use super::Engine;
@@ -360,6 +360,6 @@ impl Engine {
 /// row, but its RETURNING clauses can still make a response of any size.
 fn adds_data(command: &WriteCommand, response_bytes: usize) -> bool {
     let mutations = || command.writes.iter().flat_map(|write| &write.mutations);
-    mutations().find_map(new_row).is_some()
+    mutations().any(Mutation::adds_rows)
         || response_bytes > RESPONSE_ALLOWANCE_BYTES * (1 + mutations().count())
 }

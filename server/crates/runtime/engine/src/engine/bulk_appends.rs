@@ -46,11 +46,10 @@ impl Engine {
         let catalog = self.catalog();
         let appends = |write: &TableWrite| {
             let def = catalog.table_by_number(write.table).map(|table| &table.def);
-            let is_insert = |mutation| matches!(mutation, &Mutation::Insert { .. });
             // Presence rows are deleted one by one.
             def.is_some_and(|def| {
                 def.kind == TableKind::Stream && !def.options.deletes_on_disconnect
-            }) && write.mutations.iter().all(is_insert)
+            }) && write.mutations.iter().all(Mutation::is_insert)
         };
         Ok(command.writes.iter().all(appends)
             && cluster_records::supports(&self.store.snapshot(), Feature::Packs)?)

@@ -43,6 +43,7 @@ impl Model {
                         update_naive(slice, *old_seq, row, seq)
                     }
                     Mutation::Delete { old_seq, .. } => delete_naive(slice, *old_seq),
+                    Mutation::InsertEncoded { .. } => unreachable!("`bulk_inserts` tests these"),
                     Mutation::Truncate => {
                         slice.clear();
                         Ok(())

@@ -6,6 +6,7 @@ mod all_users_jobs;
 mod api_keys_and_oidc;
 mod appends;
 mod apply_randomized;
+mod bulk_inserts;
 mod cold_tier;
 mod commit_failure;
 mod crash_recovery;

@@ -138,6 +138,18 @@ pub fn insert(id: i64, body: &str) -> Mutation {
     Mutation::Insert { row: row(id, body) }
 }
 
+/// Returns one mutation that inserts the rows into the current version of a table.
+pub fn insert_encoded(table: &TableDef, rows: &[Row]) -> Mutation {
+    let layouts = kalam_store::Layouts::new(vec![table.clone()]);
+    let mut encoded = kalam_model::EncodedRowsBuilder::default();
+    for row in rows {
+        // A row that does not fit the table becomes an empty one, which does not fit either.
+        encoded.push(&kalam_store::row_codec::encode(&layouts, row).unwrap_or_default());
+    }
+    let rows = encoded.finish();
+    Mutation::InsertEncoded { rows }
+}
+
 pub fn update(old_seq: SeqId, id: i64, body: &str) -> Mutation {
     Mutation::Update {
         old_seq,

@@ -77,6 +77,13 @@ impl DerivedFeeds {
         }
     }
 
+    /// Returns whether a feed may read the table. A feed that is created later executes its query afterwards.
+    pub(crate) fn reads_table(&self, table: kalam_model::TableNumber) -> bool {
+        let feeds = self.feeds.lock();
+        let mut tables = feeds.values().flat_map(|feed| &feed.sources.tables);
+        tables.any(|def| def.number == table)
+    }
+
     /// Closes the feeds whose tables or views have changed, so that their subscribers resync.
     pub(crate) fn close_outdated(&self, catalog: impl FnOnce() -> Arc<Catalog>) {
         // The catalog is read afterwards, so that no feed is newer than it.

@@ -323,6 +323,11 @@ impl FeedIndex {
         feeds.map(|found| &found.0)
     }
 
+    pub(crate) fn feeds_of(&self, slice: &Slice) -> impl Iterator<Item = &Arc<Feed>> + use<'_> {
+        let of_slice = self.slices.get(slice).into_iter();
+        of_slice.flat_map(|own| &own.feeds).map(|feed| &feed.0)
+    }
+
     /// Calls `visit` once for each feed that the change may affect.
     pub(crate) fn candidates(&self, change: &Change, mut visit: impl FnMut(&Arc<Feed>)) {
         let slice = Slice::new(change.table.number, &change.scope);

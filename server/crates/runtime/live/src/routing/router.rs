@@ -112,6 +112,7 @@ impl Router {
             return false;
         };
         registry.unrouted_commits.load(Ordering::Acquire) == 0
+            && committed.bulk_inserts.is_empty()
             && committed.incomplete_slices.is_empty()
             && committed.membership_changes.is_empty()
             && !committed.altered

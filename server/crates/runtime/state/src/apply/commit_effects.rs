@@ -7,6 +7,7 @@ use kalam_model::topic::TopicNumber;
 use kalam_model::{Change, RaftGroup, Scope, SeqId, TableNumber, UserId};
 use kalam_store::Slice;
 
+use super::bulk_insert::BulkInsert;
 use super::membership_changes::MembershipChange;
 use crate::catalog::Catalog;
 use crate::usage_cache::UsageChange;
@@ -28,6 +29,8 @@ pub struct Effects {
     pub(crate) has_staged_rows: bool,
     /// The row changes of watched tables, in commit order.
     pub changes: Vec<Change>,
+    /// The bulk inserts into watched tables, in commit order. Their rows are not in `changes`.
+    pub bulk_inserts: Vec<BulkInsert>,
     /// Watched slices whose changes are missing from `changes`, because they were truncated, or because their old rows
     /// are in the cold tier and the command did not include them.
     pub incomplete_slices: BTreeSet<Slice>,
@@ -65,7 +68,10 @@ impl Effects {
     /// Marks the slices of the changes that have an older schema version than `catalog`. A user group can write such rows
     /// after a subscriber has loaded the new version, and that subscriber must read them from storage (I6).
     pub fn mark_outdated_changes(&mut self, catalog: &Catalog) {
-        for Change { table, scope, .. } in &self.changes {
+        let bulk = self.bulk_inserts.iter();
+        let bulk = bulk.map(|insert| (insert.layouts.current(), &insert.scope));
+        let single = (self.changes.iter()).map(|change| (&change.table, &change.scope));
+        for (table, scope) in single.chain(bulk) {
             if catalog
                 .table_by_number(table.number)
                 .is_some_and(|current| current.def.schema_version > table.schema_version)

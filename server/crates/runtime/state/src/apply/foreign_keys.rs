@@ -300,7 +300,7 @@ fn referenced_keys(link: &ForeignKeyLink, write: &TableWrite) -> Vec<(RowKey, us
         Mutation::Insert { row } | Mutation::Update { row, .. } => {
             Some((link.to_parent.key_of(row)?, index))
         }
-        Mutation::Delete { .. } | Mutation::Truncate => None,
+        Mutation::Delete { .. } | Mutation::Truncate | Mutation::InsertEncoded { .. } => None,
     };
     let mutations = write.mutations.iter().enumerate();
     mutations.filter_map(referenced).collect()
@@ -340,7 +340,9 @@ fn released_keys(
         let (old_seq, old, new) = match mutation {
             Mutation::Delete { old_seq, old, .. } => (old_seq, old, None),
             Mutation::Update { old_seq, old, row } => (old_seq, old, Some(row)),
-            Mutation::Insert { .. } | Mutation::Truncate => continue,
+            Mutation::Insert { .. } | Mutation::InsertEncoded { .. } | Mutation::Truncate => {
+                continue;
+            }
         };
         let key = match old {
             Some(old) => link.to_parent.key_of_parent(old),

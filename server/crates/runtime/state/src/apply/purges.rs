@@ -117,7 +117,7 @@ impl Applier {
             users.insert(&request.user);
             users.extend(&request.on_behalf_of);
         }
-        let adds_rows = |write: &&TableWrite| write.mutations.iter().find_map(new_row).is_some();
+        let adds_rows = |write: &&TableWrite| write.mutations.iter().any(Mutation::adds_rows);
         for write in command.writes.iter().filter(adds_rows) {
             users.extend(write.authors.iter().flat_map(|author| &author.user));
             match &write.scope {

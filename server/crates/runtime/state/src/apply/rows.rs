@@ -43,7 +43,7 @@ pub(super) struct SliceWriter<'a> {
     pub has_incomplete_changes: bool,
     pub is_truncated: bool,
     /// The writer of packs and a buffer for one row, if new STREAM rows are packed.
-    packs: Option<(PackWriter<'a>, Vec<u8>)>,
+    pub packs: Option<(PackWriter<'a>, Vec<u8>)>,
 }
 
 impl<'a> SliceWriter<'a> {
@@ -112,6 +112,8 @@ impl<'a> SliceWriter<'a> {
                 self.gained += 1;
                 Ok(self.watched.then_some(ChangeKind::Insert { new: row }))
             }
+            // Only `insert_encoded` takes these rows.
+            Mutation::InsertEncoded { .. } => Err(self.malformed()),
             Mutation::Update { .. } if is_stream => Err(self.malformed()),
             Mutation::Update { old_seq, old, row } => self.update(batch, old_seq, old, row, seq),
             Mutation::Delete { old_seq, .. } if is_stream => {

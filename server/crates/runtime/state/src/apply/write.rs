@@ -12,6 +12,7 @@ use kalam_store::idempotent_requests::writer_records;
 use kalam_store::index::request_sweep;
 use kalam_store::{Batch, Layouts, Slice, hot_tier, idempotent_requests, row_codec};
 
+use super::bulk_insert::BulkInsert;
 use super::connectors::advance_source;
 use super::foreign_keys::ReferenceChecks;
 use super::index::PostingBudget;
@@ -49,6 +50,9 @@ impl Applier {
             return Ok(ApplyResult::Done);
         }
         self.restore_prefixes(batch, &mut command)?;
+        for write in &mut command.writes {
+            self.check_encoded_rows(write, command.packs_rows)?;
+        }
         self.check_purge_markers(batch, &command)?;
         if first_stale_read(batch, |_| command.as_of, &command.reads)?.is_some() {
             return Err(Rejection::Stale.into());
@@ -187,7 +191,7 @@ impl Applier {
         &mut self,
         batch: &mut Batch,
         write: TableWrite,
-        layouts: &Layouts,
+        layouts: &Arc<Layouts>,
         (first, mut next): (SeqId, SeqId),
         pending: &mut PendingEffects,
     ) -> Result<SeqId, ApplyError> {
@@ -195,7 +199,7 @@ impl Applier {
             table,
             scope,
             omits_old_rows,
-            mutations,
+            mut mutations,
             authors,
             ..
         } = write;
@@ -216,6 +220,19 @@ impl Applier {
         target.indexes.postings = pending.postings;
         if pending.packs_rows {
             target.pack_rows(batch)?;
+        }
+        if let [Mutation::InsertEncoded { rows }] = &mutations[..] {
+            target.insert_encoded(batch, rows, next, next.0 - first.0)?;
+            self.effects
+                .bulk_inserts
+                .extend(watched.then(|| BulkInsert {
+                    layouts: Arc::clone(layouts),
+                    scope: scope.clone(),
+                    first_seq: next,
+                    rows: rows.clone(),
+                }));
+            next.0 += rows.count();
+            mutations.clear();
         }
         for (index, mutation) in mutations.into_iter().enumerate() {
             let author =
@@ -333,7 +350,7 @@ impl PendingEffects {
 
 fn has_topic_source(sources: &[BoundTopicSource], mutation: &Mutation) -> bool {
     let operation = match mutation {
-        Mutation::Insert { .. } => Operation::Insert,
+        Mutation::Insert { .. } | Mutation::InsertEncoded { .. } => Operation::Insert,
         Mutation::Update { .. } => Operation::Update,
         Mutation::Delete { .. } => Operation::Delete,
         Mutation::Truncate => return false,

@@ -4,7 +4,7 @@
 //! writes. The batch can then be committed as it is.
 
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::Batch;
 use crate::db::Family;
@@ -15,7 +15,7 @@ type KeyRange = (Family, Range<Vec<u8>>);
 
 /// The reads of a batch so far. Reading takes a shared reference, hence the lock.
 #[derive(Default)]
-pub(super) struct RecordedReads(Mutex<Vec<KeyRange>>);
+pub(super) struct RecordedReads(Mutex<ReadSet>);
 
 impl RecordedReads {
     pub(super) fn add_key(&self, family: Family, key: &[u8]) {
@@ -23,20 +23,53 @@ impl RecordedReads {
     }
 
     pub(super) fn add_range(&self, family: Family, range: Range<Vec<u8>>) {
-        let mut ranges = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        ranges.push((family, range));
+        self.lock().ranges.push((family, range));
+    }
+
+    /// Records ascending keys of the family `keys`.
+    pub(super) fn add_sorted_keys(&self, keys: &[&[u8]]) {
+        let mut end = 0;
+        let positions = keys.iter().map(|key| {
+            end += key.len();
+            end - key.len()..end
+        });
+        self.lock().key_lists.push(SortedKeys {
+            positions: positions.collect(),
+            bytes: keys.concat(),
+        });
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ReadSet> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Ascending keys in one buffer.
+struct SortedKeys {
+    bytes: Vec<u8>,
+    positions: Vec<Range<usize>>,
+}
+
+impl SortedKeys {
+    fn has_key_in(&self, range: &Range<Vec<u8>>) -> bool {
+        let key = |position: &Range<usize>| &self.bytes[position.clone()];
+        let next = (self.positions).partition_point(|position| *key(position) < *range.start);
+        (self.positions.get(next)).is_some_and(|position| *key(position) < *range.end)
     }
 }
 
 /// The keys that a batch read from the database, including those that did not exist.
 #[derive(Default)]
 pub struct ReadSet {
-    /// The ranges are sorted and do not overlap.
+    /// Once the recording has stopped, the ranges are sorted and do not overlap.
     ranges: Vec<KeyRange>,
+    /// The primary keys of bulk inserts.
+    key_lists: Vec<SortedKeys>,
 }
 
 impl ReadSet {
-    fn new(mut ranges: Vec<KeyRange>) -> Self {
+    fn sorted(mut self) -> Self {
+        let ranges = &mut self.ranges;
         // The reads of a bulk write are a few ascending runs, which the stable sort only has to merge.
         ranges.sort_by(|a, b| (a.0, &a.1.start).cmp(&(b.0, &b.1.start)));
         ranges.dedup_by(|later, earlier| {
@@ -46,7 +79,7 @@ impl ReadSet {
             }
             overlaps
         });
-        Self { ranges }
+        self
     }
 
     /// Returns whether any of the written keys was read. The time depends mainly on the number of written keys.
@@ -56,6 +89,8 @@ impl ReadSet {
             let ends_before = |read: &KeyRange| (read.0, &read.1.end) <= (*family, &keys.start);
             let next = self.ranges.get(self.ranges.partition_point(ends_before));
             next.is_some_and(|read| read.0 == *family && read.1.start < keys.end)
+                || (*family == Family::Keys
+                    && self.key_lists.iter().any(|list| list.has_key_in(keys)))
         })
     }
 }
@@ -84,8 +119,8 @@ impl Batch {
 
     /// Stops recording reads, and returns them.
     pub fn take_reads(&mut self) -> ReadSet {
-        let RecordedReads(ranges) = self.reads.take().unwrap_or_default();
-        ReadSet::new(ranges.into_inner().unwrap_or_else(PoisonError::into_inner))
+        let reads = self.reads.take().unwrap_or_default();
+        std::mem::take(&mut *reads.lock()).sorted()
     }
 }
 
@@ -110,6 +145,7 @@ mod tests {
         }
         reader.get(Family::Keys, b"b").unwrap();
         reader.get(Family::Rows, b"x").unwrap();
+        reader.used_keys(&[b"o", b"q"]).unwrap();
         let reads = reader.take_reads();
         let conflicts = |start: &str, end: Option<&str>| {
             let (mut batch, mut written) = (store.batch(), WrittenKeys::default());
@@ -120,15 +156,17 @@ mod tests {
             written.add(&batch);
             reads.conflicts_with(&written)
         };
-        for key in ["b", "d", "i", "lz"] {
+        for key in ["b", "d", "i", "lz", "o", "q"] {
             assert!(conflicts(key, None), "{key}");
         }
-        for key in ["a", "b\0", "c", "m", "x"] {
+        for key in ["a", "b\0", "c", "m", "p", "q\0", "x"] {
             assert!(!conflicts(key, None), "{key}");
         }
         assert!(conflicts("a", Some("c")));
         assert!(!conflicts("a", Some("b")));
         assert!(!conflicts("c", Some("d")));
+        assert!(conflicts("p", Some("r")));
+        assert!(!conflicts("p", Some("q")));
     }
 
     #[test]

@@ -340,6 +340,18 @@ impl Import<'_> {
     }
 }
 
+/// Parses a plain number of a common type, which needs no conversion to JSON.
+fn parse_number(text: &str, data_type: DataType) -> Option<Value> {
+    match data_type {
+        DataType::Int => text.parse().ok().map(Value::Int),
+        DataType::BigInt => text.parse().ok().map(Value::BigInt),
+        DataType::Double => {
+            (text.parse().ok().filter(|number: &f64| number.is_finite())).map(Value::Double)
+        }
+        _ => None,
+    }
+}
+
 /// Converts a value in the same way as a parameter of the column's type, and adds it to `rows`.
 fn push_value(
     rows: &mut InputRows,
@@ -347,22 +359,24 @@ fn push_value(
     field: &Field,
     pg_type: &Type,
 ) -> Result<(), Error> {
-    let json = match value {
+    let of_json = |json: Json| kalam_sql::typed_param(&json, field.data_type);
+    let value = match value {
         CopyValue::Text(text) if field.data_type == DataType::Text => {
             rows.push_text(&text);
             return Ok(());
         }
-        CopyValue::Text(text)
-            if field.data_type == DataType::BigInt
-                && let Ok(number) = text.parse() =>
-        {
-            rows.push(Value::BigInt(number));
-            return Ok(());
-        }
-        CopyValue::Text(text) => parameters::to_json(Some(&text), pg_type)?,
-        CopyValue::Integer(number) => number.into(),
-        CopyValue::Null => Json::Null,
+        CopyValue::Text(text) => match parse_number(&text, field.data_type) {
+            Some(number) => number,
+            None => of_json(parameters::to_json(Some(&text), pg_type)?)?,
+        },
+        CopyValue::Integer(number) => match (field.data_type, i32::try_from(number)) {
+            (DataType::BigInt, _) => Value::BigInt(number),
+            (DataType::Int, Ok(number)) => Value::Int(number),
+            _ => of_json(number.into())?,
+        },
+        CopyValue::Typed(value) => value,
+        CopyValue::Null => Value::Null,
     };
-    rows.push(kalam_sql::typed_param(&json, field.data_type)?);
+    rows.push(value);
     Ok(())
 }

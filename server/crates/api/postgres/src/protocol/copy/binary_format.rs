@@ -126,7 +126,8 @@ fn decode<'a>(bytes: &'a [u8], pg_type: &Type, index: usize) -> Result<CopyValue
         Type::TEXT => str::from_utf8(bytes)
             .ok()
             .map(|text| CopyValue::Text(text.into())),
-        _ => binary::to_text(bytes, pg_type).map(|text| CopyValue::Text(text.into())),
+        _ => (binary::to_value(bytes, pg_type).map(CopyValue::Typed))
+            .or_else(|| binary::to_text(bytes, pg_type).map(|text| CopyValue::Text(text.into()))),
     };
     value.ok_or_else(|| {
         let message = format!(

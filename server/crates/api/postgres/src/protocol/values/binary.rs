@@ -16,6 +16,23 @@ use crate::protocol::types::{USER_OID_MIN, VECTOR, is_string};
 const EPOCH_DAYS: i64 = 10_957;
 pub(crate) const JSONB_VERSION: u8 = 1;
 
+/// Converts a finite double, or a timestamp from 1970 to 2199, without the detour through text. Those need no further check.
+pub(crate) fn to_value(bytes: &[u8], pg_type: &Type) -> Option<kalam_link_core::Value> {
+    use kalam_link_core::Value;
+    const DAYS_MAX: i64 = 84_006;
+    let bytes = <[u8; 8]>::try_from(bytes).ok()?;
+    let micros = i64::from_be_bytes(bytes).checked_add(EPOCH_DAYS * DAY_MICROS);
+    let micros = micros.filter(|micros| (0..DAYS_MAX * DAY_MICROS).contains(micros));
+    match *pg_type {
+        Type::FLOAT8 => {
+            (Some(f64::from_be_bytes(bytes)).filter(|number| number.is_finite())).map(Value::Double)
+        }
+        Type::TIMESTAMP => micros.map(Value::Timestamp),
+        Type::TIMESTAMPTZ => micros.map(Value::DateTime),
+        _ => None,
+    }
+}
+
 pub(crate) fn to_text(mut bytes: &[u8], pg_type: &Type) -> Option<String> {
     Some(match *pg_type {
         Type::BOOL => if wire::bool_from_sql(bytes).ok()? {

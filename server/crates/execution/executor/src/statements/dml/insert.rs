@@ -26,7 +26,7 @@ use kalam_sql::{RowValues, with_text_form};
 
 use super::assignments::{ComputedValues, apply_assignments, fire_update, update_triggers};
 use super::owner_column::OwnerColumn;
-use super::{PendingResult, file_values, late_defaults};
+use super::{PendingResult, bulk_insert, file_values, late_defaults};
 use crate::statements::routines::triggers::RowTriggers;
 use kalam_sql::generated_query::{numbered, select_from};
 
@@ -61,6 +61,20 @@ pub(crate) async fn evaluate(
         if file_values::is_assigned(&table.def, assignments) {
             Box::pin(file_values::catch_up(env)).await?;
         }
+    }
+    if let (Some(input), None) = (env.meta.input_rows, &triggers.insert)
+        && Box::pin(bulk_insert::try_insert(
+            env,
+            (table, plan),
+            input,
+            write_set,
+            id,
+        ))
+        .await
+    {
+        let mut pending = PendingResult::new("Inserted", &plan.returning);
+        pending.row_count = input.row_count() as u64;
+        return Ok(pending);
     }
     let mut width = plan.targets.len();
     let mut rows = match (&statement.source, env.meta.input_rows) {
@@ -120,8 +134,10 @@ pub(crate) async fn evaluate(
         _ => &[PolicyPurpose::Insert, PolicyPurpose::Read],
     };
     let required = RequiredPolicies::of(env, &table.def, purposes).await?;
-    rows.iter()
-        .try_for_each(|row| required.check_new(table, row, NewRow::Inserted))?;
+    for (index, row) in rows.iter().enumerate() {
+        (required.check_new(table, row, NewRow::Inserted))
+            .map_err(|error| with_row_number(error, index))?;
+    }
     (rows.iter().zip(1..)).try_for_each(|(row, number)| check_row(table, row, Some(number)))?;
     if checks_account {
         check_owner()?;
@@ -198,7 +214,7 @@ async fn fire_before(
 fn with_row_number(mut error: Error, index: usize) -> Error {
     let number = Some(index as u64 + 1);
     match &mut error {
-        Error::PrimaryKey { row, .. } => *row = row.or(number),
+        Error::PrimaryKey { row, .. } | Error::PolicyViolation { row, .. } => *row = row.or(number),
         Error::Routine { error, .. } => error.fields.row = number,
         _ => {}
     }
@@ -499,18 +515,28 @@ async fn from_query(
     let mut rows = Vec::new();
     while let Some(batch) = found.next_batch(env).await? {
         for mut source in batch {
-            let row = with_defaults(env, table, plan, rows.len(), width, |position, column| {
-                let value = std::mem::replace(&mut source[position], Value::Null);
-                let declared = found.fields()[position].declared.as_ref();
-                let value = with_text_form(value, declared, column)?;
-                check_rounded(&value, column, &rounded)?;
-                match value {
-                    Value::Decimal(_) | Value::Double(_) if selects_literal(query, position) => {
-                        kalam_sql::coerce_literal(value, column)
+            let mut row = Row::default();
+            fill_row(
+                env,
+                (table, plan),
+                rows.len(),
+                width,
+                &mut row,
+                |position, column| {
+                    let value = std::mem::replace(&mut source[position], Value::Null);
+                    let declared = found.fields()[position].declared.as_ref();
+                    let value = with_text_form(value, declared, column)?;
+                    check_rounded(&value, column, &rounded)?;
+                    match value {
+                        Value::Decimal(_) | Value::Double(_)
+                            if selects_literal(query, position) =>
+                        {
+                            kalam_sql::coerce_literal(value, column)
+                        }
+                        _ => coerce_computed(value, column),
                     }
-                    _ => coerce_computed(value, column),
-                }
-            })?;
+                },
+            )?;
             // ON CONFLICT may skip the row.
             if plan.conflict.is_none() {
                 budget.add_overhead(Mutation::INSERT_BYTES)?;
@@ -531,12 +557,13 @@ fn from_input(
 ) -> Result<Vec<Row>, Error> {
     let mut rows = Vec::with_capacity(input.row_count());
     for index in 0..input.row_count() {
-        let row = with_defaults(
+        let mut row = Row::default();
+        fill_row(
             env,
-            table,
-            plan,
+            (table, plan),
             index,
             plan.targets.len(),
+            &mut row,
             |position, column| kalam_sql::coerce_written(input.value(index, position), column),
         )?;
         budget.add_overhead(Mutation::INSERT_BYTES)?;
@@ -546,18 +573,19 @@ fn from_input(
     Ok(rows)
 }
 
-/// Builds the row at `index`. `value_at` returns the value at a position below `width`, with the column's type.
+/// Replaces `row` with the row at `index`. `value_at` returns the value at a position below `width`, with the column's type.
 #[inline]
-fn with_defaults(
+pub(super) fn fill_row(
     env: &StatementEnv<'_>,
-    table: &Table,
-    plan: &Insert,
+    (table, plan): (&Table, &Insert),
     index: usize,
     width: usize,
+    row: &mut Row,
     mut value_at: impl FnMut(usize, &ColumnDef) -> Result<Value, kalam_sql::Error>,
-) -> Result<Row, Error> {
+) -> Result<(), Error> {
     let context = env.eval();
-    let mut values = Vec::with_capacity(plan.positions.len());
+    row.0.clear();
+    row.0.reserve_exact(plan.positions.len());
     for (column_index, column) in table.def.columns.iter().enumerate() {
         let position = plan.positions[column_index].filter(|position| *position < width);
         let value = match (position, &plan.defaults[column_index]) {
@@ -565,10 +593,10 @@ fn with_defaults(
             (None, Some(default)) => default.assign(&RowValues::NONE, &context, column),
             (None, None) => Ok(Value::Null),
         };
-        values.push(value.map_err(|source| value_error(source, index))?);
+        row.0
+            .push(value.map_err(|source| value_error(source, index))?);
     }
-    env.check_time_after(&context)?;
-    Ok(Row(values))
+    env.check_time_after(&context)
 }
 
 /// Returns whether the result column at `position` is written as a literal or a parameter.

@@ -71,7 +71,9 @@ pub(crate) async fn evaluate(
 
 fn may_rewrite_row(write: &TableWrite, has_deleted: bool) -> bool {
     write.mutations.iter().any(|mutation| match mutation {
-        Mutation::Insert { .. } | Mutation::Truncate => has_deleted,
+        Mutation::Insert { .. } | Mutation::InsertEncoded { .. } | Mutation::Truncate => {
+            has_deleted
+        }
         Mutation::Update { old_seq, .. } | Mutation::Delete { old_seq, .. } => {
             is_provisional(*old_seq)
         }

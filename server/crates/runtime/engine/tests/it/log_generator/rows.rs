@@ -7,11 +7,12 @@ use kalam_model::{
     RangeRead, Read, RequestRecord, Row, RowKey, Scope, Segment, SeqId, SeqRange, SliceDirectory,
     SliceRead, Slot, SocketId, StorageLocation, TableDef, TableKind, Value, WriteCommand,
 };
+use kalam_state::usage_cache::new_row;
 use kalam_store::system_records::{INDEXES, PENDING_SEGMENTS};
 use kalam_store::{Slice, hot_tier};
 
 use super::{LogGenerator, folder_of};
-use crate::support::{at, row_key, table_write, user, write};
+use crate::support::{at, insert_encoded, row_key, table_write, user, write};
 
 const USERS: [&str; 2] = ["alice", "bob"];
 
@@ -21,7 +22,11 @@ impl LogGenerator {
         let scope = self.scope(&table);
         let packs_rows = table.kind == TableKind::Stream && self.one_in(2);
         let count = self.pick(if packs_rows { &[3, 6] } else { &[1, 1, 1, 2] });
-        let mutations = (0..count).map(|_| self.mutation(&table, &scope)).collect();
+        let mut mutations = Vec::from_iter((0..count).map(|_| self.mutation(&table, &scope)));
+        if self.one_in(5) {
+            let rows = mutations.iter().filter_map(new_row).cloned();
+            mutations = vec![insert_encoded(&table, &Vec::from_iter(rows))];
+        }
         let mut part = table_write(table.number, &scope, mutations);
         part.schema_version = table.schema_version.wrapping_sub(self.one_in(20).into());
         part.omits_old_rows = self.one_in(2);
