@@ -1,4 +1,4 @@
-// Stands in for the package `react-native`, of which the client imports only `AppState`.
+// A stub of the package `react-native`, of which the client imports only `AppState`.
 
 export const listeners = new Set<(state: string) => void>();
 
