@@ -119,6 +119,7 @@ features! {
         Appends 20 22 "markers and tails for growing texts"
         NormalizedOrderingKeys 20 22 "ordering keys that are equal across column types"
         EncodedInserts 21 1 "bulk inserts whose rows are already encoded"
+        SafeDefaults 21 24 "records that close a leak or prevent a loss, which an older server would ignore"
     }
 }
 

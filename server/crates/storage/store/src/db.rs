@@ -53,7 +53,7 @@ use crate::write_batch::{Batch, Sync};
 pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 
 /// The newest version of the storage format. It is increased whenever an older server could misread the data.
-pub(crate) const FORMAT_VERSION: u32 = 23;
+pub(crate) const FORMAT_VERSION: u32 = 24;
 
 /// A new directory has this version, which older servers can open, until it gets its first segment, storage or index.
 const FORMAT_WITHOUT_SEGMENTS: u32 = 1;
