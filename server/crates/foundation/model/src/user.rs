@@ -43,6 +43,9 @@ pub struct UserRecord {
     /// The initial value of `kalam.table_type` on the account's PostgreSQL connections: `user` or `shared`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default_table_type: Option<String>,
+    /// Whether `kalam.user_rows` is `own`, with which an administrator writes per-user tables as any user does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub uses_own_rows: bool,
 }
 
 impl UserRecord {

@@ -319,6 +319,9 @@ impl Users {
                 self.set(id, now, |user| user.default_table_type.clone_from(&name))
                     .await
             }
+            AlterUser::UsesOwnRows(is_set) => {
+                self.set(id, now, |user| user.uses_own_rows = is_set).await
+            }
             AlterUser::Storage(storage) => {
                 self.set(id, now, |user| user.storage_id = Some(storage.clone()))
                     .await
@@ -557,6 +560,7 @@ fn new_record(id: UserId, authentication: Authentication, now: Timestamp) -> Use
         is_email_verified: false,
         is_self_registered: false,
         default_table_type: None,
+        uses_own_rows: false,
     }
 }
 

@@ -574,6 +574,8 @@ pub enum AlterUser {
     Quota(Option<Quota>),
     /// The value of `kalam.table_type`. `None` resets it.
     TableType(Option<String>),
+    /// Whether `kalam.user_rows` is `own`.
+    UsesOwnRows(bool),
 }
 
 impl std::fmt::Debug for AlterUser {
@@ -586,6 +588,7 @@ impl std::fmt::Debug for AlterUser {
             Self::Impersonation(setting) => write!(f, "Impersonation({setting:?})"),
             Self::Quota(quota) => write!(f, "Quota({quota:?})"),
             Self::TableType(name) => write!(f, "TableType({name:?})"),
+            Self::UsesOwnRows(is_set) => write!(f, "UsesOwnRows({is_set})"),
             Self::Email(_) => f.write_str("Email(…)"),
         }
     }

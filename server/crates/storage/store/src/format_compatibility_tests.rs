@@ -285,6 +285,7 @@ fn account(authentication: Authentication) -> UserRecord {
         is_email_verified: false,
         is_self_registered: false,
         default_table_type: None,
+        uses_own_rows: false,
     }
 }
 

@@ -82,6 +82,7 @@ pub(crate) async fn alter(
         AlterUser::Password(_)
         | AlterUser::OAuth(_)
         | AlterUser::Email(_)
+        | AlterUser::UsesOwnRows(_)
         | AlterUser::Impersonation(_) => {}
     }
     let altering = env.state.engine.users().alter(&id, change.clone(), env.now);

@@ -34,6 +34,7 @@ pub(super) const TABLE: SystemTable = SystemTable {
         ("email_verified", DataType::Boolean),
         ("default_table_type", DataType::Text),
         ("purged_at", DataType::DateTime),
+        ("user_rows", DataType::Text),
     ],
     rows: Rows::Pages(open),
 };
@@ -79,5 +80,6 @@ fn row(user: UserRecord, engine: &Engine, now: Timestamp) -> Vec<Value> {
         Value::Boolean(user.is_email_verified),
         optional_text(user.default_table_type),
         optional_time(user.purged_at),
+        optional_text(user.uses_own_rows.then_some("own")),
     ]
 }

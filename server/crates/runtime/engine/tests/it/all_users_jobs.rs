@@ -91,6 +91,7 @@ pub fn account(name: &str) -> UserRecord {
         is_email_verified: false,
         is_self_registered: false,
         default_table_type: None,
+        uses_own_rows: false,
     }
 }
 

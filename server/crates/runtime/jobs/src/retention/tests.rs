@@ -127,6 +127,7 @@ fn account(name: &str, deleted_at: Option<Timestamp>) -> UserRecord {
         is_email_verified: false,
         is_self_registered: false,
         default_table_type: None,
+        uses_own_rows: false,
     }
 }
 

@@ -120,7 +120,7 @@ pub(crate) fn alter_user(input: &mut TokenReader<'_>) -> Result<Statement, Error
         return Ok(Statement::AlterUser { user, change });
     }
     if input.is("SET KALAM") || input.is("RESET") {
-        let change = AlterUser::TableType(read_table_type(input)?);
+        let change = read_setting(input)?;
         return Ok(Statement::AlterUser { user, change });
     }
     // PostgreSQL's syntax is `[WITH] PASSWORD`, without SET.
@@ -140,36 +140,45 @@ pub(crate) fn alter_user(input: &mut TokenReader<'_>) -> Result<Statement, Error
     } else if input.eat("QUOTA") {
         AlterUser::Quota(read_quota(input)?)
     } else {
-        return Err(
-            input.expected("PASSWORD, OAUTH, ROLE, EMAIL, STORAGE, QUOTA or kalam.table_type")
-        );
+        return Err(input.expected("PASSWORD, OAUTH, ROLE, EMAIL, STORAGE, QUOTA or a setting"));
     };
     Ok(Statement::AlterUser { user, change })
 }
 
-/// Parses `SET kalam.table_type { = | TO } value` or `RESET kalam.table_type`. Returns `None` for RESET and DEFAULT.
-fn read_table_type(input: &mut TokenReader<'_>) -> Result<Option<String>, Error> {
+/// Parses `SET kalam.name { = | TO } value` or `RESET kalam.name`.
+fn read_setting(input: &mut TokenReader<'_>) -> Result<AlterUser, Error> {
     let resets = input.is("RESET");
     input.parser.advance_token();
-    if !(input.eat("KALAM") && input.eat_token(&Token::Period) && input.eat("TABLE_TYPE")) {
-        return Err(input.expected("kalam.table_type"));
-    }
+    let has_prefix = input.eat("KALAM") && input.eat_token(&Token::Period);
+    let is_table_type = has_prefix && input.eat("TABLE_TYPE");
+    let (allowed, expected) = if is_table_type {
+        (&["user", "shared"][..], "'user', 'shared' or DEFAULT")
+    } else if has_prefix && input.eat("USER_ROWS") {
+        (&["own"][..], "'own' or DEFAULT")
+    } else {
+        return Err(input.expected("kalam.table_type or kalam.user_rows"));
+    };
     if !resets && !input.eat("TO") {
         input.expect_token(&Token::Eq)?;
     }
-    if resets || input.eat("DEFAULT") {
-        return Ok(None);
+    let mut value = None;
+    if !resets && !input.eat("DEFAULT") {
+        let written = match input.token() {
+            Token::Word(word) => word.value.to_ascii_lowercase(),
+            Token::SingleQuotedString(name) => name.to_ascii_lowercase(),
+            _ => String::new(),
+        };
+        if !allowed.contains(&written.as_str()) {
+            return Err(input.expected(expected));
+        }
+        input.parser.advance_token();
+        value = Some(written);
     }
-    let name = match input.token() {
-        Token::Word(word) => word.value.to_ascii_lowercase(),
-        Token::SingleQuotedString(name) => name.to_ascii_lowercase(),
-        _ => String::new(),
-    };
-    if !matches!(name.as_str(), "user" | "shared") {
-        return Err(input.expected("'user', 'shared' or DEFAULT"));
-    }
-    input.parser.advance_token();
-    Ok(Some(name))
+    Ok(if is_table_type {
+        AlterUser::TableType(value)
+    } else {
+        AlterUser::UsesOwnRows(value.is_some())
+    })
 }
 
 /// Parses the value of SET QUOTA. Returns `None` for DEFAULT.

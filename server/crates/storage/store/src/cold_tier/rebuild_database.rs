@@ -530,5 +530,6 @@ fn locked_account(id: &UserId, now: Timestamp) -> UserRecord {
         is_email_verified: false,
         is_self_registered: false,
         default_table_type: None,
+        uses_own_rows: false,
     }
 }

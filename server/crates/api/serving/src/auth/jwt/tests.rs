@@ -23,6 +23,7 @@ fn user() -> UserRecord {
         is_email_verified: false,
         is_self_registered: false,
         default_table_type: None,
+        uses_own_rows: false,
     }
 }
 

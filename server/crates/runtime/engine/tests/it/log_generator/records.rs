@@ -30,6 +30,7 @@ impl LogGenerator {
             is_email_verified: false,
             is_self_registered: false,
             default_table_type: None,
+            uses_own_rows: false,
         };
         let snapshot = self.fixture.store.snapshot();
         if cluster_records::level(&snapshot).unwrap()
