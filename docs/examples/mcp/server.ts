@@ -6,7 +6,9 @@ import { toNodeHandler } from "@modelcontextprotocol/node";
 import {
   type AuthInfo,
   createMcpHandler,
+  localhostAllowedOrigins,
   McpServer,
+  originValidationResponse,
 } from "@modelcontextprotocol/server";
 import { Auth, createClient } from "kalam-link";
 import { startRun } from "kalam-link/agent";
@@ -15,15 +17,20 @@ const { KALAM_URL = "", KALAM_TOKEN = "", PORT = "3001" } = process.env;
 const service = createClient({ url: KALAM_URL, auth: Auth.jwt(KALAM_TOKEN) });
 
 const handler = createMcpHandler(async ({ authInfo }) => {
+  const server = new McpServer(
+    { name: "tasks", version: "1.0.0" },
+    { capabilities: { tools: {} } },
+  );
+  // A run issues a token, which a request such as `ping` does not need.
+  if (!authInfo?.extra?.needsTool) return server;
   const { tools } = await startRun(service, {
-    user: String(authInfo?.extra?.user),
+    user: String(authInfo.extra.user),
     // Each day is one run, with one row budget and one undo.
     id: `mcp/${new Date().toISOString().slice(0, 10)}`,
     tables: { "app.tasks": ["insert", "update"] },
     maxRows: 500,
   });
   const { description, inputSchema, execute } = tools.sql;
-  const server = new McpServer({ name: "tasks", version: "1.0.0" });
   server.registerTool("sql", { description, inputSchema }, async (input) => {
     const result = await execute(input);
     const text = JSON.stringify(result);
@@ -49,13 +56,27 @@ async function authenticate(request: Request): Promise<AuthInfo | undefined> {
 }
 
 async function handle(request: Request): Promise<Response> {
+  // The protocol requires this check, which stops DNS rebinding.
+  const rejected = originValidationResponse(request, localhostAllowedOrigins());
+  if (rejected) return rejected;
   const authInfo = await authenticate(request);
-  if (authInfo) return handler.fetch(request, { authInfo });
-  const headers = { "www-authenticate": "Bearer" };
-  return new Response("The token is missing or invalid.", {
-    status: 401,
-    headers,
-  });
+  if (!authInfo) {
+    const headers = { "www-authenticate": "Bearer" };
+    return new Response("The token is missing or invalid.", {
+      status: 401,
+      headers,
+    });
+  }
+  // The handler reports a body that is not JSON.
+  const body: unknown = await request
+    .clone()
+    .json()
+    .catch(() => null);
+  const needsTool = [body]
+    .flat()
+    .some((message) => /^tools\//.test(Object(message).method));
+  authInfo.extra = { ...authInfo.extra, needsTool };
+  return handler.fetch(request, { authInfo });
 }
 
 const http = createServer(

@@ -322,8 +322,24 @@ test("the official MCP client reads and writes through the example server", asyn
 
   for (const token of ["wrong", await keyOf("root")])
     await expect(open(token)).rejects.toThrow(/token is missing or invalid/);
-  const client = await open(await keyOf(user));
+  const key = await keyOf(user);
+  const foreign = await fetch(url, {
+    method: "POST",
+    headers: {
+      authorization: `Bearer ${key}`,
+      origin: "https://other.example",
+    },
+  });
+  expect(foreign.status).toBe(403);
+  const issued = () =>
+    service.queryOne(
+      "SELECT count(*)::int AS tokens FROM system.audit_log WHERE actor_user_id = 'mcp'",
+    );
+  const client = await open(key);
+  await client.ping();
+  expect(await issued()).toEqual({ tokens: 0 });
   const { tools } = await client.listTools();
+  expect(await issued()).toEqual({ tokens: 1 });
   expect(tools).toMatchObject([
     { name: "sql", inputSchema: { type: "object" } },
   ]);
