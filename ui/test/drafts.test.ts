@@ -53,3 +53,24 @@ test("drafts survive a reload, token expiry, a server restart and a revoked sess
   await alice.press("SQL Studio", "link");
   expect(await alice.field("SQL").textContent()).not.toContain("kept");
 });
+
+test("secrets in SQL Studio are not stored in the browser", async () => {
+  const root = await fixture.visit("/sql");
+  const stored = () => root.page.evaluate(() => JSON.stringify(localStorage));
+  await root.fill({
+    SQL: "ALTER USER 'alice' SET PASSWORD 'hidden;1';\nSELECT 'kept', $1;\nCREATE SINK s FROM TOPIC t TO WEBHOOK 'https://chat.example/hidden",
+    $1: "hidden",
+  });
+  await expect.poll(stored).toContain("SELECT 'kept'");
+  expect(await stored()).not.toContain("hidden");
+  expect(await root.field("SQL").textContent()).toContain("hidden;1");
+
+  await root.page.evaluate(() =>
+    localStorage.setItem(
+      "kalam-draft/alice/closed-tabs",
+      JSON.stringify([{ sql: "ALTER USER alice SET PASSWORD $$hidden$$" }]),
+    ),
+  );
+  await root.page.reload();
+  await expect.poll(stored).not.toContain("hidden");
+});

@@ -1,14 +1,31 @@
 // Saves unsubmitted input to `localStorage` on every change. Drafts are stored per user and shared between windows.
 
 import { Store, useStore } from "./observable-store";
+import { mayHaveSecret, withoutSecrets } from "./secret-sql";
 import { useConnection } from "./session-context";
 import { notify } from "./toasts";
+
+const PREFIX = "kalam-draft/";
 
 const drafts = new Map<string, Store<unknown>>();
 
 function read(key: string): unknown {
   return JSON.parse(localStorage.getItem(key) ?? "null");
 }
+
+/** Omits the secrets of every query in the value, whether they are in its SQL or in its parameters. */
+function serialize(value: unknown): string {
+  return JSON.stringify(value, (_, part) =>
+    typeof part?.sql === "string" && mayHaveSecret(part.sql)
+      ? { ...part, sql: withoutSecrets(part.sql), params: [] }
+      : part,
+  );
+}
+
+// Earlier versions stored the secrets.
+for (const [key, text] of Object.entries<string>(localStorage))
+  if (key.startsWith(PREFIX) && mayHaveSecret(text))
+    localStorage.setItem(key, serialize(read(key)));
 
 addEventListener("storage", ({ key }) => {
   if (key) drafts.get(key)?.set(read(key));
@@ -18,14 +35,14 @@ addEventListener("storage", ({ key }) => {
 export type SetDraft<T> = (next: T | undefined | ((before: T) => T)) => void;
 
 function keyOf(user: string, name: string): string {
-  return `kalam-draft/${user}/${name}`;
+  return `${PREFIX}${user}/${name}`;
 }
 
 function write(key: string, value: unknown): void {
   drafts.get(key)?.set(value);
   try {
     if (value === undefined) localStorage.removeItem(key);
-    else localStorage.setItem(key, JSON.stringify(value));
+    else localStorage.setItem(key, serialize(value));
   } catch {
     notify(
       new Error(

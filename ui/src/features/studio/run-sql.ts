@@ -9,6 +9,7 @@ import { type KalamClient, KalamError } from "kalam-link";
 import { type RowSet, rowSetOf } from "~/lib/format-cells";
 import type { QueryTab } from "~/lib/open-queries";
 import { impersonatedUser, parameterValues } from "~/lib/parameters";
+import { mayHaveSecret } from "~/lib/secret-sql";
 import { useConnection } from "~/lib/session-context";
 import { notify } from "~/lib/toasts";
 import { buildScript } from "./build-script";
@@ -39,8 +40,7 @@ export type Run =
   | { kind: "cancelled" }
   | FinishedRun;
 
-/** Scripts that match `SECRET` are not saved to the history. Nor is a script so long that it would evict the rest. */
-const SECRET = /\b(password|credentials|secret|authorization)\b/i;
+/** A longer script is not saved to the history, because it would evict the rest. */
 const HISTORY_CHARS_MAX = 100_000;
 
 async function execute(
@@ -124,7 +124,7 @@ export function useRun(tab: QueryTab): {
       queryKey,
       await execute(client, tab.sql, sent, script, params, abort.signal),
     );
-    if (!SECRET.test(sent.sql) && script.sql.length <= HISTORY_CHARS_MAX)
+    if (!mayHaveSecret(sent.sql) && script.sql.length <= HISTORY_CHARS_MAX)
       await client
         .query("SAVE QUERY TO HISTORY AS $1 PARAMETERS $2", [
           script.sql,
