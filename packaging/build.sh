@@ -14,8 +14,7 @@ export ROCKSDB_COMPILE=1 RUSTFLAGS="${RUSTFLAGS:-}" CARGO_TARGET_DIR="${CARGO_TA
 module=libkalam_python.so
 if [ "$(uname -s)" = Darwin ]; then
     module=libkalam_python.dylib
-    # On macOS, a plain fsync does not flush the drive's write cache.
-    export CXXFLAGS="${CXXFLAGS:-} -DHAVE_FULLFSYNC" MACOSX_DEPLOYMENT_TARGET=12.0
+    export MACOSX_DEPLOYMENT_TARGET=12.0
 fi
 # RocksDB chooses its CRC32C at compile time. Only C++ gets the flag, so the clients still run on any x86-64 CPU.
 if [ "$(uname -m)" = x86_64 ]; then
