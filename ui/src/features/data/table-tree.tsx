@@ -1,6 +1,6 @@
 import { Cog, Eye, Globe, Plus, User, Zap } from "lucide-react";
 import { type ReactNode, useState } from "react";
-import { Link } from "wouter";
+import { Link, useSearchParams } from "wouter";
 import { Button } from "~/components/button";
 import { SearchField } from "~/components/fields";
 import { type Namespace, type Table, tablePath } from "~/lib/catalog";
@@ -24,6 +24,9 @@ export function TableTree({
   onCreate?: () => void;
 }): ReactNode {
   const [search, setSearch] = useState("");
+  // A user's dialog leads here, and the first table that is opened shows that user's rows.
+  const user = useSearchParams()[0].get("as");
+  const query = user ? `?as=${encodeURIComponent(user)}` : "";
   return (
     <nav className="side tree" aria-label="Tables">
       <div className="spread">
@@ -58,7 +61,7 @@ export function TableTree({
                     <Link
                       key={table.name}
                       className="item"
-                      href={tablePath(table)}
+                      href={tablePath(table) + query}
                       aria-current={table === current ? "page" : undefined}
                     >
                       <Icon aria-hidden />

@@ -1,5 +1,6 @@
 import { Upload } from "lucide-react";
-import { type ReactNode, useState } from "react";
+import { type ReactNode, useEffect, useState } from "react";
+import { useSearchParams } from "wouter";
 import { TableAccessSummary } from "~/components/access-summary";
 import { Button } from "~/components/button";
 import { Switcher, TextField } from "~/components/fields";
@@ -7,7 +8,6 @@ import { Badge, PageHeader } from "~/components/page-elements";
 import { QueryContent } from "~/components/placeholders";
 import { OneUser } from "~/components/user-name";
 import type { Table } from "~/lib/catalog";
-import { useDraft } from "~/lib/input-drafts";
 import { useRows } from "~/lib/query-hooks";
 import { useConnection } from "~/lib/session-context";
 import { notify } from "~/lib/toasts";
@@ -35,7 +35,12 @@ export function TableView({
   const mayImpersonate = isAtLeast("service") && table.kind !== "SYSTEM VIEW";
   const hasUsers = isAtLeast("dba") && table.kind === "USER";
   const [view, setView] = useState("Rows");
-  const [chosen, choose] = useDraft("view-as", "");
+  // The choice ends with this table, so that a later write cannot reach a user's rows by accident.
+  const [query, setQuery] = useSearchParams();
+  const [chosen, choose] = useState(query.get("as") ?? "");
+  useEffect(() => {
+    if (query.has("as")) setQuery({}, { replace: true });
+  }, [query, setQuery]);
   const asUser = mayImpersonate ? chosen : "";
   const columns = useRows<Column>(`DESCRIBE ${table.id}`);
   return (

@@ -74,7 +74,11 @@ export function UserActivity({
           )}
         </QueryContent>
         <div className="actions">
-          {link("Rows", "/data", "view-as", user)}
+          <Button
+            onClick={() => navigate(`/data?as=${encodeURIComponent(user)}`)}
+          >
+            Rows
+          </Button>
           {link("Sessions", "/sessions", "search/sessions", label)}
           {link("Failed statements", "/logs", "logs", {
             log: "Failed statements",
