@@ -69,6 +69,50 @@ test("inserts, edits and deletes as another user, previewing each statement", as
   await root.sees("Rows 1–200");
 });
 
+test("viewing as a user ends with the table, so an import writes the administrator's rows", async () => {
+  await fixture.root.query(
+    "CREATE USER TABLE chat.drafts (id INT PRIMARY KEY)",
+  );
+  const root = await fixture.visit("/data/chat/messages");
+  await root.fill({ "View as user": "alice" });
+  await root.keys("Enter");
+  await root.sees("You are reading and writing as");
+  await root.press("drafts user", "link");
+  await root.drop("drafts.csv", "id\n1\n");
+  await root.confirm("Import", "INSERT INTO");
+  expect(await fixture.cells("SELECT id FROM chat.drafts")).toEqual([[1]]);
+});
+
+test("an import guesses neither its header nor its encoding, and reports the file's row", async () => {
+  await fixture.root.query(
+    `CREATE TABLE chat.people (id INT PRIMARY KEY, "имя" TEXT, "город" TEXT)`,
+  );
+  const root = await fixture.visit("/data/chat/people");
+  await root.drop("note.csv", "id,\n1,\n2,a note\n3,\n");
+  await root.sees("row 2 has 2 cells and the header has 1");
+  await root.drop("1251.csv", Buffer.from("id,a\n1,\xc8\xec\xff", "latin1"));
+  await root.sees("its encoding is not UTF-8");
+
+  await root.drop("corner.csv", ",Город\n1,Омск\n2,Тула\n");
+  await root.fill({ "Column 1": "id" });
+  await root.confirm("Import", "INSERT INTO");
+  expect(await fixture.cells("SELECT * FROM chat.people ORDER BY id")).toEqual([
+    [1, null, "Омск"],
+    [2, null, "Тула"],
+  ]);
+
+  const lines = Array.from(
+    { length: 299 },
+    (_, at) => `${at + 3},${"x".repeat(1_000)}`,
+  );
+  await root.drop("long.csv", ["id,имя", "", ",", ...lines, "1,x"].join("\n"));
+  await root.page
+    .getByRole("dialog")
+    .getByRole("button", { name: "Import" })
+    .click();
+  await root.sees("(row 302)");
+});
+
 test("deletes one of two identical rows in a STREAM table", async () => {
   await fixture.root.query(
     "INSERT INTO chat.typing VALUES (1, 'mei'), (1, 'mei')",
@@ -152,11 +196,11 @@ test("creates a table from a dropped file, and writes nothing from an invalid fi
     name: "excel.csv",
     mimeType: "text/csv",
     buffer: Buffer.from(
-      "Members;\r\n;\r\nFirst name;Score\nJürgen;-1,5\r\n",
-      "latin1",
+      "\ufeff;\r\nFirst name;Score\nJürgen;-1,5\r\n",
+      "utf16le",
     ),
   });
-  await root.confirm("Import", "Windows-1252");
+  await root.confirm("Import", "UTF-16LE");
   expect(
     await fixture.cells(
       "SELECT count(*), min(first_name), min(score), min(zip) FROM people_2026",

@@ -1,4 +1,5 @@
 import { useMutation, useQueryClient } from "@tanstack/react-query";
+import { KalamError } from "kalam-link";
 import { type ReactNode, useMemo, useRef, useState } from "react";
 import { Button } from "~/components/button";
 import { Code } from "~/components/code";
@@ -12,11 +13,12 @@ import { attempt } from "~/lib/result-or-error";
 import { useConnection } from "~/lib/session-context";
 import { notify } from "~/lib/toasts";
 import type { Target } from "../row-statements";
-import { toSnakeCase } from "./infer-schema";
+import { matchColumn } from "./infer-schema";
 import {
   type Batch,
   batchesOf,
   type Choices,
+  rowNumberOf,
   SKIPPED,
   UNMAPPED,
 } from "./insert-batches";
@@ -33,18 +35,7 @@ export function ImportDialog({
   const cache = useQueryClient();
   // Blank rows from a spreadsheet are usually noise, but in a database export a blank row is a row of NULLs.
   const [keepsBlankRows, setKeepsBlankRows] = useState(false);
-  const withoutBlankRows = useMemo(
-    () =>
-      wholeFile.separator
-        ? {
-            ...wholeFile,
-            rows: wholeFile.rows.filter((cells) =>
-              cells.some((cell) => cell !== null),
-            ),
-          }
-        : wholeFile,
-    [wholeFile],
-  );
+  const withoutBlankRows = useMemo(() => dropBlankRows(wholeFile), [wholeFile]);
   const blankRows = wholeFile.rows.length - withoutBlankRows.rows.length;
   const file = keepsBlankRows ? wholeFile : withoutBlankRows;
   const names = columns.map(({ column_name }) => column_name);
@@ -57,11 +48,8 @@ export function ImportDialog({
   );
   const [choices, choose] = useState<Choices>(() => ({
     removesApostrophes: hasApostrophes,
-    mapping: file.headers.map((header) =>
-      names.includes(header)
-        ? header
-        : (names.find((name) => toSnakeCase(name) === toSnakeCase(header)) ??
-          UNMAPPED),
+    mapping: file.headers.map(
+      (header) => matchColumn(header, names) ?? UNMAPPED,
     ),
   }));
   const batches = useMemo(
@@ -79,9 +67,11 @@ export function ImportDialog({
       for (const batch of all.slice(batches)) {
         if (job.isStopped) break;
         // The request id makes the batch idempotent, so retrying after a lost response does not insert it twice.
-        await client.query(batch.sql, [], {
-          requestId: `${job.id}-${batches}`,
-        });
+        await client
+          .query(batch.sql, [], { requestId: `${job.id}-${batches}` })
+          .catch((error) => {
+            throw withFileRow(error, file, rows);
+          });
         [batches, rows] = [batches + 1, rows + batch.rows];
         setDone({ batches, rows });
       }
@@ -160,9 +150,7 @@ export function ImportDialog({
           <div className="spread">
             <output>
               {plural(done.rows, "row")} written.
-              {run.isError &&
-                done.rows > 0 &&
-                " Row numbers in the error start after these rows. Select Import to resume."}
+              {run.isError && done.rows > 0 && " Select Import to resume."}
             </output>
             <progress
               aria-label="Rows written"
@@ -185,4 +173,31 @@ export function ImportDialog({
       </form>
     </Dialog>
   );
+}
+
+function dropBlankRows(file: ParsedFile): ParsedFile {
+  if (!file.separator) return file;
+  const isKept = (_: unknown, index: number) =>
+    file.rows[index]?.some((cell) => cell !== null);
+  return {
+    ...file,
+    rows: file.rows.filter(isKept),
+    rowNumbers: file.rowNumbers?.filter(isKept),
+  };
+}
+
+/** Replaces the server's row number, which counts within a batch that follows `rowsBefore` rows. */
+function withFileRow(
+  error: unknown,
+  file: ParsedFile,
+  rowsBefore: number,
+): unknown {
+  if (error instanceof KalamError && error.row) {
+    const number = rowNumberOf(file, rowsBefore + error.row - 1);
+    const inBatch = new RegExp(`\\brow ${error.row}\\b`);
+    error.message = inBatch.test(error.message)
+      ? error.message.replace(inBatch, `row ${number}`)
+      : `${error.message} (row ${number})`;
+  }
+  return error;
 }

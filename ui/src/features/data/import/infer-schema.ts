@@ -29,14 +29,26 @@ export function guessType(
   );
 }
 
-/** Converts a header to snake case: `First Name` and `firstName` both become `first_name`. */
+/** Converts a header to snake case: `First Name` and `firstName` both become `first_name`. Only Latin letters lose their accents. */
 export function toSnakeCase(header: string): string {
   return header
     .normalize("NFD")
-    .replace(/\p{M}/gu, "")
+    .replace(/(?<=[a-z])\p{M}+/giu, "")
+    .normalize()
     .replace(/([a-z])([A-Z])/g, "$1_$2")
     .toLowerCase()
-    .replace(/[^a-z\d]+/g, "_")
+    .replace(/[^\p{L}\p{M}\p{N}]+/gu, "_")
     .replace(/^_|_$/g, "")
     .replace(/^\d/, "c$&");
+}
+
+/** Returns the column that a header names, unless there are several. */
+export function matchColumn(
+  header: string,
+  names: string[],
+): string | undefined {
+  if (names.includes(header)) return header;
+  const wanted = toSnakeCase(header);
+  const similar = names.filter((name) => toSnakeCase(name) === wanted);
+  return wanted && similar.length === 1 ? similar[0] : undefined;
 }

@@ -59,6 +59,11 @@ function cellValue(
   return valueFor(column, text.replace(/^(\s*-?\d+),(\d+\s*)$/, "$1.$2"));
 }
 
+/** Returns the number that messages use for a row of the file. */
+export function rowNumberOf(file: ParsedFile, index: number): number {
+  return file.rowNumbers?.[index] ?? index + 1;
+}
+
 /** Builds the INSERT statements for a file. Throws on the first invalid value, before anything is written. */
 export function batchesOf(
   target: Target,
@@ -90,7 +95,9 @@ export function batchesOf(
         }),
       );
     } catch (error) {
-      throw new Error(`Row ${number + 1}, ${(error as Error).message}.`);
+      throw new Error(
+        `Row ${rowNumberOf(file, number)}, ${(error as Error).message}.`,
+      );
     }
     chars += String(rows.at(-1)).length + "(),\n  ".length;
     if (chars < BATCH_CHARS && number < file.rows.length - 1) continue;

@@ -17,6 +17,8 @@ export interface ParsedFile extends FileRows {
   format: string;
   /** The field separator. It is set only for CSV. */
   separator?: string;
+  /** The number of each row below the header, if blank lines have been left out. */
+  rowNumbers?: number[];
 }
 
 /** The whole file is held in the browser's memory. */
@@ -71,15 +73,16 @@ function decode(
   try {
     return as("UTF-8");
   } catch {
-    return as("Windows-1252");
+    // Most bytes are valid in every legacy encoding, so a wrong guess would store garbled text.
+    throw new Error("its encoding is not UTF-8, so save it as “CSV UTF-8”");
   }
 }
 
 /**
- * Parses CSV. The header is the first row with more than one value, which skips title rows above it. An empty field is
- * NULL, and `""` is the empty string.
+ * Parses CSV. The header is the first row that is not blank, because a title cannot be told from a header with one name.
+ * An empty field is NULL, and `""` is the empty string.
  */
-function readCsv(text: string): FileRows & { separator: string } {
+function readCsv(text: string): Omit<ParsedFile, "name" | "format"> {
   const [declaration = "", declared] = /^sep=(.)\r?\n/i.exec(text) ?? [];
   // Normalize mixed line endings, except inside quoted fields.
   const body = text
@@ -127,7 +130,6 @@ function readCsv(text: string): FileRows & { separator: string } {
   const first = Math.max(
     0,
     data.findIndex((cells) => cells.some(hasText)),
-    data.findIndex((cells) => cells.filter(hasText).length > 1),
   );
   const [header = [], ...records] = data.slice(first);
   const names = header.map((name) => name.replace(QUOTED, ""));
@@ -142,19 +144,22 @@ function readCsv(text: string): FileRows & { separator: string } {
     cell.startsWith(QUOTED)
       ? cell.slice(1)
       : (isPadded ? cell.trim() : cell) || null;
+  const rowNumbers: number[] = [];
   const rows = records.flatMap((cells, index) => {
-    if (!cells.some(isFilled))
-      return cells.length < headers.length ? [] : [headers.map(() => null)];
+    const isBlank = !cells.some(isFilled);
+    if (isBlank && cells.length < headers.length) return [];
+    rowNumbers.push(index + 1);
+    if (isBlank) return [headers.map(() => null)];
     if (
       cells.length < headers.length ||
       cells.slice(headers.length).some(hasText)
     )
       throw new Error(
-        `row ${index + 1} has ${cells.length} cells and the header has ${headers.length}`,
+        `row ${index + 1} has ${cells.length} cells and the header has ${headers.length}, so name every column in the first row`,
       );
     return [cells.slice(0, headers.length).map(cellValue)];
   });
-  return { headers, rows, separator };
+  return { headers, rows, rowNumbers, separator };
 }
 
 function markQuotedBlanks(csv: string, separator: string): string {
