@@ -5,6 +5,14 @@ import { parseExactly, replaceNumbers } from "./timestamps.js";
 
 const SHARED = Symbol.for("kalam-link.json");
 
+/**
+ * The property in which an object or array lists the inexact values below it. It is enumerable, so that `{ ...doc }` has it
+ * too. JSON and `Object.keys` ignore symbols.
+ */
+const INEXACT = Symbol.for("kalam-link.inexact");
+
+type Container = Record<string, unknown> & { [INEXACT]?: unknown[] };
+
 /** The text of a JSON value, or those of the elements of a `JSON[]`. */
 type Source = string | (string | null)[];
 
@@ -27,6 +35,10 @@ export function readJson(cell: unknown): unknown {
   }
   if (typeof value === "object" && value !== null) {
     jsonSources().set(value, cell);
+    if (/[\d.]{16}/.test(cell)) {
+      const blanked = replaceNumbers(cell, (n) => (isExact(n) ? n : "null"));
+      if (blanked !== cell) markInexact(value, JSON.parse(blanked));
+    }
     return value;
   }
   const isNumber = typeof value === "number" && isExact(cell.trim());
@@ -47,13 +59,36 @@ export function sourceOf(
     ? source.map(readJson)
     : readJson(source);
   if (serialize(value) === serialize(original)) return source;
-  if (isLossy)
-    throw new KalamError({
-      code: "INVALID_PARAMETER",
-      message:
-        "a changed JSON value has a number that JavaScript cannot represent",
-      hint: "change the value in SQL, for example with `jsonb_set`",
-    });
+  if (isLossy) throw inexactError();
+}
+
+/** Throws if a copy of a parsed value, or a value that contains one, would store a number with other digits or as a string. */
+export function checkExact(value: unknown, inexact?: Set<unknown>): void {
+  if (inexact?.has(value)) throw inexactError();
+  if (!Array.isArray(value) && value?.constructor !== Object) return;
+  const own = (value as Container)[INEXACT];
+  const below = own ? new Set([...(inexact ?? []), ...own]) : inexact;
+  for (const item of Object.values(value as Container)) checkExact(item, below);
+}
+
+/** Returns the inexact values in `value`, for which `blanked` has null, and lists them in their containers. */
+function markInexact(value: unknown, blanked: unknown): unknown[] {
+  if (value === blanked) return [];
+  if (blanked === null) return [value];
+  const inexact = Object.entries(value as Container).flatMap(([name, item]) =>
+    markInexact(item, (blanked as Container)[name]),
+  );
+  if (inexact.length > 0) (value as Container)[INEXACT] = inexact;
+  return inexact;
+}
+
+function inexactError(): KalamError {
+  return new KalamError({
+    code: "INVALID_PARAMETER",
+    message:
+      "a changed JSON value has a number that JavaScript cannot represent",
+    hint: "change the value in SQL, for example with `jsonb_set`",
+  });
 }
 
 function hasInexactNumber(json: string | null): boolean {

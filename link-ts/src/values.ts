@@ -3,7 +3,7 @@ import { fromBase64, toBase64 } from "./base64.js";
 import type { Edit, SubscriptionCoreEvent } from "./core.js";
 import { dateText, timeText } from "./dates.js";
 import { KalamError } from "./errors.js";
-import { jsonSources, readJson, sourceOf } from "./json-values.js";
+import { checkExact, jsonSources, readJson, sourceOf } from "./json-values.js";
 import {
   isRounded,
   longText,
@@ -215,7 +215,9 @@ export function toCell(given: unknown): unknown {
   const source = sourceOf(value, toJson);
   if (source) return source;
   // JSON and FILE columns accept a string.
-  return Array.isArray(value) ? value.map(toItem) : toJson(value);
+  const cell = Array.isArray(value) ? value.map(toItem) : toJson(value);
+  checkExact(value);
+  return cell;
 }
 
 function toJson(value: unknown): string {
@@ -266,8 +268,18 @@ export function toCells(params: readonly unknown[]): unknown[] {
   const binary = params.map(bytesOf);
   const total = binary.reduce((sum, bytes) => sum + (bytes?.length ?? 0), 0);
   return binary.map((bytes, index) =>
-    bytes && total > ARRAY_BYTES_MAX ? toBase64(bytes) : toCell(params[index]),
+    bytes && total > ARRAY_BYTES_MAX ? toBase64(bytes) : toParam(params[index]),
   );
+}
+
+/**
+ * An integer beyond 2^53 may be a rounded id. With an exponent, it is still a DOUBLE, but the server rejects it as a BIGINT.
+ * It must be a string, because `id = $1` would compare a number as a DOUBLE, and match the neighbouring ids too.
+ */
+function toParam(value: unknown): unknown {
+  return isRounded(value) && Math.abs(value as number) <= 2 ** 63
+    ? (value as number).toExponential()
+    : toCell(value);
 }
 
 /** Encodes an array element. Objects stay objects, because a serialized one would be stored as a JSON string. */

@@ -320,6 +320,19 @@ test("an unchanged JSON object keeps its text, and a changed one is serialized",
   expect(await written(value)).toBe('{"1":2,"b":3}');
 
   const large = await read('{"id": 9007199254740993}');
+  const nested = await read('{"a": {"n": [0.1234567890123456789]}, "b": {}}');
+  for (const copy of [
+    { ...large, seen: true },
+    { large },
+    [large],
+    { ...nested },
+    nested.a,
+  ])
+    await expect(written(copy)).rejects.toMatchObject({
+      code: "INVALID_PARAMETER",
+    });
+  expect(await written({ ...large, id: 1 })).toBe('{"id":1}');
+  expect(await written({ ...nested, a: 1 })).toBe('{"a":1,"b":{}}');
   large.name = "changed";
   await expect(written(large)).rejects.toMatchObject({
     code: "INVALID_PARAMETER",
@@ -328,6 +341,17 @@ test("an unchanged JSON object keeps its text, and a changed one is serialized",
   expect(
     await client.queryOne("SELECT 'a' = ANY($1) AS found", [list]),
   ).toEqual({ found: true });
+});
+
+test("a number beyond 2^53 is a DOUBLE, but no BIGINT", async () => {
+  const client = decoding();
+  await client.query("CREATE TABLE rounded (id BIGINT PRIMARY KEY, x DOUBLE)");
+  const id = 1_234_567_890_123_456_789n;
+  const x = Number(id);
+  await expect(client.insert("rounded", { id: x })).rejects.toThrow();
+  expect(await client.insert("rounded", { id, x })).toEqual([{ id, x }]);
+  await expect(client.delete("rounded", { id: x })).rejects.toThrow();
+  expect(await client.delete("rounded", { x })).toBe(1);
 });
 
 test("a date beyond four-digit years has an expanded year, which the server rejects", async () => {

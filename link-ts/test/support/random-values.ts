@@ -8,6 +8,10 @@ const parsed = (text: string): Sample => [text, JSON.parse(text)];
 const pad = (number: number, length = 2) =>
   String(number).padStart(length, "0");
 
+/** Returns a value with the client's list of its inexact numbers. */
+const inexact = (value: object, number: unknown) =>
+  Object.assign(value, { [Symbol.for("kalam-link.inexact")]: [number] });
+
 const JSON_VALUES: Sample[] = [
   ...["true", "false", "0", "-1.5", "0.30000000000000004"].map(parsed),
   ...["[]", "{}", '[1,"2",[null],{"a":"true"}]', '["[]"]'].map(parsed),
@@ -15,9 +19,18 @@ const JSON_VALUES: Sample[] = [
   // These could not be told from other values when they are written.
   ...['"text"', '"123"', '"{}"', '""', "null"].map(same),
   ...["9007199254740993", "0.1234567890123456789"].map(same),
-  ['{"id":9007199254740993}', { id: "9007199254740993" }],
-  ['[-9007199254740993,"1"]', ["-9007199254740993", "1"]],
-  ["[0.1234567890123456789]", [Number("0.1234567890123456789")]],
+  [
+    '{"id":9007199254740993}',
+    inexact({ id: "9007199254740993" }, "9007199254740993"),
+  ],
+  [
+    '[-9007199254740993,"1"]',
+    inexact(["-9007199254740993", "1"], "-9007199254740993"),
+  ],
+  [
+    "[0.1234567890123456789]",
+    inexact([Number("0.1234567890123456789")], Number("0.1234567890123456789")),
+  ],
 ];
 
 function date(random: Random): string {
