@@ -97,6 +97,8 @@ export function parseLink(
   }
 }
 
+const LOCKED_RETRY_MS = 1_000;
+
 /** The response to a sign-in or a refresh. */
 type Tokens = LoginResponse & {
   user: { email: string | null };
@@ -137,7 +139,7 @@ export class AccountSession {
     this.#routes = new AccountRoutes(urls, fetch ?? globalFetch);
     this.#key = `kalam-account:${name ?? urls[0]}`;
     this.#storage = storage ?? (isPage ? localStorage : undefined);
-    this.#publish();
+    this.#load();
     if (isPage) addEventListener("storage", () => this.#publish());
   }
 
@@ -272,6 +274,19 @@ export class AccountSession {
       dropResults((_, user) => user === before);
     if (this.#storage) this.#storage.setItem(this.#key, JSON.stringify(stored));
     else this.#memory = stored;
+    this.#publish();
+  }
+
+  /** Publishes the stored user once the storage can be read. A keychain throws while its device is locked. */
+  #load(): void {
+    try {
+      this.#storage?.getItem(this.#key);
+    } catch {
+      const timer = setTimeout(() => this.#load(), LOCKED_RETRY_MS);
+      // In Node, the timer must not keep the process alive.
+      Object(timer).unref?.();
+      return;
+    }
     this.#publish();
   }
 

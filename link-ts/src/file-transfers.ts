@@ -75,6 +75,12 @@ export class FileTransfers {
       if (loaded !== reported) guarded(() => onProgress?.({ loaded, total }));
       reported = loaded;
     };
+    // A platform sends only its own Blob. For an object that imitates one, such as Expo's File, it sends no bytes.
+    const bytes =
+      blob instanceof Blob || !(blob as Blob).arrayBuffer
+        ? undefined
+        : new Uint8Array(await (blob as Blob).arrayBuffer());
+    const body = bytes ?? blob;
     const response = await this.#request({
       path: pathOf(scope, "", { name: name ?? nameOf(blob) }),
       signal,
@@ -83,14 +89,22 @@ export class FileTransfers {
         const isStreamed = onProgress || total > SMALL_BYTES_MAX;
         const hasXhr = !this.#customFetch && !!globalThis.XMLHttpRequest;
         // jsdom's Blob has no `stream`, and Node's `fetch` would upload the string "[object Blob]" instead.
-        if (hasXhr && !blob.stream) return postWithXhr(url, init, blob, report);
+        if (hasXhr && !bytes && !blob.stream)
+          return postWithXhr(url, init, blob, report);
         if (isStreamed && this.#platform.streamsUploads)
-          return send(url, streamedRequest(init, blob, report));
-        if (hasXhr && onProgress) return postWithXhr(url, init, blob, report);
-        return send(url, { ...init, body: blob });
+          return send(
+            url,
+            streamedRequest(init, bytes ? new Blob([bytes]) : blob, report),
+          );
+        if (hasXhr && onProgress) return postWithXhr(url, init, body, report);
+        return send(url, { ...init, body });
       },
     });
     const file = bodyOf<FileInfo>(response, "id");
+    if (file.size !== total)
+      throw invalid(
+        `the server has received ${file.size} bytes of a file with ${total}`,
+      );
     report(total);
     return file;
   }

@@ -35,11 +35,11 @@ export function streamedRequest(
   };
 }
 
-/** Posts `blob` with XMLHttpRequest, because browsers cannot stream a request body over HTTP/1.1. */
+/** Posts `body` with XMLHttpRequest, because browsers cannot stream a request body over HTTP/1.1. */
 export function postWithXhr(
   url: string,
   { headers = {}, signal }: RequestInit,
-  blob: Blob,
+  body: XMLHttpRequestBodyInit,
   report: (loaded: number) => void,
 ): Promise<Response> {
   const request = new XMLHttpRequest();
@@ -51,7 +51,7 @@ export function postWithXhr(
     request.onload = resolve;
     request.onerror = request.onabort = () =>
       reject(new TypeError("the upload was interrupted"));
-    request.send(blob);
+    request.send(body);
   });
   return unlessAborted(finished, signal ?? undefined).then(
     () => new Response(request.responseText, { status: request.status }),

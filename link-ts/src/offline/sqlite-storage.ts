@@ -53,7 +53,11 @@ export function sqliteStorage(database: SqliteDatabase): OfflineStorage {
   let isSetUp = false;
   function enqueue<T>(request: () => Promise<T>): Promise<T> {
     const result = lastRequest.then(async () => {
-      if (!isSetUp) for (const sql of SET_UP) await run(sql);
+      if (!isSetUp) {
+        // The connection outlives a reload of the JavaScript, and so does its transaction. Without one, this fails.
+        await run("ROLLBACK").catch(() => {});
+        for (const sql of SET_UP) await run(sql);
+      }
       isSetUp = true;
       return request();
     });

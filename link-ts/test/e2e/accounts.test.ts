@@ -43,6 +43,28 @@ async function takeLink(): Promise<string> {
 
 const takeToken = async () => parseLink(await takeLink())?.token as string;
 
+test("a session in a locked keychain appears once that is unlocked", async () => {
+  let [item, isLocked]: [string | null, boolean] = [null, false];
+  const storage = {
+    getItem() {
+      if (isLocked) throw new Error("locked");
+      return item;
+    },
+    setItem(_: string, value: string) {
+      item = value;
+    },
+  };
+  const guest = await new AccountSession({
+    url: server.url,
+    storage,
+  }).signInAsGuest();
+  isLocked = true;
+  const session = new AccountSession({ url: server.url, storage });
+  await expect(session.signInAsGuest()).rejects.toThrow("locked");
+  isLocked = false;
+  await until(() => session.user?.id === guest.id, "the stored user");
+});
+
 test("a live query continues while a guest upgrades and changes the password", async () => {
   const session = new AccountSession({ url: server.url });
   const seen: unknown[] = [];

@@ -80,6 +80,30 @@ test("a FILE value is an object in rows, live rows and parameters", async () => 
   await fails(read(client, file), "FILE_NOT_FOUND");
 });
 
+test("an object that imitates a Blob is uploaded whole, and missing bytes are an error", async () => {
+  const imitation = {
+    size: 3,
+    type: "",
+    arrayBuffer: () => new Blob(["sea"]).arrayBuffer(),
+  } as Blob;
+  const client = connect();
+  const file = await client.uploadFile("docs", imitation, {
+    onProgress: () => {},
+  });
+  await client.insert("docs", { file });
+  expect(await read(client, file)).toBe("sea");
+  const dropping = connect({
+    fetch: (url, init) =>
+      fetch(
+        url,
+        String(url).includes("/files/") ? { ...init, body: "" } : init,
+      ),
+  });
+  await expect(dropping.uploadFile("docs", zeros(3))).rejects.toThrow(
+    "received 0 bytes",
+  );
+});
+
 test("a topic event has a FILE value as an object", async () => {
   const client = connect();
   await client.query(

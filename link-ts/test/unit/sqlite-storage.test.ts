@@ -18,6 +18,14 @@ test("a scan returns the keys with the prefix in order, also after reopening", a
   expect(await storage.scan("a%")).toEqual(entriesOf("a%"));
 });
 
+test("a storage opens after a reload within its transaction", async () => {
+  const database = openSqlite(sqliteFile());
+  await sqliteStorage(database).commit([], entriesOf("a"), []);
+  await database.runAsync("BEGIN IMMEDIATE", []);
+  await database.runAsync("DELETE FROM kalam_entries", []);
+  expect(await sqliteStorage(database).scan("")).toEqual(entriesOf("a"));
+});
+
 test("of concurrent commits that expect the same value, only the first applies", async () => {
   const database = openSqlite(sqliteFile());
   const claim = (value: string) =>
