@@ -1,6 +1,6 @@
 // Turns the changes of an answer's row into the stream of chunks that the AI SDK reads.
 import { getToolName, isToolUIPart, type UIMessageChunk } from "ai";
-import type { ChatFiles } from "./files.js";
+import { type ChatFiles, isFile } from "./files.js";
 import {
   attemptOf,
   ChunkDecoder,
@@ -44,7 +44,7 @@ export class AnswerStream {
           this.#wake = resolve;
         });
       const chunk = this.#unread.shift();
-      return chunk?.type === "file" ? files.link(chunk) : chunk;
+      return chunk && isFile(chunk) ? files.link(chunk) : chunk;
     };
     this.stream = new ReadableStream<UIMessageChunk>(
       {

@@ -3,7 +3,7 @@
 import type { Queries, Row } from "kalam-link";
 import { updateSet } from "../build-statements.js";
 import { KalamError } from "../errors.js";
-import { checkpointOf } from "./compaction.js";
+import { checkpointOf, withoutLargeParts } from "./compaction.js";
 import { queryMessage } from "./json-columns.js";
 import {
   attemptOf,
@@ -16,6 +16,8 @@ import {
 
 /** The number of times that a claim reads a row which changes before the claim's write. */
 const READS_MAX = 10;
+/** The limits on a part's length that are tried in turn. A client knows neither the server's limits nor the free quota. */
+const PART_LENGTHS_MAX = [Infinity, 1_000_000, 30_000, 1_000];
 
 export interface Claim {
   /** The row after the claim, with its `_seq`. */
@@ -73,8 +75,9 @@ export function claimOf({ conversation_id, id, attempt_id }: MessageRow) {
 }
 
 /**
- * Calls `write` with the columns that clear a row's log and keep its tool results. If the log is invalid or the server
- * rejects the results, it only clears the log, and also returns that error. The row could never change otherwise.
+ * Calls `write` with the columns that clear a row's log and keep its tool results. If the server rejects the results, it
+ * keeps only the smaller ones. If that fails too, or the log is invalid, it only clears the log, because the row could never
+ * change otherwise. In these cases, it also returns the first error.
  */
 export async function keepingResults<T>(
   row: MessageRow,
@@ -82,11 +85,18 @@ export async function keepingResults<T>(
   keptOf: typeof checkpointOf = checkpointOf,
 ): Promise<[result: T, error?: unknown]> {
   const cleared = { chunks: "" };
-  try {
-    const message = await keptOf(row);
-    return [await write({ ...(message && contentOf(message)), ...cleared })];
-  } catch (error) {
-    if (!row.chunks || Object(error).retryable) throw error;
-    return [await write(cleared), error];
-  }
+  let first: unknown;
+  let kept: ReturnType<typeof keptOf> | undefined;
+  for (const lengthMax of PART_LENGTHS_MAX)
+    try {
+      kept ??= keptOf(row);
+      const message = await kept;
+      const content =
+        message && contentOf(withoutLargeParts(message, row, lengthMax));
+      return [await write({ ...content, ...cleared }), first];
+    } catch (error) {
+      if (!row.chunks || Object(error).retryable) throw error;
+      first ??= error;
+    }
+  return [await write(cleared), first];
 }

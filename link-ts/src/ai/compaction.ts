@@ -10,6 +10,9 @@ import { draftKey, isResetStep } from "./splices.js";
 
 type Part = UIMessage["parts"][number];
 
+const TOO_LARGE =
+  "The tool has run, but its call or result is too large to store.";
+
 /** Returns the row's message after the chunks of a complete log. Throws if the AI SDK rejects a chunk. */
 export function compact(row: MessageRow, log: string): Promise<UIMessage> {
   return replay(row, log, true);
@@ -21,8 +24,8 @@ export function contentSoFar(row: MessageRow): Promise<UIMessage> {
 }
 
 /**
- * Returns the part of an unfinished answer that the next attempt continues: everything up to the last result of a tool.
- * Returns `undefined` if the log has no such result.
+ * Returns the part of an unfinished answer that the next attempt continues: everything up to the last result of a tool,
+ * or the last steering message, which its user sends only once. Returns `undefined` if the log has neither.
  */
 export async function checkpointOf(
   row: MessageRow,
@@ -32,11 +35,12 @@ export async function checkpointOf(
   const message = await contentSoFar(row);
   // A result of the provider's own tool is in the middle of a model's call, which not every provider can resume.
   const last = message.parts
-    .map(
-      (part, index) =>
-        hasResult(part) &&
-        !hasResult(before[index]) &&
-        !Object(part).providerExecuted,
+    .map((part, index) =>
+      part.type === "steering-message"
+        ? index >= before.length
+        : hasResult(part) &&
+          !hasResult(before[index]) &&
+          !Object(part).providerExecuted,
     )
     .lastIndexOf(true);
   if (last < 0) return;
@@ -51,6 +55,30 @@ export async function checkpointOf(
     return part.type === "text" || part.type === "reasoning"
       ? { ...part, state: "done" }
       : part;
+  });
+  return { ...message, parts };
+}
+
+/** Removes the parts above `lengthMax` that the row does not store yet. An error replaces a result, so that the model knows about the call. */
+export function withoutLargeParts(
+  message: UIMessage,
+  row: MessageRow,
+  lengthMax: number,
+): UIMessage {
+  const before = toMessage(row).parts;
+  const isSmall = (value: unknown) =>
+    JSON.stringify(value ?? 0).length <= lengthMax;
+  const parts = message.parts.flatMap((part, index): Part | Part[] => {
+    const old = before[index];
+    if (isSmall(part) || hasResult(old)) return part;
+    if (!isToolUIPart(part) || !hasResult(part)) return old ?? [];
+    return {
+      ...part,
+      state: "output-error",
+      input: isSmall(part.input) ? part.input : {},
+      output: undefined,
+      errorText: TOO_LARGE,
+    } as Part;
   });
   return { ...message, parts };
 }

@@ -25,6 +25,7 @@ import {
   type RequestKey,
 } from "./rows.js";
 import type { ChatHelpers, ChatSnapshot } from "./store.js";
+import { UnsentMessages } from "./unsent.js";
 import { ChatView, isSameVersion } from "./view.js";
 import { ChatWrites, type WriteOptions } from "./writes.js";
 
@@ -78,6 +79,7 @@ export class Conversation {
   readonly #view: ChatView;
   readonly #writes: ChatWrites;
   readonly #errors: ChatErrors;
+  readonly #unsent: UnsentMessages;
   readonly #logs: StoppedLogs;
   readonly #branches: BranchList | undefined;
   readonly #route: RouteRequests | undefined;
@@ -114,6 +116,7 @@ export class Conversation {
     this.#errors = new ChatErrors(client, chat, claimTimeoutMs, () =>
       this.#sync(),
     );
+    this.#unsent = new UnsentMessages(client, chat.id, () => this.#sync());
     this.#logs = new StoppedLogs(client, this.#report);
     this.#route = route;
     if (route) route.onError = () => this.#sync();
@@ -131,12 +134,14 @@ export class Conversation {
     this.#branches?.open();
     const renewLinks = () => this.#view.messages.forEach(this.#linkFiles);
     const removeListener = this.#client.onConnect(renewLinks);
+    const stopWatching = this.#unsent.watch();
     const timer = setInterval(renewLinks, LINK_CHECK_MS);
     return () => {
       // The chat's next transport may belong to another user, so the AI SDK must not write or continue this answer.
       if (this.#state.name !== "idle") void this.#chat.stop();
       this.#leave({ name: "closed", due: this.#due() });
       removeListener();
+      stopWatching();
       clearInterval(timer);
       this.#history.close();
       this.#branches?.close();
@@ -276,6 +281,11 @@ export class Conversation {
     if (answer) answer.isStored = true;
     if (failure) {
       this.#view.restore(steps, failure.rejected);
+      // The view keeps the other new messages, and the next request sends them.
+      const lost = steps.filter(
+        (step) => step.type === "update" || failure.rejected.includes(step),
+      );
+      if (!failure.isListed) this.#unsent.add(lost.flatMap(patchesOf));
       this.#errors.report(failure.error);
       if (answer) this.#interrupt(answer, failure.error);
     }
@@ -454,6 +464,7 @@ export class Conversation {
         this.#branches?.error ??
         this.#route?.error ??
         this.#errors.stored,
+      unsent: this.#unsent.list(this.#rows()),
       idleStatus: own ? "error" : "ready",
       loadMore: this.#loadMore,
       stop: this.#stop,

@@ -41,18 +41,22 @@ export class ChatFiles {
   async store<P extends FileUIPart>(
     part: P,
     prepare?: () => Promise<unknown>,
+    options: { signal?: AbortSignal } = {},
   ): Promise<P> {
     if (this.#storedUrls.has(part.url)) return this.stored(part);
     const [head] = /^data:[^,]*;base64,/.exec(part.url) ?? [];
     if (!head || part.url.length <= INLINE_LENGTH_MAX) return part;
-    const contents = new Blob([fromBase64(part.url.slice(head.length))], {
+    const bytes = fromBase64(part.url.slice(head.length));
+    // React Native's Blob accepts no bytes.
+    const contents = {
+      size: bytes.length,
       type: part.mediaType,
+      arrayBuffer: async () => bytes.buffer,
+    } as Blob;
+    const file = await this.#db.uploadFile(FILES, contents, {
+      ...options,
+      ...(part.filename && { name: part.filename }),
     });
-    const file = await this.#db.uploadFile(
-      FILES,
-      contents,
-      part.filename ? { name: part.filename } : {},
-    );
     await prepare?.();
     await this.#db.insert(FILES, {
       conversation_id: this.#conversation,
@@ -77,7 +81,7 @@ export class ChatFiles {
 
   /** Returns whether the part is a stored file whose link is missing or old. */
   readonly needsLink = (part: UIMessage["parts"][number]): boolean => {
-    if (part.type !== "file") return false;
+    if (!isFile(part)) return false;
     const { url } = this.stored(part);
     const { renewAt = 0 } = this.#links.get(url) ?? {};
     return url.startsWith(SCHEME) && renewAt <= Date.now();
@@ -116,7 +120,7 @@ export class ChatFiles {
     const stored = messages
       .flatMap(({ parts }) => parts)
       .flatMap((part) =>
-        part.type === "file" && part.url.startsWith(SCHEME) ? part : [],
+        isFile(part) && part.url.startsWith(SCHEME) ? part : [],
       );
     const results = new Map<FileUIPart, FileUIPart | TextUIPart>();
     let bytesLeft = bytesMax;
@@ -168,13 +172,18 @@ export class ChatFiles {
   }
 }
 
+/** Returns whether a part or a chunk is a file. A `reasoning-file` of AI SDK 7 has the same fields. */
+export function isFile<P extends { type: string }>(
+  part: P,
+): part is P & FileUIPart {
+  return part.type === "file" || part.type === "reasoning-file";
+}
+
 export async function mapFiles(
   message: UIMessage,
   map: (part: FileUIPart) => Promise<FileUIPart | TextUIPart>,
 ): Promise<UIMessage> {
-  const parts = message.parts.map((part) =>
-    part.type === "file" ? map(part) : part,
-  );
+  const parts = message.parts.map((part) => (isFile(part) ? map(part) : part));
   return { ...message, parts: await Promise.all(parts) };
 }
 
@@ -183,7 +192,7 @@ export function replaceFiles(
   replace: (part: FileUIPart) => FileUIPart | TextUIPart,
 ): UIMessage {
   const parts = message.parts.map((part) =>
-    part.type === "file" ? replace(part) : part,
+    isFile(part) ? replace(part) : part,
   );
   return { ...message, parts };
 }

@@ -69,7 +69,7 @@ export type ChatOutput =
  * ```
  */
 export interface AttemptOptions {
-  /** The number of recent messages that the handler receives at most. Defaults to 100. Older ones beyond 64 MB are left out. */
+  /** The number of recent messages that the handler receives at most. Older ones beyond 64 MB are then left out too. By default, the handler receives all messages, and the answer fails if they exceed 64 MB. */
   historyMessages?: number;
   /** The total size of the stored files that the handler receives at most. Defaults to 64 MB. Notes replace older files. */
   historyFileBytes?: number;

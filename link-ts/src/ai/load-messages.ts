@@ -9,6 +9,8 @@ import { MESSAGES, type MessageRow, PAGE_SIZE, toMessage } from "./rows.js";
 
 /** The content that is loaded at most, without files. It is the default limit of a query's result. */
 const BYTES_MAX = 64 * 2 ** 20;
+/** The rows that one query reads at most. The more it reads, the more of them count as large and need their own request. */
+const QUERY_ROWS_MAX = 200;
 const POSITION_MAX = 2n ** 63n - 1n;
 
 /**
@@ -48,22 +50,36 @@ export async function loadRows(
   limit: number,
   options = {},
 ) {
-  const result = await db.query(
-    `SELECT id, role, ${unlessLarge(limit, ["parts", "metadata"])}, ${CONTENT_BYTES} AS bytes FROM ${MESSAGES}
-     WHERE conversation_id = $1 AND position <= $2 ORDER BY position DESC LIMIT $3`,
-    [last.conversation_id, last.position, limit],
-    options,
-  );
   const rows: MessageRow[] = [];
   let bytes = 0;
-  for (const one of result.rows<MessageRow>().map(withJsonText)) {
-    bytes += Number(one.bytes);
-    if (bytes > BYTES_MAX) return { rows, isPartial: true };
-    const content =
-      one.parts === null
-        ? await fetchContent(db, last.conversation_id, one.id, options)
-        : one;
-    if (content) rows.unshift({ ...one, ...content });
+  let oldest: MessageRow | undefined;
+  while (rows.length < limit) {
+    const count = Math.min(limit - rows.length, QUERY_ROWS_MAX);
+    // An application that sets positions itself may repeat one.
+    const result = await db.query(
+      `SELECT id, position, role, ${unlessLarge(count, ["parts", "metadata"])}, ${CONTENT_BYTES} AS bytes FROM ${MESSAGES}
+       WHERE conversation_id = $1 AND position <= $2 ${oldest ? "AND (position < $2 OR id < $4)" : ""}
+       ORDER BY position DESC, id DESC LIMIT $3`,
+      [
+        last.conversation_id,
+        (oldest ?? last).position,
+        count,
+        ...(oldest ? [oldest.id] : []),
+      ],
+      options,
+    );
+    const page = result.rows<MessageRow>().map(withJsonText);
+    for (const one of page) {
+      bytes += Number(one.bytes);
+      if (bytes > BYTES_MAX) return { rows, isPartial: true };
+      const content =
+        one.parts === null
+          ? await fetchContent(db, last.conversation_id, one.id, options)
+          : one;
+      if (content) rows.unshift({ ...one, ...content });
+    }
+    if (page.length < count) break;
+    oldest = page.at(-1);
   }
   return { rows, isPartial: rows.length >= limit };
 }

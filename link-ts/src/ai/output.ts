@@ -6,6 +6,8 @@ import { isResetStep } from "./splices.js";
 
 /** The finish reasons of an incomplete answer. `interrupted` is new in AI SDK 7. */
 const INCOMPLETE: unknown[] = ["error", "interrupted"];
+/** The finish reasons with which gateways and model servers report a failure, such as `network_error`. */
+const RAW_FAILURE = /error|fail|abort|cancel|interrupt|timeout|insufficient/i;
 const CUT_OFF = "the model's stream ended before the answer was complete";
 /** The AI SDK's default text for an error. Users see it if a tool fails. */
 const HIDDEN_ERROR = "An error occurred.";
@@ -30,8 +32,11 @@ export class OutputReader {
   };
 
   /** The reason is also `other` if a provider sends one that the AI SDK does not know. Only the raw reason differs. */
-  readonly onStepFinish: Callbacks["onStepFinish"] = (step) => {
-    if (step.finishReason === "other" && !step.rawFinishReason)
+  readonly onStepFinish: Callbacks["onStepFinish"] = ({
+    finishReason,
+    rawFinishReason: raw,
+  }) => {
+    if (finishReason === "other" && (!raw || RAW_FAILURE.test(raw)))
       this.#cause ??= new Error(CUT_OFF);
   };
 

@@ -1,5 +1,6 @@
 // Loads the messages that a handler receives.
 import { isToolUIPart, type UIMessage } from "ai";
+import { DeclinedError } from "./declined-error.js";
 import { ChatFiles } from "./files.js";
 import type { ChatRequest } from "./handler.js";
 import { loadRows } from "./load-messages.js";
@@ -9,11 +10,13 @@ const NO_RESULT = "The call was interrupted. The tool may or may not have run.";
 
 export async function loadPrompt(
   { db, row, signal }: ChatRequest,
-  limit: number,
+  limit: number = Infinity,
   fileBytesMax: number,
 ): Promise<UIMessage[]> {
   // One row more is loaded, because the answer's own may be empty.
   const { rows, isPartial } = await loadRows(db, row, limit + 1, { signal });
+  if (isPartial && limit === Infinity)
+    throw new DeclinedError("This conversation is too long. Start a new one.");
   const messages = rows
     .map(toMessage)
     .map((message) =>

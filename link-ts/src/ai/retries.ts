@@ -20,9 +20,9 @@ export function retryAfter(error: unknown): number {
 function isPermanent(error: unknown): boolean {
   if (error instanceof KalamError) return !error.retryable;
   const { name, isRetryable, statusCode } = lastOf(error);
-  // A response that breaks off can be marked as not retryable.
+  // An error within a response is marked as not retryable if its status is 200 or unknown.
   return (
-    name === "PermanentError" || (isRetryable === false && statusCode !== 200)
+    name === "PermanentError" || (isRetryable === false && statusCode >= 400)
   );
 }
 

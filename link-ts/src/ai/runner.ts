@@ -5,7 +5,7 @@ import { KalamError } from "../errors.js";
 import { type Claim, claimOf, keepingResults } from "./claim.js";
 import { compact } from "./compaction.js";
 import { DeclinedError } from "./declined-error.js";
-import { ChatFiles } from "./files.js";
+import { ChatFiles, isFile } from "./files.js";
 import type { AttemptOptions, ChatHandler, ChatRequest } from "./handler.js";
 import { queryMessage } from "./json-columns.js";
 import { closeEarlierLogs } from "./open-logs.js";
@@ -21,7 +21,6 @@ import {
   type MessageRow,
 } from "./rows.js";
 
-const HISTORY_MESSAGES = 100;
 const HISTORY_FILE_BYTES = 64 * 2 ** 20;
 const ATTEMPTS_MAX = 3;
 const SIZE_LIMITS = ["BODY_TOO_LARGE", "STATEMENT_TOO_LARGE", "FILE_TOO_LARGE"];
@@ -38,7 +37,7 @@ export async function runAttempt(
   context: Omit<ChatRequest, "row" | "body">,
   {
     attemptsMax = ATTEMPTS_MAX,
-    historyMessages = HISTORY_MESSAGES,
+    historyMessages,
     historyFileBytes = HISTORY_FILE_BYTES,
     pauseMs,
     onFailure,
@@ -108,8 +107,7 @@ async function store(
     const encode = chunkEncoder();
     for await (const chunk of chunks)
       if (chunk.type === "start") yield encode({ ...chunk, messageId: row.id });
-      else
-        yield encode(chunk.type === "file" ? await files.store(chunk) : chunk);
+      else yield encode(isFile(chunk) ? await files.store(chunk) : chunk);
   }
   const log = await db.streamInto(MESSAGES, claimOf(row), "chunks", lines(), {
     signal,

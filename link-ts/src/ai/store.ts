@@ -17,6 +17,22 @@ export interface ChatHelpers {
 }
 
 /**
+ * A question or an edit that could not be stored.
+ *
+ * @example
+ * ```ts
+ * const draftOf = (unsent: UnsentMessage[]) => unsent.map(({ text }) => text).join("\n");
+ * ```
+ */
+export interface UnsentMessage {
+  text: string;
+  /** All parts of the message, including its files. */
+  parts: readonly { type: string }[];
+  /** Removes the messages of this request from `unsent`, and from the outbox's rejected writes. */
+  dismiss: () => void;
+}
+
+/**
  * The members that `useSyncedChat` adds to those of `useChat`, or replaces.
  *
  * @example
@@ -41,6 +57,8 @@ export interface StoredChat<R> {
   selectBranch: (messageId: string, index: number) => Promise<void>;
   /** Permanently deletes a message, the later messages, and the branches that continue them. */
   deleteFrom: (messageId: string) => Promise<void>;
+  /** The questions and edits that could not be stored. Put their text back into the input. With an outbox, those that the server has rejected survive a reload. */
+  unsent: readonly UnsentMessage[];
   /** The error of a request or of the live query, or the reason why the last answer has failed. */
   error: Error | undefined;
   clearError: () => void;

@@ -1,7 +1,8 @@
 // Commits the intents of one conversation in order, each as one transaction. They go through the outbox if the client has one.
-import type { ToolUIPart, UIMessage } from "ai";
+import type { FileUIPart, ToolUIPart, UIMessage } from "ai";
 import type { KalamClient, Row, TransactionStatement } from "kalam-link";
 import { quoted, updateSet } from "../build-statements.js";
+import { unlessAborted } from "../errors.js";
 import type { OfflineClient, Patch } from "../offline/types.js";
 import { newRequestId } from "../request-id.js";
 import { archive, prune, restore } from "./branch-moves.js";
@@ -47,6 +48,8 @@ export interface WriteFailure {
   error: Error;
   /** The steps that would fail again, because the server has rejected their content. */
   rejected: readonly Step[];
+  /** Whether `outbox.rejected` lists the write. */
+  isListed: boolean;
 }
 
 export class ChatWrites {
@@ -103,9 +106,11 @@ export class ChatWrites {
       const conflict = asConflict(cause);
       const { retryable, statement } = Object(cause);
       const culprit = owners[statement - 1];
+      const write = await sent.catch(() => {});
       return {
         error: conflict ?? (cause as Error),
         rejected: conflict || retryable ? [] : culprit ? [culprit] : steps,
+        isListed: !!write,
       };
     }
   }
@@ -120,10 +125,13 @@ export class ChatWrites {
     if (steps.some(({ type }) => READING.includes(type)))
       statements.push(SERIALIZABLE);
     let prepare: (() => Promise<unknown>) | undefined;
-    if (mayBeNew) {
-      const [statement, patch] = this.#create(steps);
+    // Another device may delete the conversation while a question waits in the outbox.
+    const mayBeDeleted =
+      this.#client.outbox && steps.some(({ type }) => type === "insert");
+    if (mayBeNew || mayBeDeleted) {
+      const [statement, patch] = this.#create(steps, mayBeNew);
       statements.push(statement);
-      patches.push(patch);
+      if (mayBeNew) patches.push(patch);
       prepare = () => this.#client.transaction([statement]);
     }
     const seedMark = newRequestId();
@@ -207,7 +215,7 @@ export class ChatWrites {
     prepare: (() => Promise<unknown>) | undefined,
   ): Promise<Step> {
     const store = (message: UIMessage) =>
-      mapFiles(message, (part) => this.#files.store(part, prepare));
+      mapFiles(message, (part) => this.#storeFile(part, prepare));
     if (step.type === "expectUnchanged")
       return {
         ...step,
@@ -218,6 +226,31 @@ export class ChatWrites {
     return "message" in step && step.message && writesParts
       ? { ...step, message: await store(step.message) }
       : step;
+  }
+
+  /** With an outbox, a file that cannot be uploaded now stays in its message, so that the question is stored on the device. */
+  async #storeFile(
+    part: FileUIPart,
+    prepare: (() => Promise<unknown>) | undefined,
+  ): Promise<FileUIPart> {
+    if (!this.#client.outbox) return this.#files.store(part, prepare);
+    const offline = new AbortController();
+    const { signal } = offline;
+    // On a dead network, a request can wait for much longer than the socket's heartbeat.
+    const removeListener = this.#client.onDisconnect(() => offline.abort());
+    if (this.#client.isReconnecting()) offline.abort();
+    try {
+      return await unlessAborted(
+        this.#files.store(part, prepare, { signal }),
+        signal,
+      );
+    } catch (error) {
+      if (signal.aborted || Object(error).retryable)
+        return this.#files.stored(part);
+      throw error;
+    } finally {
+      removeListener();
+    }
   }
 
   /** A row that this device has only assumed still has the URLs of its screen. */
@@ -235,15 +268,22 @@ export class ChatWrites {
       : undefined;
   }
 
-  #create(steps: readonly Step[]): [TransactionStatement, Patch] {
+  #create(
+    steps: readonly Step[],
+    mayBeNew: boolean,
+  ): [TransactionStatement, Patch] {
     const question = steps
       .flatMap((step) => ("message" in step && step.message) || [])
       .find(({ role }) => role === "user");
     const title = question ? titleOf(question) : "";
     const key = { id: this.#id };
+    // ON CONFLICT alone would run the application's insert triggers for every question.
+    const source = mayBeNew
+      ? "VALUES ($1, $2)"
+      : `SELECT $1::TEXT, $2::TEXT WHERE NOT EXISTS (SELECT 1 FROM ${CONVERSATIONS} WHERE id = $1)`;
     return [
       [
-        `INSERT INTO ${CONVERSATIONS} (id, title) VALUES ($1, $2) ON CONFLICT DO NOTHING`,
+        `INSERT INTO ${CONVERSATIONS} (id, title) ${source} ON CONFLICT DO NOTHING`,
         [this.#id, title],
       ],
       { table: CONVERSATIONS, op: "insert", key, values: { title } },

@@ -339,6 +339,83 @@ test("regenerating the oldest loaded message keeps the earlier ones", async () =
   expect(await storedLines("oldest")).toEqual(["1", "2", "3", "About 3"]);
 });
 
+test("the handler receives the whole conversation", async () => {
+  const prompts = recordPrompts("whole");
+  await fill(signIn(), "whole", 450);
+  await (await open("whole")).chat.sendMessage({ text: "451" });
+  expect(prompts.map(linesOf)).toEqual([
+    Array.from({ length: 451 }, (_, index) => String(index + 1)),
+  ]);
+});
+
+test("offline questions with files are sent, or return to the user", async () => {
+  const prompts = recordPrompts("photo");
+  const laptop = await startDevice("photo", true);
+  const fileOf = (data: string) =>
+    ({
+      type: "file",
+      mediaType: "text/plain",
+      url: `data:text/plain;base64,${data}`,
+    }) as const;
+  laptop.setNetwork("offline");
+  void laptop.chat.sendMessage({ text: "photo", files: [fileOf(LARGE)] });
+  await eventually(() => laptop.writes).toBe(1);
+  await laptop.chat.sendMessage({
+    text: "video",
+    files: [fileOf("a".repeat(1_200_000))],
+  });
+  expect(laptop.hook.state().unsent).toMatchObject([{ text: "video" }]);
+  void laptop.chat.sendMessage({ text: "later" });
+  await eventually(() => laptop.writes).toBe(3);
+  // Only the outbox has the questions.
+  laptop.reload([]);
+  laptop.setNetwork("online");
+  await eventually(async () =>
+    (await storedRows(laptop.client, "photo")).map(
+      ({ text }) => text.split(":")[0],
+    ),
+  ).toEqual(["photo", "About photo", "later", "About later"]);
+  expect(prompts[0]?.[0]?.parts[0]).toEqual(fileOf(LARGE));
+});
+
+test("an offline question in a deleted conversation creates it again", async () => {
+  work();
+  const laptop = await startDevice("gone", true);
+  await laptop.chat.sendMessage({ text: "old" });
+  laptop.setNetwork("offline");
+  void laptop.chat.sendMessage({ text: "new" });
+  await eventually(() => laptop.writes).toBe(2);
+  const phone = signIn();
+  await phone.delete("ai.conversations", { id: "gone" });
+  laptop.setNetwork("online");
+  await eventually(() => storedLines("gone", phone)).toEqual([
+    "new",
+    "About new",
+  ]);
+  expect(laptop.client.outbox?.rejected).toEqual([]);
+});
+
+test.each([true, false])(
+  "a rejected edit returns its text (outbox: %s)",
+  async (hasOutbox) => {
+    work();
+    const id = `edit-${hasOutbox}`;
+    const laptop = await startDevice(id, hasOutbox);
+    await laptop.chat.sendMessage({ text: "one" });
+    const messageId = laptop.chat.messages[0]?.id as string;
+    laptop.setNetwork(hasOutbox ? "offline" : "stale");
+    await (await open(id)).chat.sendMessage({ text: "two" });
+    void laptop.chat.sendMessage({ messageId, text: "edited" });
+    await eventually(() => laptop.writes).toBe(2);
+    if (hasOutbox) laptop.reload([]);
+    laptop.setNetwork("online");
+    const unsent = () => laptop.hook.state().unsent;
+    await eventually(unsent).toMatchObject([{ text: "edited" }]);
+    unsent()[0]?.dismiss();
+    await eventually(unsent).toEqual([]);
+  },
+);
+
 test("an edit deletes more than 1,000 messages", async () => {
   work();
   await fill(signIn(), "many", 1_100);

@@ -18,6 +18,7 @@ import {
   storedRows,
 } from "../support/ai-chat.js";
 import { generate, LARGE } from "../support/ai-model.js";
+import { isAiSdk7 } from "../support/ai-sdk.js";
 import { Device } from "../support/chat-simulation/device.js";
 import { byForm, isLong } from "../support/form.js";
 import { until } from "../support/server.js";
@@ -253,15 +254,22 @@ test.each(Object.entries(DRAFTS))(
 );
 
 test("an answer that exceeds the server's limit fails with that reason, and the chat continues", async () => {
-  const chunks = resultOf("a", 11_000_000);
+  const chunks = [...resultOf("small", 100), ...resultOf("a", 11_000_000)];
   work(
     ({ messages }) =>
       messages[1] ? generate(messages) : simulateReadableStream({ chunks }),
     { onError: () => {} },
   );
-  const { chat, statuses } = await open("limit");
+  const { chat, client, statuses } = await open("limit");
   await chat.sendMessage({ text: "read" });
   expect(chat.error?.message).toBe("The answer is too large to store.");
+  const [small, large] =
+    (await storedMessages(client, "limit"))[1]?.parts ?? [];
+  expect(Object(small).output).toHaveLength(100);
+  expect(large).toMatchObject({
+    state: "output-error",
+    errorText: expect.stringContaining("too large"),
+  });
   await chat.sendMessage({ text: "hello" });
   expect(statuses()).toBe("done,failed,done,done");
 });
@@ -309,6 +317,25 @@ test.each(["the device", "the next answer"])(
     }).toEqual(["stopped", 0, "So far"]);
     if (id === "the device")
       await eventually(() => contentOf(chat.messages)).toEqual(content);
+  },
+);
+
+test.runIf(isAiSdk7)(
+  "a large `reasoning-file` is stored in `ai.files`",
+  async () => {
+    const { mediaType, url } = FILE;
+    work(() =>
+      simulateReadableStream<UIMessageChunk>({
+        chunks: [{ type: "reasoning-file", mediaType, url }, ...TEXT],
+      }),
+    );
+    const { chat, client } = await open("thought");
+    await chat.sendMessage({ text: "think" });
+    expect(urlOf((await storedMessages(client, "thought")).slice(1))).toMatch(
+      /^kalam-file:/,
+    );
+    const link = await fetch(urlOf(chat.messages.slice(1)));
+    expect(btoa(await link.text())).toBe(LARGE);
   },
 );
 

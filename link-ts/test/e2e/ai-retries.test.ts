@@ -1,5 +1,6 @@
 // Tests that an answer's tool results survive its failed attempts.
-import { simulateReadableStream, type UIMessageChunk } from "ai";
+import { createOpenAI } from "@ai-sdk/openai";
+import { simulateReadableStream, streamText, type UIMessageChunk } from "ai";
 import { expect, test } from "vitest";
 import {
   chatSuite,
@@ -13,6 +14,7 @@ import {
 import { generate } from "../support/ai-model.js";
 import { isAiSdk7 } from "../support/ai-sdk.js";
 import { contentOf } from "../support/chat-simulation/oracle.js";
+import { startMockModel } from "../support/mock-model.js";
 
 const { connect, signIn, work, open } = chatSuite();
 
@@ -56,6 +58,25 @@ test("a retry continues after the last tool result", async () => {
   );
   expect(runs()).toBe(1);
 });
+
+test.runIf(isAiSdk7)(
+  "an answer that a gateway ends with an error is retried",
+  async () => {
+    const gateway = await startMockModel();
+    const model = createOpenAI({ baseURL: gateway.url, apiKey: "key" }).chat(
+      "test",
+    );
+    work(() => streamText({ model, prompt: "Go", maxRetries: 0 }), {
+      onError: () => {},
+    });
+    const { chat, client, statuses } = await open("gateway");
+    void chat.sendMessage({ text: "Go" });
+    (await gateway.call("Go")).send("Hal").end("error");
+    (await gateway.call("Go", 1)).send("Whole").end("eos");
+    await eventually(statuses).toBe("done,done");
+    expect((await storedRows(client, "gateway"))[1]?.text).toBe("Whole");
+  },
+);
 
 test("an approved tool runs once", async () => {
   const runs = failAfterTool(1);

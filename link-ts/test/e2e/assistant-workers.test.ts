@@ -121,7 +121,8 @@ async function checkRetries({ model, ask, check }: Setup) {
   const busy = await ask("Busy");
   const rejectedAt = performance.now();
   busy.fail(429, "slow down", { "retry-after": "3" });
-  (await model.call("Cut", 1)).send("Whole").end();
+  (await model.call("Cut", 1)).send("Hal").end("error");
+  (await model.call("Cut", 2)).send("Whole").end();
   (await model.call("Down", 1)).fail(503, "down");
   (await model.call("Busy", 1)).send("Now").end();
   // The default delay is one second. A slow machine can only make the time longer.
@@ -185,7 +186,8 @@ async function checkToolResults({ model, ada, ask, approve, check }: Setup) {
   const query = { query: "nothing" };
   (await ask("Look up")).send("Wait.").callTool("search_conversations", query);
   (await model.call("Look up", 1)).send("Hal").cutOff();
-  const resumed = await model.call("Look up", 2);
+  (await model.call("Look up", 2)).send("Hal").breakOff();
+  const resumed = await model.call("Look up", 3);
   expect(resumed.prompt.slice(2)).toMatchObject([
     { role: "assistant", content: "Wait.", tool_calls: [{ id: "call" }] },
     { role: "tool", tool_call_id: "call" },

@@ -35,6 +35,11 @@ export class ModelCall {
     this.#response.end("data: [DONE]\n\n");
   }
 
+  /** Ends the response with an error that has no status. */
+  breakOff(): void {
+    this.#response.end('data: {"error":{"message":"upstream failed"}}\n\n');
+  }
+
   /** Ends the response without a finish reason, as a proxy does after a timeout. */
   cutOff(): void {
     this.#response.end();

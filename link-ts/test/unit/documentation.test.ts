@@ -72,7 +72,7 @@ function moduleOf(examples: Example[]): string {
     import * as link from "./src/entry/browser.js";
     import { Auth, createClient, BrowserSession, KalamError, PermanentError, RetryError } from "./src/entry/browser.js";
     import type { ${names(entries[0] as string).join(", ")} } from "./src/entry/browser.js";
-    import { KalamProvider, useKalam, useLiveQuery, useQuery, type LiveQueryState, type QueryState, useLiveList, type LiveListOptions, type LiveListState, type LiveQueryOptions, useSyncedChat, type StoredChat } from "./src/react.js";
+    import { KalamProvider, useKalam, useLiveQuery, useQuery, type LiveQueryState, type QueryState, useLiveList, type LiveListOptions, type LiveListState, type LiveQueryOptions, useSyncedChat, type StoredChat, type UnsentMessage } from "./src/react.js";
     import { liveList, liveStore, type LiveListPages, type LiveStoreOptions, type Store } from "./src/store.js";
     import { startServer, type TestClientOptions, type TestServer, type TestServerOptions } from "./src/testing.js";
     import { createApp } from "vue";

@@ -1,6 +1,7 @@
 """The Pydantic AI agent and its tools."""
 
 import json
+import re
 from collections.abc import AsyncGenerator, AsyncIterator
 from dataclasses import replace
 from typing import Annotated, NoReturn
@@ -39,6 +40,8 @@ from .settings import MODEL
 pydantic_ai.BANNER_ENABLED = False
 STEPS_MAX = 5
 SILENCE_SECONDS_MAX = 300
+# The finish reasons with which gateways and model servers report a failure, such as `network_error`.
+FAILURE = re.compile("(?i)error|fail|abort|cancel|interrupt|timeout|insufficient")
 
 
 class AddContext(AbstractCapability[Context]):
@@ -69,8 +72,9 @@ class CheckResponse(AbstractCapability[Context]):
         details = response.provider_details or {}
         if details.get("refusal"):
             raise Refusal(details["refusal"])
-        if MODEL and not details.get("finish_reason"):
-            raise ConnectionError("the model's stream ended without a finish reason")
+        reason = details.get("finish_reason")
+        if MODEL and (not reason or FAILURE.search(reason)):
+            raise ConnectionError("the model's stream ended before the answer was complete")
         return response
 
 

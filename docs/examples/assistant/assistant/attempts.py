@@ -1,5 +1,6 @@
 """Starts and fails the attempts of an answer. Each keeps the tool results of its predecessor."""
 
+import math
 from collections.abc import Awaitable, Callable
 
 from kalam_link import AsyncClient, KalamError, Row
@@ -9,6 +10,8 @@ from .messages import pick
 
 # The number of times that a claim reads a row which changes before the claim's write.
 READS_MAX = 10
+# The limits on a result's length that are tried in turn. A worker knows neither the server's limits nor the free quota.
+PART_LENGTHS_MAX = (math.inf, 1_000_000, 30_000, 1_000)
 MESSAGE = "conversation_id = $1 AND id = $2"
 ATTEMPT = f"{MESSAGE} AND attempt_id = $3 AND status = 'running'"
 
@@ -24,15 +27,18 @@ async def update(db: AsyncClient, key: Row, values: Row) -> bool:
 async def keep_results(row: Row, write: Callable[[Row], Awaitable[bool]]) -> tuple[bool, Exception | None]:
     """Calls `write` with the columns that clear a row's log and keep its tool results.
 
-    If the log is invalid or the server rejects the results, it only clears the log, and also returns that error. The
-    row could never change otherwise.
+    If the server rejects the results, it keeps only the smaller ones. If that fails too, or the log is invalid, it only
+    clears the log, because the row could never change otherwise. In these cases, it also returns the first error.
     """
-    try:
-        return await write({**checkpoint_of(row), "chunks": ""}), None
-    except Exception as error:
-        if not row["chunks"] or (isinstance(error, KalamError) and error.retryable):
-            raise
-        return await write({"chunks": ""}), error
+    first: Exception | None = None
+    for length_max in PART_LENGTHS_MAX:
+        try:
+            return await write({**checkpoint_of(row, length_max), "chunks": ""}), first
+        except Exception as error:
+            if not row["chunks"] or (isinstance(error, KalamError) and error.retryable):
+                raise
+            first = first or error
+    return await write({"chunks": ""}), first
 
 
 async def take_over(db: AsyncClient, row: Row, values: Row) -> tuple[bool, Exception | None]:

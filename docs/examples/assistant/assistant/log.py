@@ -16,6 +16,7 @@ CALL_STATES = {
     "input-error": "output-error",
     "approval-request": "approval-requested",
 }
+TOO_LARGE = "The tool has run, but its call or result is too large to store."
 
 
 class Answer:
@@ -73,16 +74,29 @@ def has_result(part: Part) -> bool:
     return bool(part.get("state", "").startswith("output-"))
 
 
-def checkpoint_of(row: Row) -> Row:
+def without_large_result(part: Part, length_max: float) -> Part:
+    """Replaces a large result with an error, so that the model knows about the call."""
+    if not has_result(part) or len(to_json(part)) <= length_max:
+        return part
+    call = {name: value for name, value in part.items() if name != "output"}
+    if len(to_json(part.get("input"))) > length_max:
+        call["input"] = {}
+    return {**call, "state": "output-error", "errorText": TOO_LARGE}
+
+
+def checkpoint_of(row: Row, length_max: float) -> Row:
     """Returns the columns that keep an answer's log up to its last tool result, or all of it after Stop."""
     before, answer = row["parts"], Answer(row["parts"])
     chunk: Chunk = {}
     for line in map(json.loads, row["chunks"].split("\n")[:-1]):
         chunk = {**chunk, "delta": line} if isinstance(line, str) else line
         answer.apply(chunk)
+    known = {index for index, part in enumerate(before) if has_result(part)}
+    answer.parts = [
+        part if index in known else without_large_result(part, length_max) for index, part in enumerate(answer.parts)
+    ]
     if row["status"] == "stopped":
         return {"parts": answer.parts, "text": text_of(answer.parts)}
-    known = {index for index, part in enumerate(before) if has_result(part)}
     results = {index for index, part in enumerate(answer.parts) if has_result(part)}
     if not results - known:
         return {}

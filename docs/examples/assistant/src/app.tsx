@@ -106,9 +106,15 @@ function Screen({
             Offline. Your questions are sent when you reconnect.
           </output>
         )}
-        {rejected.map(({ id, error }) => (
+        {rejected.map(({ id, error, patches }) => (
           <p key={id} className="notice" role="alert">
-            <span>A change was not saved: {error.message}</span>
+            <span>
+              A change was not saved: {error.message}
+              {/* The text returns to the input only when its conversation is open. */}
+              {patches.map(({ values }) =>
+                values?.text ? ` “${values.text}”` : "",
+              )}
+            </span>
             <button type="button" onClick={() => outbox.retry(id)}>
               Retry
             </button>

@@ -2,6 +2,7 @@
 import type {
   AttachmentAdapter,
   CompleteAttachment,
+  CreateAttachment,
 } from "@assistant-ui/react";
 import type { FileUIPart } from "ai";
 import type { FileInfo, KalamClient } from "kalam-link";
@@ -104,6 +105,21 @@ export const imagesOf = (attachments: readonly CompleteAttachment[]) =>
           },
         ]
       : [],
+  );
+
+/** Returns the images of an unsent question as attachments for the input. */
+export const attachmentsOf = (parts: readonly { type: string }[]) =>
+  (parts as Partial<FileUIPart>[]).flatMap(
+    ({ url, filename = "image" }): CreateAttachment[] =>
+      url?.startsWith("data:image/")
+        ? [
+            {
+              type: "image",
+              name: filename,
+              content: [{ type: "image", image: url }],
+            },
+          ]
+        : [],
   );
 
 /** Stores the documents of a question before it is sent. Unlike the outbox, an upload needs the server. */

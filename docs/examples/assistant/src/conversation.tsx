@@ -10,9 +10,10 @@ import { lastAssistantMessageIsCompleteWithApprovalResponses } from "ai";
 import type { KalamChatTransport } from "kalam-link/ai";
 import type { Outbox } from "kalam-link/offline";
 import { useKalam, useLiveQuery, useSyncedChat } from "kalam-link/react";
-import { useEffect, useMemo, useState } from "react";
+import { useEffect, useMemo, useRef, useState } from "react";
 import {
   attachmentAdapter,
+  attachmentsOf,
   imagesOf,
   storeAttachments,
   textOf,
@@ -123,6 +124,24 @@ export function Conversation({
     composer.setText(drafts.get(id) ?? "");
     return () => void drafts.set(id, composer.getState().text);
   }, [runtime, drafts, id]);
+  // Runs after the draft is restored. `returned` guards against the renders until a dismissal has taken effect.
+  const returned = useRef(new Set<string>()).current;
+  const { unsent } = chat;
+  useEffect(() => {
+    const { composer } = runtime.thread;
+    if (unsent.length === 0) returned.clear();
+    for (const { text, parts, dismiss } of unsent) {
+      if (!returned.has(text)) {
+        composer.setText(
+          [composer.getState().text, text].filter(Boolean).join("\n\n"),
+        );
+        for (const image of attachmentsOf(parts))
+          void composer.addAttachment(image);
+      }
+      returned.add(text);
+      dismiss();
+    }
+  }, [runtime, unsent, returned]);
   const { select } = moves;
   // The other branches are only on the server.
   const canSelect = !isOffline && !moves.isSelecting;

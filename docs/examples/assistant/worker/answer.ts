@@ -3,12 +3,11 @@ import {
   convertToModelMessages,
   stepCountIs,
   streamText,
-  type UIMessage,
   type UIMessageChunk,
   wrapLanguageModel,
 } from "ai";
 import { type KalamClient, PermanentError } from "kalam-link";
-import { type ChatRequest, DeclinedError } from "kalam-link/ai";
+import { type ChatHandler, DeclinedError } from "kalam-link/ai";
 import { addContext } from "./context.ts";
 import { TOO_LONG } from "./failures.ts";
 import { checkFiles, replay, sizeOf, turnsOf } from "./history.ts";
@@ -22,7 +21,7 @@ const TURN_CHARACTERS_MAX = 200_000;
 const STEPS_MAX = 5;
 const SILENCE_MS_MAX = 300_000;
 
-type Request = ChatRequest & { messages: UIMessage[] };
+type Request = Parameters<ChatHandler>[0];
 
 /** Returns the answer's stream. Every step is idempotent, because a request is redelivered if its worker crashes. */
 export async function answer(
@@ -73,17 +72,12 @@ export async function answer(
     onError: ({ error }) => {
       failure ??= error;
     },
-    onStepFinish: ({ finishReason, rawFinishReason }) => {
-      if (finishReason === "other" && !rawFinishReason)
-        failure ??= new Error(
-          "the model's stream ended without a finish reason",
-        );
-    },
+    onStepFinish: request.onStepFinish,
   });
   return result.toUIMessageStream().pipeThrough(checkAnswer(() => failure));
 }
 
-/** Fails a blank or incomplete answer, and records why the model has finished. An error chunk has only text, so `failure` returns the error. */
+/** Fails a blank answer, and records why the model has finished. An error chunk has only text, so `failure` returns the error. */
 function checkAnswer(failure: () => unknown) {
   let isBlank = true;
   return new TransformStream<UIMessageChunk, UIMessageChunk>({
@@ -96,7 +90,10 @@ function checkAnswer(failure: () => unknown) {
         isBlank = false;
       if (chunk.type !== "finish") return output.enqueue(chunk);
       if (failure()) throw failure();
-      if (isBlank) throw new PermanentError("The model returned no answer.");
+      if (isBlank)
+        throw ["other", "error"].includes(`${chunk.finishReason}`)
+          ? new Error("the model's stream ended before its answer")
+          : new PermanentError("The model returned no answer.");
       output.enqueue({
         ...chunk,
         messageMetadata: { finishReason: chunk.finishReason },
