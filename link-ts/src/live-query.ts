@@ -239,6 +239,8 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
         break;
       case "ended":
         this.#error = new KalamError(event);
+        // The rows would look current although they never change again.
+        this.#reset([]);
         break;
       default:
         return;

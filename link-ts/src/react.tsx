@@ -21,7 +21,12 @@ import {
   useState,
   useSyncExternalStore,
 } from "react";
-import type { ChatHelpers, ChatSource, StoredChat } from "./ai/store.js";
+import type {
+  ChatHelpers,
+  ChatSource,
+  StoredChat,
+  UnsentMessage,
+} from "./ai/store.js";
 import {
   type LiveListOptions,
   type LiveListPages,
@@ -44,6 +49,7 @@ export type {
   LiveQueryOptions,
   LiveQueryState,
   StoredChat,
+  UnsentMessage,
 };
 
 const Client = createContext<KalamClient | undefined>(undefined);
@@ -103,11 +109,14 @@ export function useLiveQuery<T = Row, S extends string = string>(
   sql: CheckedSql<S> | null,
   ...[params = [], options = {}]: SqlArguments<S, LiveQueryOptions<RowOf<S, T>>>
 ): LiveQueryState<RowOf<S, T>> {
-  const { initialRows: given, keepPrevious = true, ...others } = options;
+  const { initialRows: given, keepPrevious = false, ...others } = options;
   const client = useKalam();
   const user = useContext(User);
-  const initialRows = useIsFirstUser() ? given : undefined;
   const stable = useStable(params);
+  const key = JSON.stringify([sql, toParams(params)]);
+  // biome-ignore lint/correctness/useExhaustiveDependencies: the rows belong to the first query that they were passed with.
+  const givenKey = useMemo(() => key, [given, sql === null]);
+  const initialRows = useIsFirstUser() && givenKey === key ? given : undefined;
   // biome-ignore lint/correctness/useExhaustiveDependencies: callers pass new options on every render.
   const store = useMemo(
     // React subscribes again when a hidden Activity is shown.

@@ -116,7 +116,7 @@ export function useLiveQuery<T = Row, S extends string = string>(
     MaybeRefOrGetter<ParamsOf<S>>
   >
 ): LiveQueryRefs<RowOf<S, T>> {
-  const { initialRows, keepPrevious = true, ...options } = given;
+  const { initialRows, keepPrevious = false, ...options } = given;
   // The parameters of a skipped query may be impossible to compute.
   const values = () =>
     toValue(sql) === null ? [] : toValue<readonly unknown[]>(params).map(unref);

@@ -62,3 +62,8 @@ export function constantStore<S>(state: S): HydratedStore<S> {
   const { get, subscribe } = new LazyStore(state, () => {});
   return { get, subscribe, getInitial: get };
 }
+
+/** Logs why a query has failed, because a component that reads only the rows would hide that. */
+export function logFailure(subject: string, error: unknown): void {
+  console.error(`kalam-link: a live query has failed: ${subject}`, error);
+}

@@ -8,7 +8,12 @@ import type {
 } from "kalam-link";
 import { userChangesOf } from "../user-changes.js";
 import { toCells, toParams } from "../values.js";
-import { constantStore, type HydratedStore, LazyStore } from "./lazy-store.js";
+import {
+  constantStore,
+  type HydratedStore,
+  LazyStore,
+  logFailure,
+} from "./lazy-store.js";
 import { ListSide, type ListSpec } from "./list-side.js";
 
 /**
@@ -243,6 +248,8 @@ class LiveList<T> {
     if (next?.hasMore && !next.isLoading && !next.error && next.isEmpty)
       void next.load(this.#spec.pageSize);
     const [before, state] = [this.store.get(), this.#current()];
+    if (state.error && state.error !== before.error && !this.#failure)
+      logFailure(this.#spec.table, state.error);
     if (isSame(before.rows, state.rows)) state.rows = before.rows;
     if (!isSame(Object.values(before), Object.values(state)))
       this.store.set(state);

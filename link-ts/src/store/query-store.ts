@@ -51,8 +51,8 @@ export interface LiveStoreOptions<T>
  */
 export interface LiveQueryOptions<T> extends LiveStoreOptions<T> {
   /**
-   * Whether to keep the previous rows while a changed query loads. Defaults to true. Rows from a different client are
-   * never kept.
+   * Whether to keep the previous rows while a changed query loads. Defaults to false, because offline, they would stay
+   * under the new parameters. Rows from a different client are never kept.
    */
   keepPrevious?: boolean;
 }

@@ -6,7 +6,7 @@ import type {
   LiveQuery,
 } from "kalam-link";
 import { userChangesOf } from "../user-changes.js";
-import { LazyStore, type Store } from "./lazy-store.js";
+import { LazyStore, logFailure, type Store } from "./lazy-store.js";
 import type { LiveQueryState } from "./query-store.js";
 
 /** The arguments of a live query. `params` is JSON text, so the caller cannot change it later. */
@@ -61,11 +61,14 @@ function addQuery<T>(spec: QuerySpec<T>): Store<LiveQueryState<T>> {
     try {
       query = client.live<T>(sql, JSON.parse(params), owned);
     } catch (error) {
+      logFailure(sql, error);
       fail(error as KalamError);
     }
-    query?.onRows((rows, status) =>
-      store.set({ rows, status, error: query?.error, isSkipped: false }),
-    );
+    query?.onRows((rows, status) => {
+      const error = query?.error;
+      if (error && error !== store.get().error) logFailure(sql, error);
+      store.set({ rows, status, error, isSkipped: false });
+    });
   };
   const reopen = () => {
     query?.close();

@@ -225,7 +225,7 @@ test.each(FRAMEWORKS)(
     const before = await subscriptionId();
     await setProps({ room: "attic" });
     await becomes(subscriptionId).not.toBe(before);
-    await shows(framework === "svelte" ? "…" : "one…");
+    await shows("…");
     await page.evaluate(() => app.client.connect());
     await shows("two");
     await subscriptions().toBe(1);

@@ -234,6 +234,24 @@ test("a listener that reads its store by subscribing, as Svelte's `get` does, st
   await becomes(() => status).toBe("failed");
 });
 
+test("a query that the server closes loses its rows, and logs why", async () => {
+  const log = vi.spyOn(console, "error").mockImplementation(() => {});
+  onTestFinished(() => log.mockRestore());
+  const client = connect();
+  await client.query(`CREATE SHARED TABLE dropped (id INT PRIMARY KEY);
+    INSERT INTO dropped VALUES (1)`);
+  const watchers = [
+    watch(liveStore<Note>(client, "SELECT id FROM dropped")),
+    watch(liveList<Note>(client, { table: "dropped", by: "id" })),
+  ];
+  for (const { reaches } of watchers) await reaches("live 1");
+  await client.query("DROP TABLE dropped");
+  for (const { reaches, last } of watchers) {
+    await reaches("failed ");
+    expect(log).toHaveBeenCalledWith(expect.any(String), last().error);
+  }
+});
+
 test("a query that has failed with its connection stays shared, and a new subscriber reconnects", async () => {
   const { remote, setOffline } = await proxiedClient();
   const first = watch(fixed(remote, 2));
@@ -371,7 +389,7 @@ test.each(["visible", "hidden"] as const)(
     const { shown, render, reaches } = mountHooks(client, (min) => [
       hooks.useQuery<Note>(ABOVE, [0]),
       hooks.useLiveQuery<Note>(ABOVE, [-9]),
-      hooks.useLiveQuery<Note>(ABOVE, [min], { initialRows }),
+      hooks.useLiveQuery<Note>(ABOVE, [min], { initialRows, keepPrevious: true }),
       hooks.useLiveList<Note>({
         ...NOTES,
         where: "id > $1",
@@ -394,7 +412,11 @@ test("Vue does not keep the previous user's rows for changed parameters", async 
   onTestFinished(() => scope.stop());
   const app = createApp({}).use(composables.kalamPlugin, client);
   const query = app.runWithContext(() =>
-    scope.run(() => composables.useLiveQuery<Note>(ABOVE, () => [min.value])),
+    scope.run(() =>
+      composables.useLiveQuery<Note>(ABOVE, () => [min.value], {
+        keepPrevious: true,
+      }),
+    ),
   );
   await becomes(() => query?.rows.value).toMatchObject([{ id: 1 }]);
   await switchTo("eve", () => min.value--);

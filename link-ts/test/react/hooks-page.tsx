@@ -26,6 +26,7 @@ function Live({ room }: { room: string }) {
   const { rows, status, error } = useLiveQuery<Note>(
     "SELECT * FROM hooks.notes WHERE room = $1 ORDER BY id",
     [room],
+    { keepPrevious: true },
   );
   globalThis.shown.push(`${room} ${status} ${rows[0]?.body}`);
   return (

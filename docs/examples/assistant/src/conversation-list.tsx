@@ -41,6 +41,7 @@ export function ConversationList(props: Props) {
 function Matches({ query, ...props }: Props & { query: string }) {
   const { rows, status, error } = useLiveQuery(HITS, [`${query}*`], {
     persist: false,
+    keepPrevious: true,
   });
   const hits = new Set(
     props.isOffline ? [] : rows.map((row) => row.conversation_id),
