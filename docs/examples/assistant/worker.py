@@ -35,7 +35,7 @@ RETRY_SECONDS_MAX = 30
 service = AsyncClient(KALAM_URL.split(","), token=KALAM_TOKEN, namespace="ai")
 
 
-async def write_answer(db: AsyncClient, event: Event, key: Row, position: int) -> None:
+async def write_answer(db: AsyncClient, event: Event, key: Row, position: int, log: list[str]) -> None:
     """Every step is idempotent, because a request is redelivered if its worker crashes."""
     turns = await load_turns(db, key["conversation_id"], position)
     if not turns:
@@ -49,7 +49,7 @@ async def write_answer(db: AsyncClient, event: Event, key: Row, position: int) -
     run = await start_task_run(service, event, turns[-1][0]["id"])
     turn = mark_undone(turns[-1]) if event.attempt > 1 else turns[-1]
     chunks = generate(Context(db, key["conversation_id"], position, turns), turn, run)
-    await db.stream_into("messages", {**key, "status": "running"}, "chunks", answer.lines(chunks))
+    await db.stream_into("messages", {**key, "status": "running"}, "chunks", answer.lines(chunks, log))
     await db.query(
         f"UPDATE messages SET status = 'done', parts = $4, metadata = $5, text = $6, chunks = '' WHERE {ATTEMPT}",
         [*key.values(), answer.parts, answer.metadata, text_of(answer.parts)],
@@ -80,6 +80,8 @@ async def handle(event: Event) -> None:
     row, claim_error = await claim(db, key)
     if not row:
         return
+    # Unlike the row, this log also has the chunks of an append that the server has rejected.
+    log: list[str] = []
     try:
         if claim_error:
             raise claim_error
@@ -87,15 +89,15 @@ async def handle(event: Event) -> None:
             raise PermanentError("The answer was interrupted.")
         await close_earlier_logs(db, key)
         with limit_concurrency(event.user):
-            await write_answer(db, event, key, row["position"])
+            await write_answer(db, event, key, row["position"], log)
     except Exception as error:
-        row = await db.query_one(f"SELECT parts, chunks, status FROM messages WHERE {ATTEMPT}", list(key.values()))
+        row = await db.query_one(f"SELECT parts, status FROM messages WHERE {ATTEMPT}", list(key.values()))
         if not row:
             return  # The user has just stopped or deleted the answer, which has caused the error.
         delay = error.retry_after if isinstance(error, ModelAPIError) else None
         if is_permanent(error) or event.attempt >= ATTEMPTS_MAX or (delay or 0) > RETRY_SECONDS_MAX:
             await db.query("DELETE FROM credit_entries WHERE id = $1", [charge_id])
-            await store_failure(db, key, row, explain(error))
+            await store_failure(db, key, {**row, "chunks": "".join(log)}, explain(error))
             if isinstance(error, Declined):
                 return
             raise PermanentError(str(error)) from error

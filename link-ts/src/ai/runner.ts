@@ -50,6 +50,8 @@ export async function runAttempt(
   // The model must also stop if a write fails.
   const failed = new AbortController();
   signal.addEventListener("abort", () => failed.abort(signal.reason));
+  // Unlike the row, this log also has the chunks of an append that the server has rejected.
+  const log: string[] = [];
   try {
     signal.throwIfAborted();
     if (claimError) throw claimError;
@@ -69,7 +71,7 @@ export async function runAttempt(
       onStepFinish: reader.onStepFinish,
       signal: failed.signal,
     });
-    await store(request, reader.read(output, signal), pauseMs);
+    await store(request, reader.read(output, signal), log, pauseMs);
   } catch (error) {
     failed.abort();
     signal.throwIfAborted();
@@ -80,7 +82,7 @@ export async function runAttempt(
     if (isFinal) {
       const reason = await onFailure?.(error, request);
       await storeFailure(
-        { ...request, row: current },
+        { ...request, row: { ...current, chunks: log.join("") } },
         reason ?? reasonOf(error),
       );
     }
@@ -100,23 +102,32 @@ function reasonOf(error: unknown): string {
 async function store(
   { db, row, signal }: ChatRequest,
   chunks: AsyncIterable<UIMessageChunk>,
+  log: string[],
   pauseMs: number | undefined,
 ): Promise<void> {
   const files = new ChatFiles(db, row.conversation_id);
   async function* lines() {
     const encode = chunkEncoder();
-    for await (const chunk of chunks)
-      if (chunk.type === "start") yield encode({ ...chunk, messageId: row.id });
-      else yield encode(isFile(chunk) ? await files.store(chunk) : chunk);
+    for await (const chunk of chunks) {
+      const line = encode(
+        chunk.type === "start"
+          ? { ...chunk, messageId: row.id }
+          : isFile(chunk)
+            ? await files.store(chunk)
+            : chunk,
+      );
+      log.push(line);
+      yield line;
+    }
   }
-  const log = await db.streamInto(MESSAGES, claimOf(row), "chunks", lines(), {
+  const text = await db.streamInto(MESSAGES, claimOf(row), "chunks", lines(), {
     signal,
     ...(pauseMs !== undefined && { pauseMs }),
   });
   await db.update(
     MESSAGES,
     claimOf(row),
-    { ...contentOf(await compact(row, log)), status: "done", chunks: "" },
+    { ...contentOf(await compact(row, text)), status: "done", chunks: "" },
     { signal },
   );
 }

@@ -27,7 +27,7 @@ class Answer:
         self.metadata: Row = {}
         self.streaming: dict[str, Part] = {}
 
-    async def lines(self, chunks: AsyncGenerator[Chunk, None]) -> AsyncIterator[str]:
+    async def lines(self, chunks: AsyncGenerator[Chunk, None], log: list[str]) -> AsyncIterator[str]:
         previous, is_blank = None, True
         async with contextlib.aclosing(chunks):
             async for chunk in chunks:
@@ -40,7 +40,8 @@ class Answer:
                 self.apply(chunk)
                 # A chunk that differs only in its delta is just that string.
                 rest = {**chunk, "delta": None}
-                yield to_json(chunk.get("delta", chunk) if rest == previous else chunk) + "\n"
+                log.append(to_json(chunk.get("delta", chunk) if rest == previous else chunk) + "\n")
+                yield log[-1]
                 previous = rest
 
     def apply(self, chunk: Chunk) -> None:
