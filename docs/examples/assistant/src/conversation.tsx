@@ -92,14 +92,18 @@ export function Conversation({
   async function onEdit(message: AppendMessage) {
     const old = messages.get(message.sourceId ?? "");
     if (!old) return;
-    moves.edit(old.id, () =>
-      chat.sendMessage({
+    const text = textOf(message.content);
+    moves.edit(old.id, () => {
+      // A failed edit has returned to the input before it is repeated.
+      const { composer } = runtime.thread;
+      if (composer.getState().text === text) composer.setText("");
+      return chat.sendMessage({
         messageId: old.id,
-        text: textOf(message.content),
+        text,
         files: old.parts.filter((part) => part.type === "file"),
         metadata: { ...Object(old.metadata), date: today() },
-      }),
-    );
+      });
+    });
   }
 
   const runtime = useExternalStoreRuntime({

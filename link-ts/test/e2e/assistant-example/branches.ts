@@ -129,11 +129,17 @@ test.each((["TypeScript", "Python"] as const).slice(0, byForm(1, 2)))(
       .toEqual([
         "Nothing has changed, because the replaced messages are too large to keep.",
       ]);
+    const input = page.getByLabel("Question", { exact: true });
+    await until(
+      async () => (await input.inputValue()) === "When is the train?",
+      "the edit in the input",
+    );
     if (isLong) await inspect(page, "failed-move");
     expect(await attachments()).toHaveLength(4);
     await click(page, "Delete them");
     await reply("When is the train?", "At two.");
     await shows("When is the train?", "4 / 4", "At two.");
+    expect(await input.inputValue()).toBe("");
     expect(await attachments()).toEqual(["timetable.txt", "fares.txt"]);
 
     // A full quota leads to the same offer.
