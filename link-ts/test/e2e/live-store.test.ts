@@ -389,7 +389,10 @@ test.each(["visible", "hidden"] as const)(
     const { shown, render, reaches } = mountHooks(client, (min) => [
       hooks.useQuery<Note>(ABOVE, [0]),
       hooks.useLiveQuery<Note>(ABOVE, [-9]),
-      hooks.useLiveQuery<Note>(ABOVE, [min], { initialRows, keepPrevious: true }),
+      hooks.useLiveQuery<Note>(ABOVE, [min], {
+        initialRows,
+        keepPrevious: true,
+      }),
       hooks.useLiveList<Note>({
         ...NOTES,
         where: "id > $1",
