@@ -78,8 +78,7 @@ impl Compression {
 pub enum Feature {
     /// `resync` messages. Without this feature, the subscription fails with `SUBSCRIPTION_FAILED` instead.
     Resync,
-    /// `auth_expiring` messages. Without this feature, the connection outlives its token as long as the account is
-    /// unchanged.
+    /// `auth_expiring` messages, which warn that the token is about to expire.
     AuthExpiring,
     /// `pong` messages.
     Pong,

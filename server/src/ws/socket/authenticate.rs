@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kalam_engine::live::Identity;
 use kalam_link_core::ErrorCode;
 use kalam_link_core::message::Credentials;
-use kalam_model::UserId;
+use kalam_model::{Timestamp, UserId};
 use kalam_serving::auth::ConnectionAuth;
 use kalam_serving::response::RequestError;
 
@@ -76,13 +76,14 @@ impl Socket {
     }
 
     pub(super) fn handle_account_change(&mut self) {
+        self.conn.close_if_expired(Timestamp::now());
         if self.conn.take_account_change()
             && let Some(user) = self.conn.caller().map(|caller| caller.user.clone())
         {
             self.recheck(&user);
-            if !self.conn.is_authenticated() {
-                self.drain(usize::MAX);
-            }
+        }
+        if !self.conn.is_authenticated() {
+            self.drain(usize::MAX);
         }
     }
 

@@ -47,6 +47,11 @@ struct SubscriptionIds {
 impl Socket {
     /// Reads once and handles the buffered messages. Returns false if there was nothing to read.
     pub(super) fn read(&mut self, cx: &mut Context<'_>) -> bool {
+        self.conn.close_if_expired(Timestamp::now());
+        self.drain(CONGESTED_BYTES);
+        if self.end_reason.is_some() {
+            return true;
+        }
         if self.waits_for_memory() {
             return self.poll_memory(cx);
         }

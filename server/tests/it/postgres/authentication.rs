@@ -4,7 +4,7 @@ use postgres_protocol::message::frontend;
 use serde_json::json;
 
 use super::{assert_closed, ids, start};
-use crate::harness::{PgClient, ROOT_PASSWORD, TestNode, USER_PASSWORD};
+use crate::harness::{PgClient, ROOT_PASSWORD, TestNode, TestResponse, USER_PASSWORD};
 
 async fn api_key(root: &mut PgClient) -> String {
     root.ok("CREATE API KEY 'k' FOR 'service'").await[0][2]
@@ -63,6 +63,20 @@ async fn revocation_closes_an_idle_connection_and_rolls_it_back() {
         assert_closed(&mut client, "28000").await;
     }
     assert_eq!(ids(&node).await, json!([]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connection_closes_when_its_token_expires() {
+    let node = TestNode::start_with(&[("KALAMDB_JWT_ACCESS_SECONDS", "5")]).await;
+    let credentials = json!({"user": "root", "password": ROOT_PASSWORD});
+    let login = node.post("/v1/api/auth/login").json(&credentials);
+    let session = TestResponse::of(login).await.json();
+    let token = session["access_token"].as_str().unwrap();
+    let mut client = PgClient::log_in(node.postgres_address(), &[("user", "root")], token)
+        .await
+        .unwrap();
+    assert_closed(&mut client, "28000").await;
     node.stop().await;
 }
 

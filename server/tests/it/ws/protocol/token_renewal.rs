@@ -114,27 +114,17 @@ async fn a_new_token_keeps_the_socket_and_its_subscriptions() {
     node.stop().await;
 }
 
-/// A client without `auth_expiring` stays connected for as long as its account is unchanged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
-async fn clients_that_cannot_renew_outlive_their_token() {
+async fn a_socket_without_renewal_closes_when_its_token_expires() {
     let node = node().await;
     let expiring = token(&node, "root", SOON).await;
-    let until = Instant::now() + SOON + Duration::from_secs(2);
-    let mut old = Client::open_by_token(&node, &expiring, Value::Null).await;
+    let mut plain = Client::open_by_token(&node, &expiring, Value::Null).await;
     let pong = json!({"serialization": "json", "features": ["pong"]});
-    let mut newer = Client::open_by_token(&node, &expiring, pong).await;
-    for client in [&mut old, &mut newer] {
-        client.subscribe("s", ALL).await;
-    }
-    let mut id = 0;
-    while Instant::now() < until {
-        poll_pause().await;
-        id += 1;
-        post(&node, [id]).await;
-        for client in [&mut old, &mut newer] {
-            client.next_typed("s", "change").await;
-        }
+    let mut negotiated = Client::open_by_token(&node, &expiring, pong).await;
+    for client in [&mut plain, &mut negotiated] {
+        let (messages, status) = client.read_until_closed().await;
+        assert_eq!(status, EXPIRED, "{messages:?}");
+        assert!(messages.is_empty(), "{messages:?}");
     }
     node.stop().await;
 }

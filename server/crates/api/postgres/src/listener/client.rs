@@ -47,7 +47,8 @@ pub(super) struct Access {
     pub entry: SessionEntry,
     user: UserId,
     credentials: SocketCredentials,
-    key_expires_at: Option<Timestamp>,
+    /// The expiry of the token or API key. A password has none.
+    expires_at: Option<Timestamp>,
 }
 
 impl Access {
@@ -59,12 +60,12 @@ impl Access {
 
     fn check(&self) -> Result<(), Error> {
         if self
-            .key_expires_at
+            .expires_at
             .is_some_and(|expiry| expiry <= Timestamp::now())
         {
             return Err(Error::new(
                 sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
-                "the API key has expired",
+                "the token or API key has expired",
             ));
         }
         self.entry.take_events().try_for_each(|event| match event {
@@ -76,7 +77,7 @@ impl Access {
     async fn lost(&self) -> Error {
         loop {
             let remaining_ms = self
-                .key_expires_at
+                .expires_at
                 .map(|expiry| expiry.unix_ms().saturating_sub(Timestamp::now().unix_ms()));
             tokio::select! {
                 biased;
@@ -119,7 +120,7 @@ impl Client {
                 entry,
                 user,
                 credentials,
-                key_expires_at: auth.key_expires_at,
+                expires_at: auth.identity.expires_at,
             },
             cancel_key,
             deadline: None,

@@ -70,9 +70,9 @@ impl AuthState {
                 identity,
                 expiring_ms,
                 was_warned,
-            } if protocol.has(Feature::AuthExpiring) => {
+            } => {
                 let expiry = identity.expires_at?;
-                Some(if *was_warned {
+                Some(if *was_warned || !protocol.has(Feature::AuthExpiring) {
                     expiry
                 } else {
                     expiry.minus_ms(*expiring_ms)
@@ -230,11 +230,19 @@ impl Conn {
         self.close(close::UNAUTHENTICATED, reason);
     }
 
+    /// Closes the connection if its credentials have expired. A driver calls this while it is too busy for its timer.
+    pub fn close_if_expired(&mut self, now: Timestamp) {
+        let expires_at = self.identity().and_then(|identity| identity.expires_at);
+        if expires_at.is_some_and(|expiry| now >= expiry) {
+            self.close_revoked("the token has expired");
+        }
+    }
+
     pub(super) fn auth_timer(&mut self, now: Timestamp) {
         if self.close_at.is_some_and(|expiry| now >= expiry) {
             return self.close_revoked("the API key has expired");
         }
-        let expires = self.protocol.has(Feature::AuthExpiring);
+        self.close_if_expired(now);
         match &mut self.auth {
             AuthState::AwaitingCredentials { until } if now >= *until => {
                 self.reject_auth("Authentication timeout");
@@ -243,13 +251,10 @@ impl Conn {
                 identity,
                 expiring_ms,
                 was_warned,
-            } if expires => {
-                let Some(expiry) = identity.expires_at else {
-                    return;
-                };
-                if now >= expiry {
-                    self.close(close::UNAUTHENTICATED, "the token has expired");
-                } else if !*was_warned && now >= expiry.minus_ms(*expiring_ms) {
+            } if self.protocol.has(Feature::AuthExpiring) && !*was_warned => {
+                if let Some(expiry) = identity.expires_at
+                    && now >= expiry.minus_ms(*expiring_ms)
+                {
                     *was_warned = true;
                     self.message(&ServerMessage::AuthExpiring {
                         expires_at: rfc3339(expiry),
