@@ -57,6 +57,7 @@ async fn changes_to_cold_rows_arrive_and_no_secret_is_shown_or_stored() {
     ));
     let shown = server.sql_ok("SELECT * FROM system.connectors; SELECT * FROM system.audit_log; SHOW CREATE NAMESPACE default").await.to_string();
     assert!(shown.contains("CREATE_SINK") && shown.contains("-- CREATE SINK"));
+    assert!(!shown.contains("/hook"), "{shown}");
     let stored = files(&server.data())
         .into_values()
         .map(|bytes| String::from_utf8_lossy(&bytes).into_owned());

@@ -23,7 +23,8 @@ pub struct ConnectorDef {
     pub number: ConnectorNumber,
     pub id: TableId,
     pub kind: ConnectorKind,
-    /// The webhook's URL without its query string, or the Kafka brokers separated by commas. Empty for a schedule.
+    /// The webhook's origin, or the Kafka brokers separated by commas. Empty for a schedule. In older definitions, the
+    /// origin is followed by the path, so show [`public_endpoint`](Self::public_endpoint) instead.
     pub endpoint: String,
     /// The options that are not secret, by their names in upper case. `kalam-connectors` interprets them.
     pub options: BTreeMap<String, String>,
@@ -40,6 +41,13 @@ pub struct ConnectorDef {
 impl ConnectorDef {
     /// The maximum number of sinks and sources.
     pub const COUNT_MAX: usize = 64;
+
+    /// Returns the endpoint without a webhook's path, where chat services put their secret.
+    #[must_use]
+    pub fn public_endpoint(&self) -> &str {
+        let path = self.endpoint.match_indices('/').nth(2);
+        &self.endpoint[..path.map_or(self.endpoint.len(), |(start, _)| start)]
+    }
 
     /// Returns the topic that a sink or a schedule reads.
     #[must_use]

@@ -8,7 +8,7 @@ use kalam_model::versioned_msgpack;
 
 use crate::error::Error;
 
-/// The options that are stored encrypted. The query string of a URL often has an access token.
+/// The options that are stored encrypted. The path or the query string of a URL often has an access token.
 pub(crate) const SECRETS: [&str; 4] = ["SECRET", "AUTHORIZATION", "PASSWORD", "URL"];
 
 /// Options in plain text. Reading an option removes it, so that [`finish`](Self::finish) can reject the unknown ones.

@@ -86,7 +86,7 @@ fn row(
         text(def.kind.as_str()),
         optional_text(def.topic().map(ToString::to_string)),
         optional_text(table.map(|table| table.def.id.to_string())),
-        optional_text(schedule.is_none().then(|| def.endpoint.clone())),
+        optional_text(schedule.is_none().then(|| def.public_endpoint().to_owned())),
         Value::Json(json!(def.options).to_string()),
         text(def.owner.as_str()),
         text(state),

@@ -65,9 +65,9 @@ impl Endpoint {
         })
     }
 
-    /// Returns the URL without its query string.
+    /// Returns the URL without its path and query string, which can be secret.
     pub fn public_url(&self) -> String {
-        self.url.origin().ascii_serialization() + self.url.path()
+        self.url.origin().ascii_serialization()
     }
 
     /// Succeeds if the receiver returns a 2xx status in time.

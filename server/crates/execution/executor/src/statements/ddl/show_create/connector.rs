@@ -31,8 +31,9 @@ pub(super) fn statement(catalog: &Catalog, def: &ConnectorDef) -> Option<String>
         }
         ConnectorKind::WebhookSink { topic } => (
             format!(
-                "SINK {name} FROM TOPIC {} TO WEBHOOK {endpoint}",
-                qualified(topic)
+                "SINK {name} FROM TOPIC {} TO WEBHOOK {}",
+                qualified(topic),
+                literal(&format!("{}/…", def.public_endpoint()))
             ),
             "SECRET",
         ),
