@@ -1,5 +1,7 @@
 //! Maps the input's columns to the table's columns by name.
 
+use std::collections::BTreeSet;
+
 use kalam_link::Field;
 
 use super::column_names::normalized_name;
@@ -115,38 +117,44 @@ impl ColumnMapping {
         Ok(())
     }
 
-    /// Warns about input columns that the table lacks, and lists the unfilled table columns as likely candidates. Fails
-    /// if no column matches.
-    pub fn report(&self, names: &[String], notices: &mut Notices) -> Result<(), Error> {
+    /// Warns about input columns that the table lacks. Fails if a table column gets no values either, because the two are
+    /// probably the same column. `unnamed` has the indexes of the input columns that have values but no name.
+    pub fn report(
+        &self,
+        names: &[String],
+        unnamed: &BTreeSet<usize>,
+        notices: &mut Notices,
+    ) -> Result<(), Error> {
         let is_excluded = |name| !self.filled.is_empty() && self.excluded.contains(name);
         let pairs = names.iter().zip(&self.targets);
         let extra = pairs
             .filter(|(name, target)| target.is_none() && !name.is_empty() && !is_excluded(name));
-        let extra: Vec<String> = extra.map(|(name, _)| name.clone()).collect();
-        if extra.is_empty() {
+        let mut names: Vec<String> = extra.map(|(name, _)| name.clone()).collect();
+        if names.is_empty() && unnamed.is_empty() {
             return Ok(());
         }
         let unfilled = (0..self.fields.len()).filter(|target| !self.filled.contains(target));
         let columns: Vec<String> = unfilled
             .map(|target| self.fields[target].name.clone())
             .collect();
+        if columns.is_empty() {
+            if !names.is_empty() {
+                notices.warn(format!(
+                    "skipped because the table has no such column: {}",
+                    format_list(&names)
+                ));
+            }
+            return Ok(());
+        }
+        names.extend(unnamed.iter().map(|index| format!("column {}", index + 1)));
         if self.filled.is_empty() {
-            return Err(Error::NoCommonColumn {
-                names: extra,
-                columns,
-            });
+            return Err(Error::NoCommonColumn { names, columns });
         }
-        let left_out = format!(
-            "skipped because the table has no such column: {}",
-            format_list(&extra)
-        );
-        match columns.is_empty() {
-            true => notices.warn(left_out),
-            false => notices.warn(format_args!(
-                "{left_out}; the input has no values for {}",
-                format_list(&columns)
-            )),
-        }
-        Ok(())
+        let matched = self.filled.iter().map(|target| &*self.fields[*target].name);
+        Err(Error::UnmatchedColumns {
+            names,
+            columns,
+            matched: Vec::from_iter(matched).join(","),
+        })
     }
 }

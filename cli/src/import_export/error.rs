@@ -61,6 +61,17 @@ pub enum Error {
         names: Vec<String>,
         columns: Vec<String>,
     },
+    #[error(
+        "the table has no column for {}, and the input has no values for {}",
+        format_list(names),
+        format_list(columns)
+    )]
+    UnmatchedColumns {
+        names: Vec<String>,
+        columns: Vec<String>,
+        /// The table columns that the input fills, separated by commas.
+        matched: String,
+    },
     #[error("column `{column}`: {question}")]
     AmbiguousFormat {
         column: String,
@@ -200,6 +211,9 @@ impl SubcommandError for Error {
             Self::NoCommonColumn { columns, .. } => format!(
                 "the table's columns are {}; if the JSON rows are nested under a key, extract them with `jq .KEY`",
                 format_list(columns)
+            ),
+            Self::UnmatchedColumns { matched, .. } => format!(
+                "correct the names in the input, or skip the unmatched values with --columns {matched}"
             ),
             Self::UndetectedEncoding { likely, word, .. } => {
                 format!(

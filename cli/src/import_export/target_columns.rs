@@ -166,7 +166,7 @@ impl TargetColumns {
             ));
         }
         match self.input.columns.is_empty() {
-            true => self.mapping.report(names, notices),
+            true => self.mapping.report(names, &self.unnamed, notices),
             false => Ok(()),
         }
     }

@@ -141,14 +141,20 @@ async fn skipped_or_shifted_data_is_always_reported() {
     let table = Table::with("id INT PRIMARY KEY, name TEXT, note TEXT");
     table
         .import("in.csv", "id,nmae,note\n1,a,b\n")
-        .succeeds_with_rows("1,,b\n")
-        .prints("no such column: `nmae`; the input has no values for `name`");
+        .fails("no column for `nmae`, and the input has no values for `name`")
+        .prints("--columns id,note");
+    table
+        .import("in.csv --columns id,note", "id,nmae,note\n1,a,b\n")
+        .succeeds_with_rows("1,,b\n");
     table
         .import("in.csv", ",id\n0,1\n")
+        .fails("no column for `column 1`");
+    table
+        .import("in.csv", ",id,name,note\n0,1,,\n")
         .succeeds_with_rows("1,,\n")
         .prints("no name: column 1");
     table
-        .import("in.csv", "_id,id\n7,1\n")
+        .import("in.csv", "_id,id,name,note\n7,1,,\n")
         .succeeds_with_rows("1,,\n")
         .prints("`_id`");
     table
