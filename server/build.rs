@@ -33,5 +33,5 @@ fn main() {
             .map_or(0, |since| since.as_secs())
     };
     let seconds = given.unwrap_or_else(now);
-    println!("cargo::rustc-env=KALAMDB_BUILD_TIME={seconds}");
+    println!("cargo::rustc-env=KALAM_BUILD_TIME={seconds}");
 }

@@ -21,3 +21,4 @@ pub use error::Error;
 pub use kalam_serving::config;
 pub use lifecycle::{FirstPassword, IfDamaged, Node, recover, recover_single};
 pub use local_discovery::DiscoveryFile;
+pub use secret_files::make_rows_private;

@@ -2,7 +2,7 @@
 
 mod allocator;
 
-use std::io::Write as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -93,32 +93,26 @@ async fn keep_returning_memory() {
 }
 
 fn run(args: &Args) -> Result<(), Error> {
-    let environment =
-        |name: &str| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned());
+    // SAFETY: the call accesses no memory. It makes every new file private, whichever library creates it.
+    unsafe { libc::umask(0o077) };
+    let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+    Config::check_variables(std::env::vars_os().map(|(name, value)| (text(name), text(value))))?;
+    let environment = |name: &str| std::env::var_os(name).map(text);
     let config = Config::load(args.config.as_deref(), environment, &args.overrides())?;
     if args.print_config {
         print_line(config.to_toml().trim_end());
         return Ok(());
     }
-    let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
-    let unknown = Config::unknown_variables(names);
     if args.check_config {
         kalam_serving::tls::check_certificate(&config)?;
-        for name in unknown {
-            print_line(&format!(
-                "the environment variable {name} is not a known setting"
-            ));
-        }
         print_line("the configuration is valid");
         return Ok(());
     }
     logging::start(&config.log);
-    for name in unknown {
-        tracing::warn!(name, "this environment variable is not a known setting");
-    }
     if let Some(command) = &args.command {
         return backup_commands::run(command, &config, print_line);
     }
+    kalam_server::make_rows_private(&config.data.dir);
     // The server does not start afterwards. If it did, a flag left in a service file would remove the node from its new
     // cluster at the next restart.
     if args.recover_single {
@@ -160,11 +154,15 @@ async fn serve(config: Config) -> Result<(), Error> {
     };
     let _announcement = DiscoveryFile::publish(node.address(), &config);
     if let Some(first) = node.take_first_password() {
-        print_line(&format!(
-            "root's password, shown only once and stored in {}: {}",
-            first.path.display(),
-            first.password
-        ));
+        let (path, password) = (first.path.display(), &first.password);
+        // Redirected output is usually a log. So is the terminal of a container's main process.
+        print_line(
+            &if std::io::stdout().is_terminal() && std::process::id() != 1 {
+                format!("root's password, shown only once and stored in {path}: {password}")
+            } else {
+                format!("root's password is stored in {path}")
+            },
+        );
     }
     print_line(&format!(
         "KalamDB {} is ready at {scheme}://{}",

@@ -1,8 +1,8 @@
-//! Secret files in the data directory. They are readable only by their owner and are written atomically.
+//! Private files in the data directory. Only their owner can read them, and secrets are written atomically.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 pub(crate) use kalam_backup::{JWT_SECRET, STORAGE_KEY};
@@ -18,6 +18,21 @@ const SECRET_BYTES: usize = 32;
 
 /// The length of a generated password: 128 bits.
 const PASSWORD_BYTES: usize = 16;
+
+/// Closes the existing directories with rows to other accounts. The data directory itself keeps its mode, because it can
+/// be a mount point or have other uses.
+pub fn make_rows_private(dir: &Path) {
+    for path in [kalam_backup::DATABASE_DIR, kalam_backup::STORAGE_DIR].map(|name| dir.join(name)) {
+        if let Ok(mode) = path.metadata().map(|found| found.permissions().mode())
+            && mode & 0o077 != 0
+            && let Err(error) =
+                std::fs::set_permissions(&path, Permissions::from_mode(mode & 0o700))
+        {
+            // A mounted volume often belongs to root. The umask still protects every new file.
+            tracing::warn!(path = %path.display(), %error, "other accounts can open this directory: ask its owner to restrict it");
+        }
+    }
+}
 
 /// Returns the configured secret, or else the one in `file`. A missing file is created with a random secret.
 pub(crate) fn secret(
@@ -101,8 +116,6 @@ pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-
     use super::*;
 
     fn mode(path: &Path) -> u32 {

@@ -12,6 +12,11 @@ export const binary = join(
   "kalamdb-server",
 );
 
+/** The environment without the variables that configure tests, which a server would reject. */
+export const inheritedEnvironment = Object.fromEntries(
+  Object.entries(process.env).filter(([name]) => !name.startsWith("KALAMDB_")),
+);
+
 /** A server process that a test can stop and restart. */
 export class TestServer {
   readonly folder: string;
@@ -40,7 +45,7 @@ export class TestServer {
     const child = spawn(binary, [], {
       cwd: this.folder,
       env: {
-        ...process.env,
+        ...inheritedEnvironment,
         HOME: this.folder,
         KALAMDB_DATA_DIR: join(this.folder, "data"),
         KALAMDB_SERVER_PORT: port,

@@ -15,7 +15,7 @@ spec:
       labels:
         app.kubernetes.io/name: kalamdb
     spec:
-      # Service links would set variables that start with KALAMDB_, which the server reads as settings.
+      # The server does not need the variables of service links.
       enableServiceLinks: false
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 60

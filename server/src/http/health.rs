@@ -17,7 +17,7 @@ use serde_json::json as object;
 use super::openapi;
 use crate::cluster_contact::READY_AGE_MAX;
 
-const BUILD_TIME: DateTime<Utc> = match i64::from_str_radix(env!("KALAMDB_BUILD_TIME"), 10) {
+const BUILD_TIME: DateTime<Utc> = match i64::from_str_radix(env!("KALAM_BUILD_TIME"), 10) {
     Ok(seconds) => DateTime::from_timestamp(seconds, 0).expect("the build time is out of range"),
     Err(_) => panic!("the build time is not a Unix timestamp"),
 };

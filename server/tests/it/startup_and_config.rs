@@ -1,5 +1,6 @@
 //! Startup of the real binary: its arguments, its configuration and its startup errors.
 
+use std::fs::Permissions;
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -262,13 +263,13 @@ fn a_valid_configuration_is_checked_and_printed_without_a_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unknown_environment_variable_logs_a_warning() {
+async fn every_line_of_the_json_log_is_json() {
     let server = ServerProcess::start(&[
-        ("KALAMDB_LOG_LEVLE", "debug"),
+        ("KALAMDB_LOG_LEVEL", "info"),
         ("KALAMDB_LOG_FORMAT", "json"),
     ])
     .await;
-    while !server.log().contains("KALAMDB_LOG_LEVLE") {
+    while !server.log().contains("started") {
         poll_pause().await;
     }
     for line in server.log().lines() {
@@ -280,18 +281,40 @@ async fn an_unknown_environment_variable_logs_a_warning() {
 }
 
 #[test]
-fn check_config_lists_unknown_environment_variables() {
+fn an_unknown_environment_variable_is_an_error() {
+    let dir = temp_dir();
+    for (name, closest) in [
+        ("KALAMDB_TLS_CERT_FILE", "KALAMDB_TLS_CERTIFICATE_FILE"),
+        ("KALAMDB_BACKUP_DIR", "KALAMDB_BACKUP_DIRECTORY"),
+        ("KALAMDB_PORT", "is not a setting"),
+    ] {
+        for arguments in [&["--port", "0"][..], &["--check-config"]] {
+            let mut command = server_command(dir.path());
+            let output = command.env(name, "1").args(arguments).output().unwrap();
+            check_failure(&output, &[name, closest]);
+        }
+    }
+    assert!(!dir.path().join("data").exists());
+}
+
+#[test]
+fn the_variables_of_kubernetes_and_of_the_tools_are_ignored() {
     let dir = temp_dir();
     let output = server_command(dir.path())
-        .env("KALAMDB_LOG_LEVLE", "debug")
+        .envs([
+            ("KALAMDB_SERVICE_HOST", "10.0.0.1"),
+            ("KALAMDB_SERVICE_PORT", "8080"),
+            ("KALAMDB_PEERS_SERVICE_PORT_API", "8080"),
+            ("KALAMDB_PORT", "tcp://10.0.0.1:8080"),
+            ("KALAMDB_SERVER_PORT", "tcp://10.0.0.1:8080"),
+            ("KALAMDB_PORT_8080_TCP", "tcp://10.0.0.1:8080"),
+            ("KALAMDB_PORT_8080_TCP_PORT", "8080"),
+            ("KALAMDB_VERSION", "0.1.0"),
+        ])
         .arg("--check-config")
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", text(&output.stderr));
-    let printed = text(&output.stdout);
-    for part in ["KALAMDB_LOG_LEVLE", "the configuration is valid"] {
-        assert!(printed.contains(part), "{printed}");
-    }
 }
 
 /// Starts the binary without a root password in the environment, and returns its output up to the ready line.
@@ -318,6 +341,23 @@ fn mode(path: &Path) -> u32 {
     std::fs::metadata(path).unwrap().permissions().mode() & 0o777
 }
 
+#[test]
+fn rows_are_private_in_a_data_directory_that_others_can_read() {
+    let dir = temp_dir();
+    let (data, readable) = (dir.path().join("data"), Permissions::from_mode(0o755));
+    std::fs::create_dir(&data).unwrap();
+    std::fs::set_permissions(&data, readable.clone()).unwrap();
+    for _ in 0..2 {
+        let running = start(dir.path());
+        for entry in std::fs::read_dir(&data).unwrap() {
+            let path = entry.unwrap().path();
+            assert_eq!(mode(&path) & 0o077, 0, "{}", path.display());
+        }
+        drop(running);
+        std::fs::set_permissions(data.join("db"), readable.clone()).unwrap();
+    }
+}
+
 async fn log_in(printed: &[String], password: &str) -> TestResponse {
     let (_, url) = printed.last().unwrap().split_once(" is ready at ").unwrap();
     let body = json!({"user": "root", "password": password});
@@ -330,7 +370,7 @@ async fn log_in(printed: &[String], password: &str) -> TestResponse {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_initial_password_is_shown_once_and_stored_privately() {
+async fn the_initial_password_is_stored_privately_and_not_logged() {
     let dir = temp_dir();
     let path = dir.path().to_owned();
     let starting = || {
@@ -343,7 +383,7 @@ async fn the_initial_password_is_shown_once_and_stored_privately() {
     let password = std::fs::read_to_string(&file).unwrap().trim().to_owned();
     assert!(password.len() >= 16);
     assert!(
-        printed[0].contains(&password) && printed[0].contains("root-credential"),
+        !printed[0].contains(&password) && printed[0].contains("root-credential"),
         "{printed:?}"
     );
     assert_eq!(mode(&file), 0o600);
@@ -353,10 +393,6 @@ async fn the_initial_password_is_shown_once_and_stored_privately() {
     drop(running);
 
     let (_running, printed) = starting().await.unwrap();
-    assert_eq!(
-        printed.len(),
-        1,
-        "the password is shown only once: {printed:?}"
-    );
+    assert_eq!(printed.len(), 1, "the file is named only once: {printed:?}");
     assert_eq!(log_in(&printed, &password).await.status, 200);
 }

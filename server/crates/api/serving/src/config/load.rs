@@ -5,6 +5,20 @@ use std::path::{Path, PathBuf};
 use super::display_setting::variable;
 use super::{Config, Origin};
 
+/// The variables of `install.sh`, the Compose files, `kalam bench` and `make`, which a server can inherit.
+const VARIABLES_OF_TOOLS: [&str; 10] = [
+    "KALAMDB_BACKUP_VOLUME",
+    "KALAMDB_CONDA_FORGE_URL",
+    "KALAMDB_IMAGE",
+    "KALAMDB_INSTALL_DIR",
+    "KALAMDB_LISTEN",
+    "KALAMDB_LONG_TESTS",
+    "KALAMDB_OLDER_SERVER_BINARY",
+    "KALAMDB_RELEASES_URL",
+    "KALAMDB_SERVER_BINARY",
+    "KALAMDB_VERSION",
+];
+
 /// An error in reading or validating the configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
@@ -24,6 +38,10 @@ pub enum ConfigError {
     /// An invalid value. `name` is the setting's path, environment variable or argument.
     #[error("the setting {name} is not valid: {reason}")]
     Value { name: String, reason: String },
+    #[error(
+        "the environment variable {name} is not a setting: unset it, or use a setting such as {closest}"
+    )]
+    UnknownVariable { name: String, closest: String },
 }
 
 /// The settings given on the command line.
@@ -47,7 +65,10 @@ impl Config {
             None => Self::default(),
         };
         config
-            .set_each(Origin::Environment, |path| environment(&variable(path)))
+            .set_each(Origin::Environment, |path| {
+                let name = variable(path);
+                environment(&name).filter(|value| !is_service_link(&name, value))
+            })
             .map_err(|(path, reason)| ConfigError::Value {
                 name: variable(path),
                 reason,
@@ -95,18 +116,39 @@ impl Config {
         }
     }
 
-    /// Returns the `KALAMDB_*` variables that match no setting, so that typos can be logged. They are not errors,
-    /// because container platforms derive such variables from the name of a service.
-    pub fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<String> {
-        let known: Vec<String> = Self::default()
-            .entries()
-            .iter()
-            .map(super::Entry::variable)
-            .collect();
-        names
-            .filter(|name| name.starts_with("KALAMDB_") && !known.contains(name))
-            .collect()
+    /// Fails if a `KALAMDB_*` variable matches no setting, because a typo could leave TLS or backups off.
+    pub fn check_variables(
+        variables: impl Iterator<Item = (String, String)>,
+    ) -> Result<(), ConfigError> {
+        let known = Vec::from_iter(Self::default().entries().iter().map(super::Entry::variable));
+        let unknown = variables.filter(|(name, value)| {
+            name.starts_with("KALAMDB_")
+                && !known.contains(name)
+                && !VARIABLES_OF_TOOLS.contains(&name.as_str())
+                && !is_service_link(name, value)
+        });
+        let Some((name, _)) = unknown.min() else {
+            return Ok(());
+        };
+        let shared_start = |other: &String| {
+            let pairs = other.bytes().zip(name.bytes());
+            pairs.take_while(|(left, right)| left == right).count()
+        };
+        let closest = known.into_iter().rev().max_by_key(shared_start);
+        Err(ConfigError::UnknownVariable {
+            name,
+            closest: closest.unwrap_or_default(),
+        })
     }
+}
+
+/// Returns whether Kubernetes has derived a variable from a service whose name starts with `kalamdb`.
+fn is_service_link(name: &str, value: &str) -> bool {
+    let has_port_number = |(_, rest): (&str, &str)| rest.starts_with(|c: char| c.is_ascii_digit());
+    name.ends_with("_SERVICE_HOST")
+        || name.contains("_SERVICE_PORT")
+        || (name.ends_with("_PORT") && value.contains("://"))
+        || name.rsplit_once("_PORT_").is_some_and(has_port_number)
 }
 
 /// Builds an error that names the line and the key but never the value.

@@ -75,11 +75,6 @@ fn the_released_environment_variables_exist() {
     ] {
         assert!(variables.contains(&name.to_owned()), "{name}");
     }
-    let names = ["KALAMDB_LOG_LEVLE", "KALAMDB_LOG_LEVEL", "PATH"].map(str::to_owned);
-    assert_eq!(
-        Config::unknown_variables(names.into_iter()),
-        ["KALAMDB_LOG_LEVLE"]
-    );
 }
 
 #[test]
