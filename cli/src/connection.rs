@@ -19,7 +19,7 @@ use kalam_link::{Auth, Client};
 use crate::error::Error;
 
 pub use args::ConnectionArgs;
-pub use current_project::DEV_DATA;
+pub use current_project::{DEV_DATA_OWNER, DEV_DATA_POINTER, dev_data};
 pub use directories::{UserDirectories, touch_private};
 pub use local_servers::LocalServer;
 pub use saved_logins::{Login, Logins, TokenCache};

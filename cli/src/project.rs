@@ -2,6 +2,7 @@
 
 pub mod dev;
 pub mod init;
+mod local_database;
 mod mailbox;
 pub mod process_group;
 mod python_packages;
@@ -44,6 +45,8 @@ pub enum ProjectError {
     NoProject { file: &'static str },
     #[error("`kalam dev` is already running in this project")]
     AlreadyRunning,
+    #[error("there is no home directory for the local database")]
+    NoHome,
     #[error("`kalamdb-server` was not found next to `kalam` or on the PATH")]
     NoServer,
     #[error("`npm` was not found on the PATH")]
@@ -73,6 +76,7 @@ impl SubcommandError for ProjectError {
             Self::NoPython => "install Python 3.10 or later",
             Self::NoPackage | Self::NoPythonModule { .. } => "build it with `make build`",
             Self::NoProject { .. } => "create one with `kalam init` in an empty directory",
+            Self::NoHome => "set `HOME` or `XDG_STATE_HOME`",
             Self::NoNpm => "install Node.js 26 or later",
             Self::Port { option, .. } => return Some(format!("choose another with `{option}`")),
             Self::AlreadyRunning | Self::NoServer | Self::Exited { .. } => return None,

@@ -16,16 +16,20 @@ use serde::Deserialize;
 use super::process_group::ProcessGroup;
 use super::python_packages::install_python_packages;
 use super::worker::Worker;
-use super::{CONFIG, MANIFEST, MIGRATIONS, ProjectError, mailbox, print, read_json, service_key};
+use super::{
+    CONFIG, MANIFEST, MIGRATIONS, ProjectError, local_database, mailbox, print, read_json,
+    service_key,
+};
 use crate::codegen::{self, BigInts, Language, Timestamps, TypeScript, Values};
-use crate::connection::{ConnectionArgs, DEV_DATA as DATA, connect};
+use crate::connection::{ConnectionArgs, connect};
 use crate::error::Error;
 use crate::format_error::print_error;
 use crate::migrate::{self, Notices};
 
 const HOST: &str = "127.0.0.1";
 const ROOT_CREDENTIAL: &str = "root-credential";
-const MAIL: &str = ".kalam/mail";
+/// The directory next to the data directory in which the server stores mail.
+const MAIL: &str = "mail";
 const LOCK: &str = ".kalam/lock";
 const APP_API_KEY: &str = "kalam-dev-app";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -93,8 +97,11 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
         None => HOST,
     };
     let app_url = format!("http://{app_host}:{app_port}/");
+    let data = local_database::prepare().await?;
+    let mail = data.with_file_name(MAIL);
+    fs::create_dir_all(&mail).map_err(Error::writing(&mail))?;
     // The first run applies migrations that the user has not written, such as those of a template.
-    let notices = if Path::new(DATA).exists() {
+    let notices = if data.exists() {
         Notices::Show
     } else {
         Notices::Hide
@@ -104,21 +111,22 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
         if manifest.kalam.worker.is_some() {
             install_python_packages().await?;
         }
-        if args.reset && Path::new(DATA).exists() {
-            fs::remove_dir_all(DATA).map_err(Error::writing(Path::new(DATA)))?;
+        if args.reset && data.exists() {
+            fs::remove_dir_all(&data).map_err(Error::writing(&data))?;
         }
-        start_server(Path::new(DATA), args.server_port, &app_url, ("warn", print)).await
+        start_server(&data, args.server_port, &app_url, ("warn", print)).await
     };
     let (mut server, url) = tokio::select! {
         started = start => started?,
         () = &mut stop => return Err(Error::Interrupted),
     };
-    let client = connect_as_root(Path::new(DATA), &url).await?;
+    let client = connect_as_root(&data, &url).await?;
     let mut attempted = Sources::read();
     update_or_report(&client, Some(notices), color).await;
     print(&format!(
-        "\nWeb app:  {app_url}\nAdmin UI: {url}/ui (the password of root is in {DATA}/{ROOT_CREDENTIAL})\n\
-         Mail appears here instead of being sent. Press Ctrl-C to stop."
+        "\nWeb app:  {app_url}\nAdmin UI: {url}/ui (the password of root is in {})\n\
+         Mail appears here instead of being sent. Press Ctrl-C to stop.",
+        data.join(ROOT_CREDENTIAL).display()
     ));
     drop(reservation);
     let mut worker = match &manifest.kalam.worker {
@@ -140,7 +148,7 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
         server.check_running()?;
         app.check_running()?;
         worker.as_mut().map_or(Ok(()), Worker::poll)?;
-        mailbox::drain(Path::new(MAIL))?;
+        mailbox::drain(&mail)?;
         let sources = Sources::read();
         // Two equal reads show that an editor has finished writing.
         if sources != attempted && sources == previous {
@@ -183,7 +191,7 @@ fn check_files() -> Result<(), Error> {
 /// Keeps a second `kalam dev` from deleting a running server's data.
 fn lock_project() -> Result<File, Error> {
     let path = Path::new(LOCK);
-    let lock = fs::create_dir_all(MAIL).and_then(|()| File::create(path));
+    let lock = fs::create_dir_all(".kalam").and_then(|()| File::create(path));
     let lock = lock.map_err(Error::writing(path))?;
     match lock.try_lock() {
         Ok(()) => Ok(lock),
@@ -220,7 +228,7 @@ async fn install_packages(npm: &Path) -> Result<(), Error> {
         .await
 }
 
-/// Returns the server and its URL once it is ready. `print` gets its earlier output, such as root's password.
+/// Returns the server and its URL once it is ready. `print` gets its earlier output.
 async fn start_server(
     data: &Path,
     port: u16,
@@ -234,7 +242,7 @@ async fn start_server(
         .args(["--port", &port.to_string(), "--data-dir"])
         .arg(data)
         .env("KALAMDB_ACCOUNTS_LINK_URL", app_url)
-        .env("KALAMDB_MAIL_DIRECTORY", data.with_file_name("mail"))
+        .env("KALAMDB_MAIL_DIRECTORY", data.with_file_name(MAIL))
         .env("KALAMDB_LOG_LEVEL", log_level)
         .env_remove("KALAMDB_MAIL_SMTP_URL")
         .env_remove("KALAMDB_ROOT_PASSWORD")

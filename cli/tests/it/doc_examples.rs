@@ -153,7 +153,6 @@ fn script(text: &str, url: &str) -> String {
         .filter_map(|block| block.strip_prefix("bash"))
         .collect::<String>()
         .replace("http://127.0.0.1:8080", url)
-        .replace(".kalam/data", "data")
 }
 
 /// Runs a page's shell commands and checks that they print only successful server responses.

@@ -76,6 +76,18 @@ fn a_project_uses_only_its_own_server() {
     assert!(errors.contains("start it with `kalam dev`"), "{errors}");
     assert!(run(&["--instance", "default"]).status.success());
     assert!(run(&["--url", &server.url]).status.success());
-    std::os::unix::fs::symlink(server.path("data"), root.join(".kalam/data")).unwrap();
-    assert!(run(&[]).status.success());
+    let write = |file: &Path, path: &Path| fs::write(file, path.to_str().unwrap()).unwrap();
+    write(&root.join(".kalam/data-dir"), &server.path("data"));
+    let original = tempfile::tempdir().unwrap();
+    write(&server.path("project"), original.path());
+    assert!(
+        run(&[]).status.success(),
+        "a moved project keeps its server"
+    );
+    fs::create_dir(original.path().join(".kalam")).unwrap();
+    write(
+        &original.path().join(".kalam/data-dir"),
+        &server.path("data"),
+    );
+    assert!(!run(&[]).status.success(), "a copy has no server");
 }

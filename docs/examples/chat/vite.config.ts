@@ -1,9 +1,6 @@
 import react from "@vitejs/plugin-react";
 import { defineConfig } from "vite";
 
-// The local database and root's password must not be served.
-const DATABASE = "**/.kalam/**";
-
 export default defineConfig({
   plugins: [react()],
   clearScreen: false,
@@ -12,9 +9,9 @@ export default defineConfig({
     host: "127.0.0.1",
     port: Number(process.env.PORT ?? 5173),
     strictPort: true,
-    watch: { ignored: [DATABASE] },
+    watch: { ignored: ["**/.kalam/**"] },
     fs: {
-      deny: [DATABASE, "**/.git/**", ".env*", ".npmrc", "*.{crt,key,pem,toml}"],
+      deny: ["**/.git/**", ".env*", ".npmrc", "*.{crt,key,pem,toml}"],
     },
   },
 });

@@ -97,6 +97,12 @@ async function inspect(page: Page, name: string): Promise<void> {
   }
 }
 
+const rootPassword = (project: Project) =>
+  readFileSync(
+    join(project.read(".kalam/data-dir"), "root-credential"),
+    "utf8",
+  ).trim();
+
 test("two browsers sign up and chat", async () => {
   const project = await start();
   const ada = await signUp(project, "ada@example.com");
@@ -116,9 +122,6 @@ test("two browsers sign up and chat", async () => {
   await say(bob, "@assistant mountains");
   await ada.getByText("“Mountains or the sea?”").waitFor();
   await inspect(ada, "chat");
-  expect(
-    (await fetch(`${project.url}.kalam/data/root-credential`)).status,
-  ).toBe(403);
 });
 
 /** Saves a file with mistakes. `kalam dev` reports the invalid SQL, and tsc all of them. */
@@ -184,6 +187,8 @@ test("saved migrations and SQL are checked, and a user exports and deletes their
   expect(() => project.kalam("dev", "--reset")).toThrow("already running");
   for (const args of [[], ["--reset"]]) {
     expect(await project.stop()).toBe(0);
+    // Earlier versions kept the database in the project.
+    project.run("mv", project.read(".kalam/data-dir"), ".kalam/data");
     await project.start(...args);
     const notes = project.kalam("-c", "SELECT body FROM app.notes");
     expect(notes.includes("kept")).toBe(args.length === 0);
@@ -209,11 +214,7 @@ test("the dashboard charts each device live, and shows an alert", async () => {
   project.run("npm", "run", "build");
   const page = await open(project);
   await page.getByLabel("Email or user name").fill("root");
-  await fill(
-    page,
-    "Password",
-    project.read(".kalam/data/root-credential").trim(),
-  );
+  await fill(page, "Password", rootPassword(project));
   await page.waitForSelector("figcaption :text-is('root')");
   for (const [device, temperature] of [
     ["cellar", "11 + sin(value / 4.0)"],
@@ -356,5 +357,7 @@ test.each(Object.entries(APPS).slice(0, byForm(1, 2)))(
       (title) => document.title === title,
       `${ECHO} Hello`,
     );
+    const served = await fetch(`${project.url}.kalam/data/root-credential`);
+    expect(await served.text()).not.toContain(rootPassword(project));
   },
 );

@@ -117,6 +117,7 @@ describe.each(["one node", "a split cluster"])("on %s", (deployment) => {
         close() {},
       }),
     },
+    "node:fs": { readFileSync: () => "data" },
     "node:child_process": {
       spawnSync(program: string, args: string[]) {
         const directories = nodes.map(({ folder }) => join(folder, "data"));

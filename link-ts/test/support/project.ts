@@ -11,7 +11,7 @@ import {
 import { tmpdir } from "node:os";
 import { delimiter, dirname, join } from "node:path";
 import { expect, onTestFinished } from "vitest";
-import { binary } from "./server.js";
+import { binary, inheritedEnvironment } from "./server.js";
 
 const KALAM = join(dirname(binary), "kalam");
 /** Below the ports that the operating system assigns, so that no other test takes it before Vite listens. */
@@ -26,7 +26,7 @@ export class Project {
     env: {
       // The npm that runs the tests passes its workspace settings on.
       ...Object.fromEntries(
-        Object.entries(process.env).filter(
+        Object.entries(inheritedEnvironment).filter(
           ([name]) =>
             !/^npm_config_(workspace|local_prefix)|^NODE_ENV$/.test(name),
         ),
@@ -34,6 +34,7 @@ export class Project {
       PATH: dirname(binary) + delimiter + process.env.PATH,
       XDG_CONFIG_HOME: join(this.#home, "config"),
       XDG_CACHE_HOME: join(this.#home, "cache"),
+      XDG_STATE_HOME: join(this.#home, "state"),
       NO_COLOR: "1",
       NEXT_TELEMETRY_DISABLED: "1",
       MODEL: "",

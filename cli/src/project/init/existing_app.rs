@@ -178,11 +178,6 @@ impl ExistingApp {
         print(&format!(
             "Added {MIGRATIONS}/, {CONFIG} and the client in {client}. Install the new packages{install}, and run `kalam dev`."
         ));
-        if self.framework == Framework::Vite {
-            print(
-                "Add \"**/.kalam/**\" to Vite's `server.fs.deny`, so that it does not serve the local database.",
-            );
-        }
         Ok(())
     }
 
