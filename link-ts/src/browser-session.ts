@@ -10,7 +10,6 @@ import { invalid } from "./build-statements.js";
 import { guarded, type KalamError } from "./errors.js";
 import { Http, ignoreUnauthorized, type LoginResponse } from "./http.js";
 import { dropResults } from "./offline/device-data.js";
-import { globalFetch } from "./platform.js";
 import { newRequestId } from "./request-id.js";
 
 /**
@@ -57,6 +56,17 @@ interface SharedSession {
 
 const SIGNED_OUT: SessionState = { kind: "signed_out" };
 
+const COOKIE_KEY = "kalam-cookie-key";
+
+/** Sends the secret without which the cookies are invalid. Other ports of the host receive the cookies, but not `localStorage`. */
+const fetchWithCookieKey: typeof fetch = (url, init) => {
+  const key = localStorage.getItem(COOKIE_KEY) ?? newRequestId();
+  localStorage.setItem(COOKIE_KEY, key);
+  const headers = new Headers(init?.headers);
+  headers.set("x-cookie-key", key);
+  return fetch(url, { ...init, headers });
+};
+
 /**
  * A session that survives page reloads, for web apps on the server's own origin. The password is never stored. The
  * refresh token stays in an HttpOnly cookie, which scripts cannot read.
@@ -83,7 +93,7 @@ export class BrowserSession {
     const isPage = typeof document !== "undefined";
     this.#key = name ? `kalam-session:${name}` : "kalam-session";
     const query = name ? `?session=${name}` : "";
-    this.#http = new Http(isPage ? [location.origin] : [], globalFetch, {
+    this.#http = new Http(isPage ? [location.origin] : [], fetchWithCookieKey, {
       query,
     });
     if (!isPage) return;

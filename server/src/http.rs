@@ -9,6 +9,7 @@ mod cluster_health;
 pub(crate) mod cors;
 mod drain_body;
 mod exports;
+mod exposure;
 mod files;
 mod health;
 mod insert_rows;
@@ -31,7 +32,7 @@ mod topics;
 mod user_tokens;
 mod writes;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
@@ -56,7 +57,9 @@ use utoipa_axum::routes;
 
 use crate::ws::{self, SocketContext};
 
+pub(crate) use exposure::Exposure;
 pub(crate) use sql_fast_path::Dispatcher;
+use sql_fast_path::Routes;
 
 pub(crate) use read_body::BodyLimits;
 
@@ -64,15 +67,8 @@ pub(crate) use read_body::BodyLimits;
 /// unauthenticated WebSocket.
 const AUTH_BODY_BYTES_MAX: usize = 16 * 1024;
 
-/// Whether the server is reachable only from this machine. It depends on the listen address and on
-/// `server.behind_proxy`, not on the individual client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Exposure {
-    Loopback,
-    Network,
-}
-
 /// The components that the routes depend on.
+#[derive(Clone)]
 pub(crate) struct RouteDependencies {
     pub engine: Arc<Engine>,
     pub executor: Executor,
@@ -82,67 +78,97 @@ pub(crate) struct RouteDependencies {
     pub rate: Option<Arc<RateLimit>>,
     pub metrics: Arc<Metrics>,
     pub lifecycle: Lifecycle,
+    /// The exposure of the listener, which depends on its address and on `server.behind_proxy`.
     pub exposure: Exposure,
     pub tls: Option<Arc<Tls>>,
 }
 
+impl RouteDependencies {
+    fn statements(&self) -> StatementRunner {
+        StatementRunner {
+            executor: self.executor.clone(),
+            rate: self.rate.clone(),
+            metrics: Arc::clone(&self.metrics),
+        }
+    }
+}
+
 /// Builds the dispatcher for all routes. The routes in `extra` are served too, behind the same middleware.
 pub(crate) fn dispatcher(
-    dependencies: RouteDependencies,
+    mut dependencies: RouteDependencies,
     config: &Config,
     extra: Router,
 ) -> Dispatcher {
-    let description = Arc::new(OnceLock::new());
-    let sql = sql::SqlState {
-        member_urls: Arc::default(),
-        engine: Arc::clone(&dependencies.engine),
-        statements: StatementRunner {
-            executor: dependencies.executor.clone(),
-            rate: dependencies.rate.clone(),
-            metrics: Arc::clone(&dependencies.metrics),
-        },
-        auth: Arc::clone(&dependencies.auth),
-        body_limits: body_limits(config),
-        scheme: config.scheme(),
+    let external = RouteDependencies {
+        exposure: Exposure::Network,
+        ..dependencies.clone()
     };
+    if dependencies.exposure == Exposure::Loopback {
+        dependencies.rate = None;
+    }
     let sockets = ws::SocketDependencies {
         engine: Arc::clone(&dependencies.engine),
         auth: Arc::clone(&dependencies.auth),
-        statements: sql.statements.clone(),
+        statements: dependencies.statements(),
         metrics: Arc::clone(&dependencies.metrics),
         lifecycle: dependencies.lifecycle.clone(),
         exposure: dependencies.exposure,
     };
     let sockets = Arc::new(SocketContext::new(sockets, config));
-    let (routes, api) =
-        documented_routes(&dependencies, &sql, &sockets, config, &description).split_for_parts();
-    let described = description.set(api).is_ok();
-    debug_assert!(described, "the cell was created above");
     let middleware = Arc::new(middleware::Middleware::new(
         Arc::clone(&dependencies.metrics),
-        dependencies.lifecycle,
+        dependencies.lifecycle.clone(),
         body_limits(config),
     ));
+    let build_external: Box<dyn FnOnce() -> Routes + Send> = {
+        let sockets = Arc::new(sockets.for_network(external.statements(), config));
+        let (middleware, config, extra) = (Arc::clone(&middleware), config.clone(), extra.clone());
+        Box::new(move || build_routes(&external, &sockets, &middleware, &config, extra))
+    };
+    Dispatcher {
+        routes: build_routes(&dependencies, &sockets, &middleware, config, extra),
+        external_routes: (dependencies.exposure == Exposure::Loopback)
+            .then(|| LazyLock::new(build_external)),
+        sockets,
+        middleware,
+        proxies: config.server.trusted_proxies.clone(),
+    }
+}
+
+fn build_routes(
+    dependencies: &RouteDependencies,
+    sockets: &Arc<SocketContext>,
+    middleware: &Arc<middleware::Middleware>,
+    config: &Config,
+    extra: Router,
+) -> Routes {
+    let description = Arc::new(OnceLock::new());
+    let sql = sql::SqlState {
+        member_urls: Arc::default(),
+        engine: Arc::clone(&dependencies.engine),
+        statements: dependencies.statements(),
+        auth: Arc::clone(&dependencies.auth),
+        body_limits: body_limits(config),
+        scheme: config.scheme(),
+    };
+    let (routes, api) =
+        documented_routes(dependencies, &sql, sockets, config, &description).split_for_parts();
+    let described = description.set(api).is_ok();
+    debug_assert!(described, "the cell was created above");
     let router = routes
         .merge(crate::ui::routes())
         .merge(extra)
         .fallback(no_route)
         .method_not_allowed_fallback(wrong_method)
         .layer(from_fn_with_state(
-            Arc::clone(&middleware),
+            Arc::clone(middleware),
             middleware::handle,
         ))
         .layer(cors::layer(
             config.security.allowed_origins.clone(),
             dependencies.exposure,
         ));
-    Dispatcher {
-        router,
-        sql,
-        sockets,
-        middleware,
-        proxies: config.server.trusted_proxies.clone(),
-    }
+    Routes { router, sql }
 }
 
 fn body_limits(config: &Config) -> BodyLimits {

@@ -152,7 +152,6 @@ impl Node {
         let rate = NonZeroU32::new(config.limits.statements_per_second)
             .map(RateLimit::new)
             .map(Arc::new);
-        let rate_for = |exposure| rate.clone().filter(|_| exposure == Exposure::Network);
         let metrics = Arc::new(Metrics::default());
         let lifecycle = Lifecycle::default();
         let facts = server_facts(config, address, started_at);
@@ -176,15 +175,15 @@ impl Node {
             engine: Arc::clone(&engine),
             auth,
             accounts,
-            rate: rate_for(exposure),
+            rate: rate.clone(),
             metrics: Arc::clone(&metrics),
             lifecycle: lifecycle.clone(),
             exposure,
             tls: listener.tls.clone(),
         };
         let postgres_address = postgres.as_ref().map(|listener| listener.address);
-        let postgres_rate =
-            postgres_address.and_then(|address| rate_for(exposure_of(address, config)));
+        let is_exposed = |address| exposure_of(address, config) == Exposure::Network;
+        let postgres_rate = rate.filter(|_| postgres_address.is_some_and(is_exposed));
         // A node without the listener can still be the leader, which keeps the advisory locks.
         let context = postgres_context(&parts, postgres_rate, config);
         let socket_monitor = SocketMonitor::start(&engine);

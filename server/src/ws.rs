@@ -36,6 +36,7 @@ pub(crate) use socket::relay::serve_relayed;
 pub(crate) use upgrade::PendingSocket;
 
 /// The state that all sockets of a server share.
+#[derive(Clone)]
 pub(crate) struct SocketContext {
     engine: Arc<Engine>,
     auth: Arc<Auth>,
@@ -82,6 +83,16 @@ impl SocketContext {
             origins: config.security.allowed_origins.clone(),
             exposure: parts.exposure,
             scheme: config.scheme(),
+        }
+    }
+
+    /// Returns the context for the external sockets of a loopback listener. It shares the server-wide limits.
+    pub(crate) fn for_network(&self, statements: StatementRunner, config: &Config) -> Self {
+        Self {
+            statements,
+            options: Arc::new(options(config, Exposure::Network)),
+            exposure: Exposure::Network,
+            ..self.clone()
         }
     }
 }

@@ -80,9 +80,10 @@ test("a sign-out while offline holds in all tabs, and revokes the session later"
   await first.reload();
   await until(async () => (await context.cookies()).length === 0, "the logout");
   expect(await stateOf(first)).toBe("signed_out");
+  const key = await first.evaluate("localStorage.getItem('kalam-cookie-key')");
   const refresh = await fetch(`${server.url}/v1/api/auth/refresh`, {
     method: "POST",
-    headers: { cookie },
+    headers: { cookie, "x-cookie-key": String(key) },
   });
   expect(refresh.status).toBe(401);
   await first.evaluate(settle);
@@ -106,7 +107,7 @@ test("a reload during a refresh keeps the session in all tabs", async () => {
         .join("; ");
       const request = {
         method: "POST",
-        headers: { cookie, "content-type": "application/json" },
+        headers: { ...route.request().headers(), cookie },
         body: route.request().postData(),
       };
       status = (await fetch(`${server.url}/v1/api/auth/refresh`, request))

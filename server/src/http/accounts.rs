@@ -15,7 +15,6 @@ use serde::de::DeserializeOwned;
 use utoipa::ToSchema;
 
 use super::auth::{AuthState, Cookies, SessionName, session_response};
-use super::cors::check_browser_origin;
 use super::openapi;
 use super::serve::Peer;
 
@@ -191,7 +190,8 @@ impl FromRequest<AuthState> for AccountCall {
 
     async fn from_request(request: Request, state: &AuthState) -> Result<Self, Response> {
         let (mut parts, body) = request.into_parts();
-        check_browser_origin(&parts.headers, &state.origins, state.exposure)
+        state
+            .check_origin(&parts.headers)
             .map_err(RequestError::into_auth_response)?;
         let cookies = Cookies::from_request_parts(&mut parts, state).await?;
         let peer = parts

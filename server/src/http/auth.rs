@@ -1,5 +1,5 @@
 //! The `/v1/api/auth/*` routes. Tokens are returned both in the body and as cookies. Only these routes accept the
-//! cookies, which prevents cross-site request forgery of SQL statements.
+//! cookies, which prevents cross-site request forgery of SQL statements. Other origins neither use nor change them.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use kalam_link_core::ErrorCode;
 use kalam_link_core::http::{LoginResponse, MeResponse, RefreshRequest, UserInfo};
 use kalam_model::{Timestamp, UserRecord};
 use kalam_serving::accounts::Accounts;
-use kalam_serving::auth::credentials::{Authorization, authorization, cookie};
+use kalam_serving::auth::credentials::{Authorization, authorization, cookie, toggle_signature};
 use kalam_serving::auth::jwt::IssuedToken;
 use kalam_serving::auth::rate_limit::RateLimit;
 use kalam_serving::auth::{Auth, Authenticated, Session};
@@ -27,7 +27,7 @@ use serde::Deserialize;
 use serde_json::json as object;
 use utoipa::{IntoParams, ToSchema};
 
-use super::cors::check_browser_origin;
+use super::cors::{check_browser_origin, is_from_own_origin};
 use super::read_body::BodyLimits;
 use super::serve::Peer;
 use super::{Exposure, openapi};
@@ -46,6 +46,10 @@ const SESSION_NAME_BYTES_MAX: usize = 32;
 pub(crate) struct Cookies {
     access: String,
     refresh: String,
+    /// `SameSite` does not protect the cookies from other ports or subdomains, so those origins have none.
+    is_own_origin: bool,
+    /// A secret of the web app, without which the cookies' tokens are invalid.
+    key: Option<HeaderValue>,
 }
 
 /// The query string of the routes that use cookies.
@@ -56,10 +60,10 @@ pub(super) struct SessionName {
     session: Option<String>,
 }
 
-impl<S: Sync> FromRequestParts<S> for Cookies {
+impl FromRequestParts<AuthState> for Cookies {
     type Rejection = Response;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Response> {
+    async fn from_request_parts(parts: &mut Parts, state: &AuthState) -> Result<Self, Response> {
         let is_valid = |name: &str| {
             let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
             (1..=SESSION_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed)
@@ -81,6 +85,8 @@ impl<S: Sync> FromRequestParts<S> for Cookies {
         Ok(Self {
             access: format!("{ACCESS_COOKIE}{suffix}"),
             refresh: format!("{REFRESH_COOKIE}{suffix}"),
+            is_own_origin: is_from_own_origin(&parts.headers, state.scheme),
+            key: parts.headers.get("x-cookie-key").cloned(),
         })
     }
 }
@@ -96,6 +102,12 @@ pub(crate) struct AuthState {
     pub origins: Arc<Origins>,
     pub exposure: Exposure,
     pub scheme: Scheme,
+}
+
+impl AuthState {
+    pub(super) fn check_origin(&self, headers: &HeaderMap) -> Result<(), RequestError> {
+        check_browser_origin(headers, &self.origins, self.exposure, self.scheme)
+    }
 }
 
 /// A password, with a user name or a verified email address.
@@ -126,7 +138,7 @@ pub(crate) async fn login(
     let (parts, mut body) = request.into_parts();
     // Without an origin check, any website could lock accounts with wrong passwords or log the browser in as someone
     // else.
-    if let Err(failure) = check_browser_origin(&parts.headers, &state.origins, state.exposure) {
+    if let Err(failure) = state.check_origin(&parts.headers) {
         return failure.into_auth_response();
     }
     let session = async {
@@ -169,7 +181,7 @@ pub(crate) async fn exchange(
     headers: HeaderMap,
 ) -> Response {
     // The response sets cookies, so the origin is checked as for a login.
-    if let Err(failure) = check_browser_origin(&headers, &state.origins, state.exposure) {
+    if let Err(failure) = state.check_origin(&headers) {
         return failure.into_auth_response();
     }
     let session = match authorization(&headers) {
@@ -204,9 +216,9 @@ pub(crate) async fn refresh(
     request: Request,
 ) -> Response {
     let (parts, mut body) = request.into_parts();
-    let session = match token(&parts.headers, &[&cookies.refresh]) {
+    let session = match cookies.token(&parts.headers, &[&cookies.refresh]) {
         Ok(token) => match retry_key(state.body_limits, &parts.headers, &mut body).await {
-            Ok(key) => state.auth.refresh(token, key).await,
+            Ok(key) => state.auth.refresh(&token, key).await,
             Err(failure) => Err(failure),
         },
         Err(failure) => Err(failure),
@@ -250,15 +262,15 @@ pub(crate) async fn logout(
     cookies: Cookies,
     headers: HeaderMap,
 ) -> Response {
-    let result = match token(&headers, &[&cookies.refresh, &cookies.access]) {
-        Ok(token) => state.auth.logout(token).await,
+    let result = match cookies.token(&headers, &[&cookies.refresh, &cookies.access]) {
+        Ok(token) => state.auth.logout(&token).await,
         Err(failure) => Err(failure),
     };
     match result {
         Ok(()) => {
             let mut response = json(StatusCode::OK, &object!({"message": "Logged out"}));
             for name in [&cookies.access, &cookies.refresh] {
-                set_cookie(&mut response, name, "", 0, &state);
+                cookies.set(&mut response, name, "", 0, &state);
             }
             response
         }
@@ -279,8 +291,8 @@ pub(crate) async fn me(
     cookies: Cookies,
     headers: HeaderMap,
 ) -> Response {
-    let access = match token(&headers, &[&cookies.access]) {
-        Ok(token) => state.auth.authenticate_bearer(token).await,
+    let access = match cookies.token(&headers, &[&cookies.access]) {
+        Ok(token) => state.auth.authenticate_bearer(&token).await,
         Err(failure) => Err(failure),
     };
     match access {
@@ -315,26 +327,6 @@ pub(crate) async fn setup() -> Response {
     .into_auth_response()
 }
 
-/// Returns the request's Bearer token or, without an `Authorization` header, the first of `cookies` that is present.
-fn token<'a>(headers: &'a HeaderMap, cookies: &[&str]) -> Result<&'a str, RequestError> {
-    match authorization(headers) {
-        Some(Authorization::Bearer(token)) => Ok(token),
-        Some(_) => Err(RequestError::new(
-            ErrorCode::InvalidCredentials,
-            "send the token as `Authorization: Bearer <token>`",
-        )),
-        None => cookies
-            .iter()
-            .find_map(|name| cookie(headers, name))
-            .ok_or_else(|| {
-                RequestError::new(
-                    ErrorCode::MissingAuthorization,
-                    "missing token: send it as Bearer or as a cookie",
-                )
-            }),
-    }
-}
-
 pub(super) fn session_response(
     state: &AuthState,
     cookies: &Cookies,
@@ -362,7 +354,7 @@ pub(super) fn session_response(
     }
     let mut response = json(StatusCode::OK, &body);
     for (name, issued) in [(&cookies.access, &access), (&cookies.refresh, &refresh)] {
-        set_cookie(
+        cookies.set(
             &mut response,
             name,
             &issued.token,
@@ -398,14 +390,57 @@ fn seconds_left(issued: &IssuedToken) -> u64 {
         / 1_000
 }
 
-fn set_cookie(response: &mut Response, name: &str, value: &str, max_age_s: u64, state: &AuthState) {
-    let secure = match (state.exposure, state.scheme) {
-        (Exposure::Loopback, Scheme::Http) => "",
-        (Exposure::Network, _) | (_, Scheme::Https) => "; Secure",
-    };
-    let cookie = format!(
-        "{name}={value}; Path=/v1/api/auth; Max-Age={max_age_s}; HttpOnly; SameSite=Strict{secure}"
-    );
-    let cookie = HeaderValue::try_from(cookie).expect("a token contains only base64 and dots");
-    response.headers_mut().append(SET_COOKIE, cookie);
+impl Cookies {
+    /// Returns the request's Bearer token or, without an `Authorization` header, the first of `names` that is present.
+    fn token(&self, headers: &HeaderMap, names: &[&str]) -> Result<String, RequestError> {
+        match authorization(headers) {
+            Some(Authorization::Bearer(token)) => Ok(token.to_owned()),
+            Some(_) => Err(RequestError::new(
+                ErrorCode::InvalidCredentials,
+                "send the token as `Authorization: Bearer <token>`",
+            )),
+            None => names
+                .iter()
+                .find_map(|name| cookie(headers, name))
+                .filter(|_| self.is_own_origin)
+                .map(|value| self.toggle(value))
+                .ok_or_else(|| {
+                    RequestError::new(
+                        ErrorCode::MissingAuthorization,
+                        "missing token: send it as Bearer, or as a cookie from the server's own origin",
+                    )
+                }),
+        }
+    }
+
+    /// Converts a token to a cookie's value, or back.
+    fn toggle(&self, value: &str) -> String {
+        match &self.key {
+            Some(key) => toggle_signature(value, key.as_bytes()),
+            None => value.to_owned(),
+        }
+    }
+
+    fn set(
+        &self,
+        response: &mut Response,
+        name: &str,
+        value: &str,
+        max_age_s: u64,
+        state: &AuthState,
+    ) {
+        if !self.is_own_origin {
+            return;
+        }
+        let secure = match (state.exposure, state.scheme) {
+            (Exposure::Loopback, Scheme::Http) => "",
+            (Exposure::Network, _) | (_, Scheme::Https) => "; Secure",
+        };
+        let value = self.toggle(value);
+        let cookie = format!(
+            "{name}={value}; Path=/v1/api/auth; Max-Age={max_age_s}; HttpOnly; SameSite=Strict{secure}"
+        );
+        let cookie = HeaderValue::try_from(cookie).expect("a token contains only base64 and dots");
+        response.headers_mut().append(SET_COOKIE, cookie);
+    }
 }

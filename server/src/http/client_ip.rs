@@ -1,33 +1,37 @@
-//! Determines a client's IP address, following `X-Forwarded-For` through trusted proxies.
+//! Determines a client's IP address, following `X-Forwarded-For` through trusted proxies and those on this machine.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use axum::http::{HeaderMap, HeaderName};
 use kalam_serving::config::Proxies;
 
-pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
-/// Returns the client address of a request received from `peer`.
+/// Returns the client address of an external request received from `peer`.
 ///
 /// Each proxy appends its own peer to `X-Forwarded-For`. The header is therefore read from right to left, up to the
 /// first address that is not a trusted proxy; anything further left may be forged. The port is 0 if the address comes
-/// from the header.
+/// from the header. The address is `0.0.0.0` if a proxy on this machine does not report it.
 pub(super) fn client_address(
     peer: SocketAddr,
     headers: &HeaderMap,
     proxies: &Proxies,
 ) -> SocketAddr {
-    if !proxies.contains(peer.ip()) {
+    let is_proxy = |ip: IpAddr| ip.to_canonical().is_loopback() || proxies.contains(ip);
+    if !is_proxy(peer.ip()) {
         // Skip the header lookup, which is measurable when a request takes microseconds.
         return peer;
     }
     let lines = headers.get_all(FORWARDED_FOR).into_iter().rev();
     let mut forwarded = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
     let mut client = peer;
-    while proxies.contains(client.ip())
+    while is_proxy(client.ip())
         && let Some(address) = forwarded.next().and_then(address)
     {
         client = SocketAddr::new(address, 0);
+    }
+    if client == peer && peer.ip().to_canonical().is_loopback() {
+        return SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     }
     client
 }

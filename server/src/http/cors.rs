@@ -1,20 +1,19 @@
-//! CORS and origin checks. The configured origins are allowed, and so is every loopback origin while the server listens
-//! on a loopback address. The wildcard `*` is never used.
+//! CORS and origin checks. The configured origins are allowed, and so is every loopback origin in a local request.
+//! The wildcard `*` is never used, and other origins never get to use cookies.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use axum::http::header::{
     ACCEPT, ACCEPT_RANGES, AUTHORIZATION, CONTENT_DISPOSITION, CONTENT_RANGE, CONTENT_TYPE, ETAG,
-    IF_NONE_MATCH, IF_RANGE, ORIGIN, RANGE, RETRY_AFTER,
+    HOST, IF_NONE_MATCH, IF_RANGE, ORIGIN, RANGE, RETRY_AFTER,
 };
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, request};
 use kalam_link_core::ErrorCode;
-use kalam_serving::config::{Origins, without_port};
+use kalam_serving::config::{Origins, Scheme};
 use kalam_serving::response::RequestError;
 use tower_http::cors::{AllowOrigin, CorsLayer};
 
-use super::Exposure;
+use super::exposure::{Exposure, is_loopback_host};
 use super::leader_hint::LEADER;
 use super::middleware::REQUEST_ID;
 
@@ -22,6 +21,8 @@ const PREFLIGHT_SECONDS: u64 = 600;
 
 /// The header in which a browser says whether a request is same-origin. It is reliable even if a proxy rewrites `Host`.
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+
+const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
 pub(crate) fn layer(origins: Origins, exposure: Exposure) -> CorsLayer {
     let allowed = move |origin: &HeaderValue, _: &request::Parts| {
@@ -31,7 +32,6 @@ pub(crate) fn layer(origins: Origins, exposure: Exposure) -> CorsLayer {
     };
     CorsLayer::new()
         .allow_origin(AllowOrigin::predicate(allowed))
-        .allow_credentials(true)
         .allow_methods([Method::GET, Method::POST])
         .allow_headers([
             ACCEPT,
@@ -54,7 +54,7 @@ pub(crate) fn layer(origins: Origins, exposure: Exposure) -> CorsLayer {
         .max_age(Duration::from_secs(PREFLIGHT_SECONDS))
 }
 
-pub(crate) fn is_allowed(origin: &str, origins: &Origins, exposure: Exposure) -> bool {
+fn is_allowed(origin: &str, origins: &Origins, exposure: Exposure) -> bool {
     origins.contains(origin) || (exposure == Exposure::Loopback && is_loopback_origin(origin))
 }
 
@@ -64,46 +64,55 @@ pub(crate) fn check_browser_origin(
     headers: &HeaderMap,
     origins: &Origins,
     exposure: Exposure,
+    scheme: Scheme,
 ) -> Result<(), RequestError> {
-    let is_own = |site: &HeaderValue| site == "same-origin" || site == "none";
-    let is_known = |origin: &HeaderValue| {
-        origin
-            .to_str()
-            .is_ok_and(|origin| is_allowed(origin, origins, exposure))
-    };
-    if headers.get(FETCH_SITE).is_none_or(is_own) || headers.get(ORIGIN).is_some_and(is_known) {
+    let origin = headers.get(ORIGIN).and_then(|origin| origin.to_str().ok());
+    if is_from_own_origin(headers, scheme)
+        || origin.is_some_and(|origin| is_allowed(origin, origins, exposure))
+    {
         Ok(())
     } else {
-        Err(origin_not_allowed())
+        Err(RequestError::new(
+            ErrorCode::PermissionDenied,
+            "permission denied: this origin is not in `security.allowed_origins`",
+        ))
     }
 }
 
-pub(crate) fn origin_not_allowed() -> RequestError {
-    RequestError::new(
-        ErrorCode::PermissionDenied,
-        "permission denied: this origin is not in `security.allowed_origins`",
-    )
+/// Returns whether a request comes from a web app on the server's own origin, or not from a browser. Over plain HTTP,
+/// browsers send `Sec-Fetch-Site` only to loopback hosts.
+pub(super) fn is_from_own_origin(headers: &HeaderMap, scheme: Scheme) -> bool {
+    match (headers.get(FETCH_SITE), headers.get(ORIGIN)) {
+        (Some(site), _) if site == "same-origin" || site == "none" => true,
+        (_, Some(origin)) => origin
+            .to_str()
+            .is_ok_and(|origin| is_same_origin(origin, headers, scheme)),
+        (site, None) => site.is_none(),
+    }
 }
 
-fn is_loopback_origin(origin: &str) -> bool {
+/// Returns whether the origin is this server itself, under whichever host name the browser used. A server without
+/// TLS may be behind a proxy that has it.
+fn is_same_origin(origin: &str, headers: &HeaderMap, scheme: Scheme) -> bool {
     let Some(authority) = origin
         .strip_prefix("http://")
+        .filter(|_| scheme == Scheme::Http)
         .or_else(|| origin.strip_prefix("https://"))
     else {
         return false;
     };
-    let host = without_port(authority);
-    if let Some(address) = host
-        .strip_prefix('[')
-        .and_then(|host| host.strip_suffix(']'))
-    {
-        return address.parse().is_ok_and(|ip: Ipv6Addr| ip.is_loopback());
-    }
-    // Browsers resolve every subdomain of `localhost` to this machine, regardless of DNS.
-    let name = host.to_ascii_lowercase();
-    name == "localhost"
-        || name.ends_with(".localhost")
-        || name.parse().is_ok_and(|ip: Ipv4Addr| ip.is_loopback())
+    let mut hosts = headers
+        .get(HOST)
+        .into_iter()
+        .chain(headers.get(FORWARDED_HOST));
+    hosts.any(|host| host.as_bytes().eq_ignore_ascii_case(authority.as_bytes()))
+}
+
+fn is_loopback_origin(origin: &str) -> bool {
+    origin
+        .strip_prefix("http://")
+        .or_else(|| origin.strip_prefix("https://"))
+        .is_some_and(is_loopback_host)
 }
 
 #[cfg(test)]
@@ -166,5 +175,36 @@ mod tests {
         ] {
             assert!(!check(page, Exposure::Loopback), "{page}");
         }
+    }
+
+    #[test]
+    fn same_origin_is_detected_from_the_host_header() {
+        let headers = HeaderMap::from_iter([(HOST, HeaderValue::from_static("Db.example:8080"))]);
+        assert!(is_same_origin(
+            "http://db.example:8080",
+            &headers,
+            Scheme::Http
+        ));
+        assert!(!is_same_origin(
+            "http://db.example:8080",
+            &headers,
+            Scheme::Https
+        ));
+        assert!(is_same_origin(
+            "https://db.example:8080",
+            &headers,
+            Scheme::Http
+        ));
+        for origin in [
+            "http://db.example",
+            "http://evil.example:8080",
+            "ftp://db.example:8080",
+            "db.example:8080",
+            "null",
+            "",
+        ] {
+            assert!(!is_same_origin(origin, &headers, Scheme::Http), "{origin}");
+        }
+        assert!(!is_same_origin("http://", &HeaderMap::new(), Scheme::Http));
     }
 }

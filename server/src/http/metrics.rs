@@ -1,5 +1,5 @@
 //! The `/metrics` route. It requires the configured token or an administrator's token. It is open only if no token is
-//! configured, the server is reachable only from this machine, and the request has no forwarding header.
+//! configured, and both the listener and the request are local.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::State;
 use axum::http::HeaderMap;
-use axum::http::header::{CONTENT_TYPE, FORWARDED};
+use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use kalam_engine::Engine;
 use kalam_executor::Executor;
@@ -20,7 +20,6 @@ use kalam_serving::tls::Tls;
 use subtle::ConstantTimeEq as _;
 
 use super::Exposure;
-use super::client_ip::FORWARDED_FOR;
 use super::serve::Peer;
 
 /// The state of the metrics route.
@@ -67,9 +66,7 @@ async fn check(
     headers: &HeaderMap,
     from: IpAddr,
 ) -> Result<(), RequestError> {
-    // Detects a proxy that the operator did not declare with `server.behind_proxy`.
-    let is_forwarded = headers.contains_key(FORWARDED) || headers.contains_key(FORWARDED_FOR);
-    if state.exposure == Exposure::Loopback && state.token.is_none() && !is_forwarded {
+    if state.exposure == Exposure::Loopback && state.token.is_none() {
         return Ok(());
     }
     let Some(Authorization::Bearer(given)) = authorization(headers) else {

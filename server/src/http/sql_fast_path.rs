@@ -6,7 +6,7 @@
 
 use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use axum::Router;
 use axum::body::HttpBody as _;
@@ -19,6 +19,7 @@ use tower::ServiceExt as _;
 
 use super::client_ip::client_address;
 use super::drain_body;
+use super::exposure::is_local;
 use super::middleware::Middleware;
 use super::serve::{Peer, UpgradeSlot};
 use super::sql::{self, SqlState};
@@ -27,11 +28,18 @@ use crate::ws::SocketContext;
 
 /// The service that sends each request to the SQL fast path or to the router.
 pub(crate) struct Dispatcher {
-    pub(super) router: Router,
-    pub(super) sql: SqlState,
+    pub(super) routes: Routes,
+    /// The routes for the external requests of a loopback listener. Most such listeners never need them.
+    pub(super) external_routes: Option<LazyLock<Routes, Box<dyn FnOnce() -> Routes + Send>>>,
     pub(super) sockets: Arc<SocketContext>,
     pub(super) middleware: Arc<Middleware>,
     pub(super) proxies: Proxies,
+}
+
+/// The handlers for requests of one exposure.
+pub(super) struct Routes {
+    pub router: Router,
+    pub sql: SqlState,
 }
 
 impl Dispatcher {
@@ -42,21 +50,33 @@ impl Dispatcher {
         Peer(peer): Peer,
         upgrade_slot: &UpgradeSlot,
     ) -> Result<Response, Infallible> {
-        let peer = Peer(client_address(peer, request.headers(), &self.proxies));
+        let (routes, peer) = if is_local(peer.ip(), request.headers()) {
+            (&self.routes, Peer(peer))
+        } else {
+            (
+                self.external_routes.as_deref().unwrap_or(&self.routes),
+                Peer(client_address(peer, request.headers(), &self.proxies)),
+            )
+        };
         if can_use_fast_path(&request) {
             // Boxed, so that an idle keep-alive connection does not reserve memory for this future.
-            return Ok(Box::pin(self.handle_sql(request, peer)).await);
+            return Ok(Box::pin(self.handle_sql(&routes.sql, request, peer)).await);
         }
         request.extensions_mut().insert(peer);
         request.extensions_mut().insert(upgrade_slot.clone());
-        self.router.clone().oneshot(request).await
+        routes.router.clone().oneshot(request).await
     }
 
     #[inline]
-    async fn handle_sql(&self, request: Request<Incoming>, peer: Peer) -> Response {
+    async fn handle_sql(
+        &self,
+        state: &SqlState,
+        request: Request<Incoming>,
+        peer: Peer,
+    ) -> Response {
         let (parts, mut body) = request.into_parts();
         let in_flight = self.middleware.start_request(&parts.headers);
-        let (state, id) = (&self.sql, &in_flight.id);
+        let id = &in_flight.id;
         // The handlers are pinned here, because their futures are too large to move cheaply.
         let (path, response) = if parts.uri.path() == sql::PATH {
             let handler = pin!(sql::handle(state, id, peer, &parts, &mut body));

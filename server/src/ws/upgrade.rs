@@ -6,14 +6,13 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Query, Request, State};
-use axum::http::header::{HOST, ORIGIN, SEC_WEBSOCKET_VERSION, UPGRADE};
+use axum::http::header::{SEC_WEBSOCKET_VERSION, UPGRADE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::Response;
 use kalam_link_core::message::{Compression, Feature, Protocol, Serialization};
 use kalam_link_core::{BytesEncoding, ErrorCode};
 use kalam_serving::auth::ConnectionAuth;
 use kalam_serving::auth::credentials::{Authorization, authorization};
-use kalam_serving::config::Scheme;
 use kalam_serving::response::RequestError;
 use serde::Deserialize;
 use serde::de::IntoDeserializer as _;
@@ -23,7 +22,7 @@ use tungstenite::handshake::server::create_response_with_body;
 use super::SocketContext;
 use super::row_encoding::RowEncoding;
 use super::socket::relay::Handshake;
-use crate::http::cors::{is_allowed, origin_not_allowed};
+use crate::http::cors::check_browser_origin;
 use crate::http::openapi;
 use crate::http::serve::{Peer, UpgradeSlot};
 
@@ -119,7 +118,7 @@ async fn admit(
     headers: &HeaderMap,
     uri: &Uri,
 ) -> Result<(Option<ConnectionAuth>, Option<Protocol>, RowEncoding), RequestError> {
-    check_origin(sockets, headers)?;
+    check_browser_origin(headers, &sockets.origins, sockets.exposure, sockets.scheme)?;
     let protocol = protocol(uri)?;
     let UpgradeParams {
         bytes,
@@ -149,37 +148,6 @@ async fn admit(
             progress,
         },
     ))
-}
-
-/// Checks the `Origin` header, if there is one. Non-browser clients do not send it.
-fn check_origin(sockets: &SocketContext, headers: &HeaderMap) -> Result<(), RequestError> {
-    let Some(origin) = headers.get(ORIGIN) else {
-        return Ok(());
-    };
-    let allowed = origin.to_str().is_ok_and(|origin| {
-        is_allowed(origin, &sockets.origins, sockets.exposure)
-            || is_same_origin(origin, headers, sockets.scheme)
-    });
-    if allowed {
-        Ok(())
-    } else {
-        Err(origin_not_allowed())
-    }
-}
-
-/// Returns whether the origin is this server itself, under whichever host name the browser used. A server without
-/// TLS may be behind a proxy that has it.
-fn is_same_origin(origin: &str, headers: &HeaderMap, scheme: Scheme) -> bool {
-    let Some(authority) = origin
-        .strip_prefix("http://")
-        .filter(|_| scheme == Scheme::Http)
-        .or_else(|| origin.strip_prefix("https://"))
-    else {
-        return false;
-    };
-    headers
-        .get(HOST)
-        .is_some_and(|host| host.as_bytes().eq_ignore_ascii_case(authority.as_bytes()))
 }
 
 /// The parameters of the query string.
@@ -283,36 +251,5 @@ mod tests {
         for query in ["?serialization=xml", "?compression=zstd", "?compression="] {
             assert_eq!(negotiate(query), Err(ErrorCode::InvalidInput), "{query}");
         }
-    }
-
-    #[test]
-    fn same_origin_is_detected_from_the_host_header() {
-        let headers = HeaderMap::from_iter([(HOST, HeaderValue::from_static("Db.example:8080"))]);
-        assert!(is_same_origin(
-            "http://db.example:8080",
-            &headers,
-            Scheme::Http
-        ));
-        assert!(!is_same_origin(
-            "http://db.example:8080",
-            &headers,
-            Scheme::Https
-        ));
-        assert!(is_same_origin(
-            "https://db.example:8080",
-            &headers,
-            Scheme::Http
-        ));
-        for origin in [
-            "http://db.example",
-            "http://evil.example:8080",
-            "ftp://db.example:8080",
-            "db.example:8080",
-            "null",
-            "",
-        ] {
-            assert!(!is_same_origin(origin, &headers, Scheme::Http), "{origin}");
-        }
-        assert!(!is_same_origin("http://", &HeaderMap::new(), Scheme::Http));
     }
 }

@@ -94,6 +94,27 @@ async fn log_in_through(node: &TestNode, forwarded_for: &str, password: &str) ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stranger_behind_an_unlisted_local_proxy_cannot_lock_out_the_owner() {
+    let node = TestNode::start().await;
+    node.create_user("alice", "user").await;
+    let without_address = async |password: &str| {
+        let request = node.post("/v1/api/auth/login").header("host", "db.example");
+        TestResponse::of(request.json(&json!({"user": "alice", "password": password}))).await
+    };
+    for _ in 0..FAILURES_MAX {
+        let stranger = log_in_through(&node, "203.0.113.7", "wrong-password").await;
+        assert_eq!(stranger.status, 401);
+        assert_eq!(without_address("wrong-password").await.status, 401);
+    }
+    check_locked(&log_in_through(&node, "203.0.113.7", USER_PASSWORD).await);
+    let owner = log_in_through(&node, "198.51.100.4", USER_PASSWORD).await;
+    assert_eq!(owner.status, 200);
+    assert_eq!(without_address(USER_PASSWORD).await.status, 200);
+    assert_eq!(log_in(&node, "alice").await.status, 200);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lockout_does_not_affect_other_addresses() {
     let node = TestNode::start_with(&[("KALAMDB_SERVER_TRUSTED_PROXIES", "127.0.0.1")]).await;
     node.create_user("alice", "user").await;

@@ -283,6 +283,68 @@ async fn cookies_are_accepted_on_auth_routes_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_origin_can_neither_use_nor_replace_the_cookies() {
+    let node = TestNode::start().await;
+    let session = log_in(&node, "root").await;
+    let cookie = format!(
+        "kalamdb_access_admin={}; kalamdb_refresh_admin={}",
+        field(&session, "access_token"),
+        field(&session, "refresh_token")
+    );
+    let send = async |mut request: reqwest::RequestBuilder, origin: &str, site: Option<&str>| {
+        if let Some(site) = site {
+            request = request.header("sec-fetch-site", site);
+        }
+        TestResponse::of(request.header("origin", origin).header("cookie", &cookie)).await
+    };
+    let refresh = || node.post("/v1/api/auth/refresh?session=admin");
+    let credentials = json!({"user": "root", "password": ROOT_PASSWORD});
+    for site in [Some("same-site"), None] {
+        let login = node.post("/v1/api/auth/login?session=admin");
+        for (request, status) in [
+            (refresh(), 401),
+            (node.get("/v1/api/auth/me?session=admin"), 401),
+            (node.post("/v1/api/auth/logout?session=admin"), 401),
+            (login.json(&credentials), 200),
+        ] {
+            let response = send(request, "http://127.0.0.1:5173", site).await;
+            assert_eq!((response.status, cookies(&response).len()), (status, 0));
+        }
+    }
+    let stranger = node.post("/v1/api/auth/login").json(&credentials);
+    assert_eq!(
+        send(stranger, "http://other.example", None).await.status,
+        403
+    );
+    let own = send(refresh(), &node.url(), None).await;
+    assert_eq!((own.status, cookies(&own).len()), (200, 2));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cookie_with_a_key_is_useless_without_that_key() {
+    let node = TestNode::start().await;
+    let post = |path: &str, key: &str| node.post(path).header("x-cookie-key", key);
+    let credentials = json!({"user": "root", "password": ROOT_PASSWORD});
+    let login = TestResponse::of(post("/v1/api/auth/login", "right").json(&credentials)).await;
+    let [(_, access, _), (name, refresh, _)] = &cookies(&login)[..] else {
+        panic!("{}", login.text());
+    };
+    let path = "/v1/api/auth/refresh";
+    let cookie = format!("{name}={refresh}");
+    for (request, status) in [
+        (node.get("/v1/api/auth/me").bearer_auth(access), 401),
+        (node.post(path).bearer_auth(refresh), 401),
+        (node.post(path).header("cookie", &cookie), 401),
+        (post(path, "wrong").header("cookie", &cookie), 401),
+        (post(path, "right").header("cookie", &cookie), 200),
+    ] {
+        assert_eq!(TestResponse::of(request).await.status, status);
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cookies_of_a_network_listener_are_secure() {
     let node = TestNode::start_with(&[("KALAMDB_SERVER_HOST", "0.0.0.0")]).await;
     check_cookies(&log_in(&node, "root").await, true);

@@ -99,10 +99,7 @@ async fn preflight(node: &TestNode, origin: &str) -> TestResponse {
 
 fn assert_allowed(response: &TestResponse, origin: &str) {
     assert_eq!(response.header("access-control-allow-origin"), Some(origin));
-    assert_eq!(
-        response.header("access-control-allow-credentials"),
-        Some("true")
-    );
+    assert_eq!(response.header("access-control-allow-credentials"), None);
     assert!(
         response
             .header("vary")

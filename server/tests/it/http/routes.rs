@@ -262,11 +262,17 @@ async fn metrics_are_open_on_a_loopback_listener() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn forwarded_metrics_requests_need_a_token() {
-    let node = TestNode::start().await;
+async fn a_forwarding_header_or_a_foreign_host_makes_a_request_external() {
+    let node = TestNode::start_with(&[("KALAMDB_LIMITS_STATEMENTS_PER_SECOND", "1")]).await;
+    let batch = json!({"sql": "SELECT 1; SELECT 2"});
+    assert_eq!(node.sql_response("root", &batch).await.status, 200);
     for (name, value) in [
         ("x-forwarded-for", "203.0.113.7"),
         ("forwarded", "for=203.0.113.7"),
+        ("x-forwarded-proto", "https"),
+        ("x-real-ip", "203.0.113.7"),
+        ("via", "1.1 proxy"),
+        ("host", "db.example"),
     ] {
         let metrics = || node.get("/metrics").header(name, value);
         let rejected = TestResponse::of(metrics()).await;
@@ -276,6 +282,12 @@ async fn forwarded_metrics_requests_need_a_token() {
         );
         let granted = metrics().bearer_auth(node.token("root").await);
         assert_eq!(TestResponse::of(granted).await.status, 200, "{name}");
+        let post = |path: &str| node.post(path).header(name, value);
+        let sql = post("/v1/api/sql").bearer_auth(node.token("root").await);
+        assert_eq!(TestResponse::of(sql.json(&batch)).await.status, 429);
+        let login = json!({"user": "root", "password": ROOT_PASSWORD});
+        let login = TestResponse::of(post("/v1/api/auth/login").json(&login)).await;
+        assert!(login.header("set-cookie").unwrap().ends_with("; Secure"));
     }
     node.stop().await;
 }

@@ -3,7 +3,8 @@
 use axum::http::HeaderMap;
 use axum::http::header::{AUTHORIZATION, COOKIE};
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use sha2::{Digest as _, Sha256};
 
 /// A parsed `Authorization` header.
 #[derive(Debug, PartialEq, Eq)]
@@ -51,6 +52,21 @@ pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
                 .filter_map(|pair| pair.trim().split_once('='))
                 .find_map(|(known, value)| (known == name && !value.is_empty()).then_some(value))
         })
+}
+
+/// Hides a token's signature under `key`, or reveals it again. Browsers send a cookie to every port of its host, so other
+/// servers there must not be able to use its value. Any other string is returned unchanged.
+pub fn toggle_signature(token: &str, key: &[u8]) -> String {
+    let toggled = token.rsplit_once('.').and_then(|(signed, signature)| {
+        let mut bytes = URL_SAFE_NO_PAD.decode(signature).ok()?;
+        // The signature and the mask both have 32 bytes. The signed part gives each token its own mask.
+        let mask = Sha256::digest([signed.as_bytes(), key].concat());
+        for (byte, mask) in bytes.iter_mut().zip(mask.iter()) {
+            *byte ^= *mask;
+        }
+        Some(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(bytes)))
+    });
+    toggled.unwrap_or_else(|| token.to_owned())
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Groups the IP addresses that count as one client for login limits.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 /// An IPv4 address, or the /64 prefix of an IPv6 address. A client that has one address in such a prefix controls all
 /// of them.
@@ -10,6 +10,9 @@ pub struct ClientNetwork(u128);
 impl ClientNetwork {
     /// The smallest value, for range scans.
     pub(super) const FIRST: Self = Self(0);
+
+    /// The clients behind a proxy that does not report their addresses.
+    pub(super) const UNKNOWN: Self = Self(Ipv4Addr::UNSPECIFIED.to_ipv6_mapped().to_bits());
 }
 
 impl From<IpAddr> for ClientNetwork {

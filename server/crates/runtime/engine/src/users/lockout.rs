@@ -2,7 +2,8 @@
 //!
 //! An IP address that fails repeatedly is locked out of the user name that it tries. Other addresses are not, so an
 //! attacker who knows a name cannot lock out its owner. To limit distributed guessing, all addresses also share a
-//! failure limit per name. Addresses from which the owner has signed in are exempt from it.
+//! failure limit per name. Addresses from which the owner has signed in are exempt from it. Only that limit
+//! applies to clients whose address is unknown, because the owner may be one of them.
 //!
 //! The state is kept in memory. A restart clears it, but an attacker cannot restart the server.
 
@@ -148,7 +149,9 @@ impl Lockout {
         });
         failures.count = failures.count_at(now).saturating_add(1);
         failures.last = now;
-        if let Some(doublings) = failures.count.checked_sub(FAILURES_MAX) {
+        if let Some(doublings) = failures.count.checked_sub(FAILURES_MAX)
+            && from != ClientNetwork::UNKNOWN
+        {
             let seconds = (LOCK_FIRST_S << doublings.min(16)).min(LOCK_LONGEST_S);
             failures.locked_until = plus(now, seconds * SECOND_US);
         }
@@ -156,6 +159,9 @@ impl Lockout {
 
     /// Records a successful login. It clears the failures of this address, but not those of others.
     pub(super) fn succeed(&self, id: &UserId, from: ClientNetwork) {
+        if from == ClientNetwork::UNKNOWN {
+            return;
+        }
         let key = (id.clone(), from);
         {
             let records = &mut *self.records.lock();
