@@ -148,7 +148,7 @@ async fn a_recovered_schema_is_dumped_without_its_broken_objects() {
         CREATE TRIGGER keep BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION keep();
         CREATE POLICY intact ON t USING (true);
         CREATE POLICY calls ON t AS RESTRICTIVE USING (is_odd(id));
-        CREATE POLICY indexed ON t USING (id IN (SELECT id FROM t WHERE owner = CURRENT_USER()));
+        CREATE POLICY indexed ON t USING (id IN (SELECT id FROM t WHERE owner = CURRENT_USER())) WITH (security_invoker = false);
         CREATE POLICY listed ON t FOR INSERT WITH CHECK (CURRENT_USER() IN (SELECT name FROM hot));
         INSERT INTO t VALUES (1, 'a'); STORAGE FLUSH TABLE t").await;
     let manifest = server.data().join("storage/shared/app.t/manifest.json");

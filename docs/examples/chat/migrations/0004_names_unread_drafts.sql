@@ -22,7 +22,8 @@ CREATE POLICY own_profile ON chat_app.profiles FOR ALL
   USING (name = CURRENT_USER());
 CREATE POLICY roommates_read ON chat_app.profiles FOR SELECT
   USING (name IN (SELECT name FROM chat_app.members
-    WHERE room IN (SELECT room FROM chat_app.members WHERE name = CURRENT_USER())));
+    WHERE room IN (SELECT room FROM chat_app.members WHERE name = CURRENT_USER())))
+  WITH (security_invoker = false);
 
 -- The newest message that the user has seen in each room. A USER table is private, so it needs no policies.
 CREATE TABLE chat_app.read_markers (

@@ -1,4 +1,4 @@
-//! A policy that is created on the listener has PostgreSQL's meaning.
+//! A new policy has PostgreSQL's meaning.
 
 use serde_json::{Value, json};
 
@@ -16,7 +16,7 @@ async fn docs(client: &mut PgClient) -> Value {
 }
 
 #[tokio::test]
-async fn subqueries_apply_row_level_security_unless_it_recurses() {
+async fn subqueries_apply_row_level_security_without_the_checks_that_recurse() {
     let (node, mut root) = start(TABLES).await;
     node.create_user("alice", "user").await;
     let mut alice = PgClient::open(&node, "alice").await;
@@ -34,7 +34,7 @@ async fn subqueries_apply_row_level_security_unless_it_recurses() {
         (
             "CREATE POLICY cycle ON teams USING (id IN (SELECT team FROM docs WHERE author = auth.uid()))",
             json!([[1], [2]]),
-            "policy 'p' on `default.docs` see all rows",
+            "policy 'p' on `default.docs` apply only the row filters",
         ),
         ("DROP POLICY cycle ON teams", json!([[1]]), ""),
         (negate.as_str(), json!([[2], [3]]), ""),
@@ -64,7 +64,8 @@ async fn the_meaning_is_stored_with_the_policy() {
     root.ok("CREATE POLICY active ON teams USING (is_active)")
         .await;
     let create = format!("CREATE POLICY p ON docs USING ({OWN_TEAMS})");
-    node.sql_ok("root", &create).await;
+    node.sql_ok("root", &format!("{create} WITH (security_invoker = false)"))
+        .await;
     root.ok(&format!("ALTER POLICY p ON docs USING ({OWN_TEAMS})"))
         .await;
     assert_eq!(docs(&mut alice).await, json!([[1], [2]]));

@@ -25,6 +25,15 @@ pub fn is_scan(query: &MemberQuery) -> bool {
         && !listed_columns(&query.filter).contains(&query.lookup_column)
 }
 
+/// Returns whether a term holds for every row that has the user's name in `user_column`. The SELECT policies of a membership
+/// table often add such a term, and a subquery without a further filter needs no list of all memberships.
+fn is_implied(term: Term<'_>, user_column: Option<ColumnId>, table: AliasedTable<'_>) -> bool {
+    term.disjuncts().into_iter().any(|operand| {
+        let is_true = matches!(operand.expr, Expr::Value(own) if own.value == ast::Value::Boolean(!operand.is_negated));
+        is_true || table.user_column(operand).is_some_and(|column| Some(column.id) == user_column)
+    })
+}
+
 /// The parts of `[probe] [NOT] IN | EXISTS (SELECT projection FROM table alias WHERE filter)`.
 struct Subquery<'a> {
     /// The expression before IN, or `None` for EXISTS.
@@ -155,6 +164,9 @@ impl<E: From<Error>> Compiler<'_, E> {
             terms.remove(at);
             Some(column)
         });
+        if self.scans == Scans::Allowed {
+            terms.retain(|term| !is_implied(*term, user_column, scope.own));
+        }
         let counted = self.checks;
         let filter = self.conjunction(&terms, scope)?;
         let nested_column = listed_columns(&filter)

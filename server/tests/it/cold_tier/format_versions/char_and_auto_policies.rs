@@ -6,8 +6,8 @@ use super::*;
 async fn i11_each_feature_of_format_18_upgrades_the_database() {
     let policy = "CREATE POLICY p ON enum_tickets USING (id IN (SELECT n FROM m WHERE name = CURRENT_USER())) EDITION 2";
     for (sql, version) in [
-        (policy.to_owned(), 17),
-        (format!("{policy} WITH (security_invoker = auto)"), 18),
+        (format!("{policy} WITH (security_invoker = false)"), 17),
+        (policy.to_owned(), 18),
         ("ALTER TABLE m ADD COLUMN code CHAR(2)".to_owned(), 18),
     ] {
         let node = TestNode::start().await;

@@ -81,6 +81,7 @@ async fn invited(filter: &str) -> TestNode {
         CREATE POLICY invited ON app.messages FOR SELECT
           USING (room_id IN (SELECT room_id FROM app.invitations WHERE guest = CURRENT_USER() {filter}));
         CREATE POLICY invite ON app.invitations FOR INSERT WITH CHECK (true);
+        CREATE POLICY own ON app.invitations FOR SELECT USING (guest = CURRENT_USER());
         CREATE POLICY tidy ON app.messages FOR DELETE USING (true);
         INSERT INTO app.invitations SELECT 'alice', value, 1 FROM generate_series(100, 100 + {MANY});
         INSERT INTO app.invitations VALUES ('alice', 3, 1), ('bob', 2, 1);

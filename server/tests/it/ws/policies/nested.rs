@@ -65,7 +65,7 @@ async fn check_hiding(nodes: Vec<TestNode>) {
 }
 
 #[tokio::test]
-async fn notices_report_scans_and_bypassed_policies() {
+async fn notices_report_scans_and_unreadable_tables() {
     let node = TestNode::start().await;
     node.sql_ok("root", SCHEMA).await;
     for (sql, expected) in [
@@ -83,11 +83,11 @@ async fn notices_report_scans_and_bypassed_policies() {
         ),
         (
             "CREATE POLICY own ON comments USING (doc IN (SELECT id FROM docs WHERE author = CURRENT_USER()))",
-            Some("bypasses the SELECT policies of `app.docs`"),
+            None,
         ),
         (
             "CREATE POLICY live ON docs AS RESTRICTIVE USING (published)",
-            Some("policy 'own' on `app.comments` bypasses"),
+            None,
         ),
         (
             "ALTER POLICY own ON comments WITH (security_invoker = false)",

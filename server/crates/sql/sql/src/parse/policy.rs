@@ -16,15 +16,11 @@ use crate::walk;
 /// The maximum length of a policy name. A quoted name may be a whole sentence.
 const NAME_BYTES_MAX: usize = 128;
 
-/// The roles that bypass policies, with their names in Supabase, and Supabase's role for a caller who has not signed in.
-const ROLES_WITHOUT_POLICIES: [&str; 6] = [
-    "service",
-    "dba",
-    "system",
-    "service_role",
-    "supabase_auth_admin",
-    "anon",
-];
+/// The roles that bypass policies.
+const BYPASSING_ROLES: [&str; 3] = ["service", "dba", "system"];
+
+/// Supabase's roles for its own services, whose permissive policies only grant what a service can do anyway.
+const SUPABASE_SERVICE_ROLES: [&str; 2] = ["service_role", "supabase_auth_admin"];
 
 /// A statement that manages row-level security policies or column privileges.
 #[derive(Clone, Debug, PartialEq)]
@@ -146,7 +142,7 @@ fn create(input: &mut TokenReader<'_>) -> Result<CreatePolicy, Error> {
     let (if_exists, name, table) = (input.if_not_exists(), name(input)?, table(input)?);
     let is_restrictive = !input.eat("AS PERMISSIVE") && input.eat("AS RESTRICTIVE");
     let command = command(input)?;
-    let applies_to_users = applies_to_users(input, "CREATE")?;
+    let applies_to_users = applies_to_users(input, "CREATE", is_restrictive)?;
     let (using, check) = (clause(input, "USING")?, clause(input, "WITH CHECK")?);
     let security_invoker = input.after("WITH", security_invoker)?;
     input.expect_end()?;
@@ -177,7 +173,7 @@ fn alter(input: &mut TokenReader<'_>) -> Result<AlterPolicy, Error> {
         statement.new_name = Some(name(input)?);
         return Ok(statement);
     }
-    if !applies_to_users(input, "ALTER")? {
+    if !applies_to_users(input, "ALTER", false)? {
         return Err(Error::unsupported_with_hint(
             "ALTER POLICY … TO without the role `user`",
             "drop the policy, because it would apply to no caller",
@@ -211,19 +207,34 @@ fn security_invoker(input: &mut TokenReader<'_>) -> Result<SubqueryMode, Error> 
     Ok(value)
 }
 
-/// Parses the optional list of roles, and returns whether it includes the role to which policies apply.
-fn applies_to_users(input: &mut TokenReader<'_>, verb: &str) -> Result<bool, Error> {
+/// Parses the optional list of roles, and returns whether it includes the role to which policies apply. Rejects a
+/// role that the policy is meant to limit, but cannot.
+fn applies_to_users(
+    input: &mut TokenReader<'_>,
+    verb: &str,
+    is_restrictive: bool,
+) -> Result<bool, Error> {
     let Some(roles) = input.after("TO", |input| input.comma_separated(TokenReader::user))? else {
         return Ok(true);
     };
     let has_users = |role: &String| is_user_role(role) || role == "public";
-    if let Some(role) = roles
+    // No caller has Supabase's role `anon`, because every caller signs in.
+    for role in roles
         .iter()
-        .find(|role| !has_users(role) && !ROLES_WITHOUT_POLICIES.contains(&role.as_str()))
+        .filter(|role| !has_users(role) && *role != "anon")
     {
+        let is_supabase_service = SUPABASE_SERVICE_ROLES.contains(&role.as_str());
+        if is_supabase_service && !is_restrictive {
+            continue;
+        }
+        let hint = if is_supabase_service || BYPASSING_ROLES.contains(&role.as_str()) {
+            "that role bypasses row-level security: to limit an account, give it the role `user`"
+        } else {
+            "policies apply to the role `user`: to single out an account, compare CURRENT_USER() with its name"
+        };
         return Err(Error::unsupported_with_hint(
             format!("TO {role} in {verb} POLICY"),
-            "policies apply to the role `user`: to single out an account, compare CURRENT_USER() with its name",
+            hint,
         ));
     }
     Ok(roles.iter().any(has_users))

@@ -110,7 +110,11 @@ impl<'a> ChangeBuilder<'a> {
         }
         let engine = &self.env.state.engine;
         self.add_dependents()?;
-        negated_subqueries::check_change(&self.catalog, &self.catalog.with_change(&self.change))?;
+        negated_subqueries::check_change(
+            self.env,
+            &self.catalog,
+            &self.catalog.with_change(&self.change),
+        )?;
         if needs_atomic_command || !self.change.expected_tables.is_empty() {
             return Ok(engine.change_definitions(self.change).await?);
         }

@@ -170,25 +170,23 @@ fn compiled(
     let has_default_mode = policy.expansion.is_empty();
     if has_default_mode {
         let has_subquery = |policy: &Policy| policy.member_queries().next().is_some();
-        let follows_postgres = env.meta.settings.is_postgres_listener && !has_subquery(&policy);
-        // The forms that older releases accept keep their meaning, except on the listener. The expansion reports the errors
-        // of all other forms.
+        // A stored policy with subqueries but without a mode bypasses other policies, also after ALTER POLICY.
+        let bypasses = has_subquery(&policy);
+        // The expansion reports the errors of the forms that cannot be compiled without it.
         let mode = match unexpanded(env, table, policy.clone(), clauses) {
-            Ok(basic) if follows_postgres && has_subquery(&basic) => {
+            Ok(basic) if !bypasses && has_subquery(&basic) => {
                 checked(env, table, basic)?;
                 SubqueryMode::Auto
             }
             Ok(basic) => return checked(env, table, basic),
-            Err(_) if follows_postgres || policy.conditions().next().is_none() => {
-                SubqueryMode::Invoker
-            }
-            Err(_) => SubqueryMode::Bypass,
+            Err(_) if bypasses => SubqueryMode::Bypass,
+            Err(_) => SubqueryMode::Invoker,
         };
         set_mode(&mut policy, Some(mode));
     }
     let policy = expanded(env, &env.catalog(), table, policy, clauses)?;
     if has_default_mode {
-        negated_subqueries::check_new(&env.catalog(), &policy)?;
+        negated_subqueries::check_new(env, &policy)?;
     }
     checked(env, table, policy)
 }

@@ -2,13 +2,17 @@
 
 use kalam_engine::Catalog;
 use kalam_model::{AccessLevel, MemberQuery, Policy, TableDef};
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_sql::ast::{self, BinaryOperator, Expr};
 
-/// Rejects a new policy with a negated subquery on a private table. A table with row-level security is accepted, because a
-/// dump may create its SELECT policy later.
-pub(super) fn check_new(catalog: &Catalog, policy: &Policy) -> Result<(), Error> {
-    match unreadable_tables(catalog, policy).find(|def| def.policies.is_none()) {
+/// Rejects a new policy with a negated subquery on a table that users cannot read. The listener accepts a table with
+/// row-level security, because `pg_dump` may create its SELECT policy later.
+pub(super) fn check_new(env: &StatementEnv<'_>, policy: &Policy) -> Result<(), Error> {
+    let (catalog, may_be_dump) = (env.catalog(), env.meta.settings.is_postgres_listener);
+    let rejected =
+        unreadable_tables(&catalog, policy).find(|def| def.policies.is_none() || !may_be_dump);
+    match rejected {
         Some(private) => Err(kalam_sql::Error::invalid_with_hint(
             always_satisfied(private),
             "add WITH (security_invoker = false), or create the table's SELECT policy first",
@@ -19,12 +23,18 @@ pub(super) fn check_new(catalog: &Catalog, policy: &Policy) -> Result<(), Error>
 }
 
 /// Rejects a change from `stored` to `next` after which a negated subquery of an existing policy finds no rows.
-pub(crate) fn check_change(stored: &Catalog, next: &Catalog) -> Result<(), Error> {
+pub(crate) fn check_change(
+    env: &StatementEnv<'_>,
+    stored: &Catalog,
+    next: &Catalog,
+) -> Result<(), Error> {
     let is_void =
         |catalog: &Catalog, policy: &Policy| unreadable_tables(catalog, policy).next().is_some();
     for (old_table, table) in stored.tables().zip(next.tables()) {
         // In a dump of PostgreSQL, row-level security can be enabled before the table's policies exist.
-        for policy in table.def.each_policy().filter(|one| !one.expansion.is_auto) {
+        let is_checked =
+            |one: &&Policy| !(one.expansion.is_auto && env.meta.settings.is_postgres_listener);
+        for policy in table.def.each_policy().filter(is_checked) {
             let Some(unreadable) = unreadable_tables(next, policy).next() else {
                 continue;
             };

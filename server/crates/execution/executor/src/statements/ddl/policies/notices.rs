@@ -58,7 +58,7 @@ pub(super) fn warnings(catalog: &Catalog) -> BTreeSet<String> {
             let subject = format!("policy '{}' on `{}`", policy.name, table.id);
             if policy.expansion.is_recursive {
                 warnings.insert(format!(
-                    "the subqueries of {subject} see all rows, because the policies of their tables would recurse: choose WITH (security_invoker = false) to confirm this, or use a SECURITY DEFINER function"
+                    "the subqueries of {subject} apply only the row filters of their tables' policies, because the membership checks would recurse: break the cycle with a SECURITY DEFINER function, or choose WITH (security_invoker = false)"
                 ));
             }
             for inner in unreadable_tables(catalog, policy) {

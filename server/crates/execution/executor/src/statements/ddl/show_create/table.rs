@@ -117,6 +117,9 @@ pub(super) fn policy(def: &TableDef, policy: &Policy) -> Result<String, Error> {
         sql += "\n  WITH (security_invoker = auto)";
     } else if let Some(value) = policy.expansion.security_invoker {
         sql += &format!("\n  WITH (security_invoker = {value})");
+    } else if policy.member_queries().next().is_some() {
+        // A stored policy without a mode bypasses other policies, unlike a new one.
+        sql += "\n  WITH (security_invoker = false)";
     }
     Ok(sql)
 }
