@@ -237,6 +237,11 @@ async fn only_the_user_and_administrators_reach_an_export() {
         listed(&node, "admin", "SHOW EXPORT FOR 'ann'").await,
         [id_of(&path)]
     );
+    // An administrator's export can have owned rows that the user may not read.
+    let by_admin = export(&node, "admin", "EXPORT USER DATA FOR 'ann'").await;
+    assert_eq!(download(&node, "ann", &by_admin).await.status, 404);
+    assert_eq!(listed(&node, "ann", "SHOW EXPORT").await, [id_of(&path)]);
+    assert_eq!(download(&node, "admin", &by_admin).await.status, 200);
     let audit = "SELECT action, count(*) > 0 FROM system.audit_log WHERE action LIKE '%EXPORT%' GROUP BY 1 ORDER BY 1";
     let expected = json!([["DOWNLOAD_EXPORT", true], ["EXPORT_USER_DATA", true]]);
     assert_eq!(rows(&node, "root", audit).await, expected);

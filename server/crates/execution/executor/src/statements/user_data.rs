@@ -93,6 +93,7 @@ async fn show_exports(
     let filter = ExportFilter {
         user: exportable_account(env, user)?.id.clone(),
         includes_requested: user.is_none() && env.caller.role.is_admin(),
+        is_admin: env.caller.role.is_admin(),
     };
     let (records, silent) = exports_of(env)?.list(&filter).await;
     let silent = Vec::from_iter(silent.iter().map(ToString::to_string)).join(", ");

@@ -39,6 +39,8 @@ struct ReadChunk {
     user: UserId,
     id: String,
     offset: u64,
+    /// Whether the caller is an administrator, who can also read the exports that the user has not started.
+    is_admin: bool,
 }
 
 impl Call for ReadChunk {
@@ -140,6 +142,7 @@ impl Exports {
                 .ok_or_else(|| not_found(id))?,
             id: id.to_owned(),
             offset: 0,
+            is_admin: caller.role.is_admin(),
         };
         let (node, chunk) = self.locate(&request).await?;
         if request.user != caller.user {
@@ -219,7 +222,8 @@ impl Exports {
         let Some(record) = self.inventory.get(&request.id) else {
             return Ok(None);
         };
-        if record.user != request.user || record.status != JobStatus::Completed {
+        let is_readable = record.user == request.user && (request.is_admin || record.is_own());
+        if !is_readable || record.status != JobStatus::Completed {
             return Ok(None);
         }
         let (path, offset) = (self.inventory.zip_path(&record.id), request.offset);

@@ -50,12 +50,21 @@ pub struct ExportRecord {
     pub expires_at: Option<Timestamp>,
 }
 
+impl ExportRecord {
+    /// Returns whether the user has started the export. An administrator's can have owned rows that the user may not read.
+    pub(super) fn is_own(&self) -> bool {
+        self.requested_by == self.user
+    }
+}
+
 /// The exports that SHOW EXPORT lists.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct ExportFilter {
     pub user: UserId,
     /// Whether the exports that `user` has started for other users are included.
     pub includes_requested: bool,
+    /// Whether the caller is an administrator, who also sees the exports that the user has not started.
+    pub is_admin: bool,
 }
 
 /// The exports of this node.
@@ -189,7 +198,7 @@ impl Inventory {
 
     pub fn list(&self, filter: &ExportFilter) -> Vec<ExportRecord> {
         self.select(|record| {
-            record.user == filter.user
+            (record.user == filter.user && (filter.is_admin || record.is_own()))
                 || (filter.includes_requested && record.requested_by == filter.user)
         })
     }
