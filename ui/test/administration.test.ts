@@ -23,6 +23,14 @@ test("creates, alters, drops and restores a user, and shows it in the logs", asy
   await root.press("Role for o'neil");
   await root.fill({ Role: "service" });
   await root.confirm("Change role", "SET ROLE service");
+  await root.sees("isolated service");
+  await root.press("Impersonation for o'neil");
+  await root.confirm("Grant", "GRANT IMPERSONATION TO 'o''neil'");
+  expect(
+    await fixture.cells(
+      "SELECT can_impersonate FROM system.users WHERE user_id = 'o''neil'",
+    ),
+  ).toEqual([[true]]);
   await root.press("Password for o'neil");
   await root.fill({ Password: "Another-123456" });
   await root.confirm("Change password", "SET PASSWORD $1");

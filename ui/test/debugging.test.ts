@@ -130,7 +130,7 @@ test("warns about failed messages, and retries or drops them", async () => {
 
 test("the audit log hides a worker's records until asked, except denials", async () => {
   await fixture.root.query(
-    `CREATE USER bot WITH PASSWORD '${PASSWORD}' ROLE service`,
+    `CREATE USER bot WITH PASSWORD '${PASSWORD}' ROLE service; GRANT IMPERSONATION TO bot`,
   );
   const bot = fixture.client("bot");
   await bot.as("alice").query("SELECT * FROM ai.turns");

@@ -11,6 +11,7 @@ CREATE NAMESPACE team;
 CREATE SHARED TABLE team."Docs" (id INT PRIMARY KEY, org_id INT, "user" TEXT, deleted_at TIMESTAMP);
 CREATE SHARED TABLE team.members (user_id TEXT, org_id INT, PRIMARY KEY (user_id, org_id));
 CREATE USER TABLE team."Notes" (id INT PRIMARY KEY, body TEXT);
+CREATE USER TABLE credits (id INT PRIMARY KEY) WITH (WRITE_LEVEL = 'SERVICE');
 INSERT INTO team.members VALUES ('alice', 1);
 INSERT INTO team."Docs" VALUES (1, 1, 'alice', NULL), (2, 1, 'o''neil', NOW()), (3, 2, 'o''neil', NULL);
 EXECUTE AS USER 'o''neil' (INSERT INTO team."Notes" VALUES (1, 'first'), (2, 'second'));
@@ -82,6 +83,8 @@ test("creates policies from templates, alters and drops them, and tests them as 
   await root.sees(/^REVOKE UPDATE \(org_id\)/);
   await testAs("alice", 'UPDATE team."Docs" SET org_id = 2 WHERE id = 1');
   await root.sees("users may not update column 'org_id'");
+  await testAs("alice", "INSERT INTO credits VALUES (1)");
+  await root.sees("permission denied: write to");
   await testAs("worker", "SELECT 1");
   await root.sees("worker has the role service, which bypasses");
 

@@ -103,7 +103,8 @@ class Stack:
         else:
             self.nodes.append(self.start_node({}))
         node = self.nodes[0]
-        node.sql(f"CREATE USER worker WITH PASSWORD '{PASSWORD}' ROLE service; CREATE USER TABLE turns (id INT PRIMARY KEY, answer TEXT)")
+        node.sql(f"CREATE USER worker WITH PASSWORD '{PASSWORD}' ROLE service; GRANT IMPERSONATION TO worker")
+        node.sql("CREATE USER TABLE turns (id INT PRIMARY KEY, answer TEXT)")
         if self.name == INDEXED:
             node.sql("CREATE INDEX ON turns USING fulltext (answer)")
         for number in range(users):

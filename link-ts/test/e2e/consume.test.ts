@@ -52,7 +52,7 @@ beforeAll(async () => {
     auth: Auth.basic(server.user, server.password),
   });
   await root.query(`CREATE NAMESPACE app;
-    CREATE USER agent WITH PASSWORD '${PASSWORD}' ROLE service;
+    CREATE USER agent WITH PASSWORD '${PASSWORD}' ROLE service; GRANT IMPERSONATION TO agent;
     CREATE USER ada WITH PASSWORD '${PASSWORD}';
     ${USERS.map((user) => `CREATE USER ${user} WITH INTERNAL`).join(";")}`);
 });

@@ -33,7 +33,7 @@ beforeAll(async () => {
   });
   await root.query(`CREATE NAMESPACE app;
     CREATE TABLE app.notes (id BIGINT PRIMARY KEY, body TEXT, author TEXT DEFAULT CURRENT_USER());
-    CREATE USER agent WITH PASSWORD '${PASSWORD}' ROLE service;
+    CREATE USER agent WITH PASSWORD '${PASSWORD}' ROLE service; GRANT IMPERSONATION TO agent;
     CREATE USER ada WITH PASSWORD '${PASSWORD}'`);
   service = createClient(options());
 });

@@ -41,7 +41,7 @@ export async function startChatServer(
     "-c",
     `CREATE USER ada WITH PASSWORD '${PASSWORD}' ROLE user;
      CREATE USER ben WITH PASSWORD '${PASSWORD}' ROLE user;
-     CREATE USER worker WITH PASSWORD '${PASSWORD}' ROLE service;
+     CREATE USER worker WITH PASSWORD '${PASSWORD}' ROLE service; GRANT IMPERSONATION TO worker;
      ${migration("migration")}
      ${sql}`,
   );

@@ -169,10 +169,14 @@ impl TestNode {
         TestResponse::of(self.sql_request(user, body).await).await
     }
 
-    /// Creates an account unless the harness has already done so.
+    /// Creates an account unless the harness has already done so. A service may impersonate users.
     pub async fn create_user(&self, name: &str, role: &str) {
         if self.users.lock().unwrap().insert(name.to_owned()) {
-            let sql = format!("CREATE USER '{name}' WITH PASSWORD '{USER_PASSWORD}' ROLE '{role}'");
+            let mut sql =
+                format!("CREATE USER '{name}' WITH PASSWORD '{USER_PASSWORD}' ROLE '{role}'");
+            if role == "service" {
+                sql += &format!("; GRANT IMPERSONATION TO '{name}'");
+            }
             self.sql_ok("root", &sql).await;
         }
     }

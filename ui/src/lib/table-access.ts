@@ -84,6 +84,8 @@ function accessOf(table: TableRow, policies: PolicyRow[]): TableAccess {
   const { owner_column: owner } = options;
   const updatable = options.updatable_columns?.filter((name) => name !== owner);
   if (isStream || updatable?.length === 0) reach.update = "none";
+  if (isStream && !isPerUser && !hasRowSecurity)
+    reach.delete = narrowest(reach.delete, owner ? "own" : "none");
   if (owner) reach.insert = narrowest(reach.insert, "own");
 
   const sentences = REACHES.flatMap((one) => {

@@ -86,6 +86,30 @@ async fn only_privileged_roles_can_request_tokens_and_only_for_users() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tenant_gets_no_tokens_and_acknowledges_nothing_until_it_has_the_grant() {
+    let node = node().await;
+    let create = format!("CREATE USER tenant WITH PASSWORD '{USER_PASSWORD}' ROLE service");
+    node.sql_ok("root", &create).await;
+    let key = api_key(&node, "'key' FOR 'tenant'").await;
+    let ack = json!({"topic_id": "news", "group_id": "workers", "upto_offset": 9});
+    for (path, body) in [
+        (PATH, json!({"user": "ann"})),
+        (
+            "/v1/api/agent/token",
+            json!({"user": "ann", "run": "r", "tables": {}}),
+        ),
+        ("/v1/api/topics/ack", ack),
+    ] {
+        let response = TestResponse::of(node.post(path).bearer_auth(&key).json(&body)).await;
+        assert_eq!(response.status, 403, "{path}");
+        assert!(response.text().contains("GRANT IMPERSONATION"), "{path}");
+    }
+    node.sql_ok("root", "GRANT IMPERSONATION TO tenant").await;
+    assert_eq!(token_for(&node, &key, "ann").await.status, 200);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_is_revoked_with_its_user_or_its_requester() {
     let node = node().await;
     let unaffected = token_for(&node, &node.token("bot").await, "ann").await;
@@ -94,6 +118,7 @@ async fn a_token_is_revoked_with_its_user_or_its_requester() {
         "DROP API KEY 'key#'",
         "ALTER USER 'bot#' SET PASSWORD 'another long one'",
         "ALTER USER 'bot#' SET ROLE dba",
+        "REVOKE IMPERSONATION FROM 'bot#'",
         "DROP USER 'bot#'; RESTORE USER 'bot#'",
         "ALTER USER 'user#' SET ROLE service",
         "DROP USER 'user#'",

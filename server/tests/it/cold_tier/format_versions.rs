@@ -26,7 +26,7 @@ use serde_json::json;
 
 use super::{FLUSH, error_message, run};
 use crate::files::FileClient;
-use crate::harness::{TestNode, eventually};
+use crate::harness::{TestNode, USER_PASSWORD, eventually};
 use crate::package_dir;
 
 const EVERYTHING: &str = "SELECT * FROM t; SELECT * FROM rooms; SELECT * FROM odd ORDER BY id; EXECUTE AS USER 'ann' (SELECT * FROM t)";
@@ -221,14 +221,21 @@ async fn i11_a_service_of_format_4_can_be_impersonated_until_it_denies_that() {
         .await
         .restart_after(|data| unpack(4, data))
         .await;
-    let setting = "SELECT impersonation FROM system.users WHERE user_id = 'agent'";
+    let setting = "SELECT impersonation, can_impersonate FROM system.users WHERE user_id = 'agent'";
     let unrelated = "ALTER USER 'agent' SET ROLE service";
-    assert_eq!(run(&node, &[unrelated, setting]).await, json!([["legacy"]]));
+    assert_eq!(
+        run(&node, &[unrelated, setting]).await,
+        json!([["legacy", true]])
+    );
     let node = node
         .restart_after(|data| assert_eq!(format_of(data).0, 4))
         .await;
 
-    node.create_user("tenant", "service").await;
+    // An isolated service would raise the format further.
+    let tenant = format!(
+        "CREATE USER tenant WITH INTERNAL ROLE service; ALTER USER tenant SET PASSWORD '{USER_PASSWORD}'"
+    );
+    node.sql_ok("root", &tenant).await;
     let as_agent = "EXECUTE AS USER 'agent' (SELECT 1)";
     node.sql_ok("tenant", as_agent).await;
     run(&node, &["ALTER USER 'agent' DENY IMPERSONATION"]).await;
@@ -237,6 +244,27 @@ async fn i11_a_service_of_format_4_can_be_impersonated_until_it_denies_that() {
         .await;
     let denied = node.sql("tenant", as_agent).await;
     assert_eq!(denied["error"]["code"], "PERMISSION_DENIED");
+    run(&node, &["REVOKE IMPERSONATION FROM tenant"]).await;
+    let check = |data: &Path| assert_eq!(format_of(data).0, 24);
+    node.restart_after(check).await.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_a_stored_policy_keeps_bypassing_the_policies_of_its_subquery() {
+    let node = TestNode::start().await;
+    let node = node.restart_after(|data| unpack(4, data)).await;
+    let posts = "EXECUTE AS USER 'ann' (SELECT count(*)::INT FROM posts)";
+    let before = run(&node, &[posts]).await;
+    assert_ne!(before, json!([[0]]));
+    let hide = "CREATE POLICY hidden ON members USING (user_id = '')";
+    let response = node.sql_ok("root", hide).await.to_string();
+    assert!(
+        response.contains("bypasses the SELECT policies"),
+        "{response}"
+    );
+    assert_eq!(run(&node, &[posts]).await, before);
+    let shown = run(&node, &["SHOW CREATE TABLE posts"]).await.to_string();
+    assert!(shown.contains("WITH (security_invoker = false)"), "{shown}");
     node.stop().await;
 }
 

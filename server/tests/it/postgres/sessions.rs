@@ -8,6 +8,28 @@ use super::{TABLE, ids, start};
 use crate::harness::{PgClient, ServerProcess, TestNode, unused_address};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn set_role_has_exactly_the_permissions_of_the_user() {
+    let (node, mut root) = start("CREATE USER ada WITH INTERNAL;
+        CREATE USER TABLE plans (id INT PRIMARY KEY, plan TEXT, note TEXT); REVOKE UPDATE (plan) ON plans FROM user;
+        CREATE USER TABLE credits (id INT PRIMARY KEY) WITH (WRITE_LEVEL = 'SERVICE')").await;
+    root.ok("SET ROLE ada; INSERT INTO plans VALUES (1, 'free', ''); UPDATE plans SET note = 'a'")
+        .await;
+    let protected = [
+        "UPDATE plans SET plan = 'pro'",
+        "INSERT INTO credits VALUES (1)",
+    ];
+    for sql in protected.into_iter().chain(["COPY credits FROM STDIN"]) {
+        assert_eq!(root.code(sql).await, "42501", "{sql}");
+    }
+    root.ok("SET kalam.service_writes = on").await;
+    for sql in protected {
+        root.ok(sql).await;
+    }
+    assert_eq!(root.ok("SELECT plan FROM plans").await, json!([["pro"]]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn set_role_impersonates_with_policies_and_an_audit_record() {
     let (node, mut root) = start("CREATE SHARED TABLE t (id INT PRIMARY KEY, owner TEXT DEFAULT CURRENT_USER()); CREATE POLICY own ON t USING (owner = CURRENT_USER()); INSERT INTO t (id) VALUES (1); STORAGE FLUSH TABLE t").await;
     for (user, role) in [("service", "service"), ("alice", "user"), ("none", "user")] {

@@ -3,7 +3,7 @@
 import { type KalamClient, KalamError } from "kalam-link";
 import type { Table } from "~/lib/catalog";
 import { type RowSet, rowSetOf } from "~/lib/format-cells";
-import { executeAs } from "~/lib/sql-text";
+import { executeAs, quoted } from "~/lib/sql-text";
 import { resolveUser } from "~/lib/user-names";
 
 export interface DryRun {
@@ -46,7 +46,8 @@ export async function dryRun(
     }),
     outcome: await rolledBack(
       client,
-      executeAs(user, text.slice(statement.from, statement.to)),
+      // EXECUTE AS USER would write per-user tables with the permissions of a service.
+      `EXECUTE AS ROLE ${quoted(user)} (${text.slice(statement.from, statement.to)})`,
       signal,
     ),
   };

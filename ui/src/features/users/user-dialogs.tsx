@@ -12,7 +12,8 @@ import { quoted } from "~/lib/sql-text";
 
 const ROLE_DESCRIPTIONS: Record<Role, string> = {
   user: "Reads and writes their own rows.",
-  service: "Also uses shared tables, creates tables and impersonates users.",
+  service:
+    "Also uses shared tables and creates tables. With a grant, it impersonates users.",
   dba: "Also manages tables, accounts and storage.",
   system: "Has all permissions.",
 };
@@ -87,6 +88,31 @@ export function RoleDialog({
       onClose={onClose}
     >
       <RoleField value={chosen} onChange={choose} />
+    </StatementDialog>
+  );
+}
+
+export function ImpersonationDialog({
+  user,
+  isGranted,
+  onClose,
+}: Closable & { user: string; isGranted: boolean }): ReactNode {
+  const change = isGranted
+    ? "REVOKE IMPERSONATION FROM"
+    : "GRANT IMPERSONATION TO";
+  return (
+    <StatementDialog
+      title={`Impersonation for ${user}`}
+      action={isGranted ? "Revoke" : "Grant"}
+      isDangerous
+      sql={() => `${change} ${quoted(user)}`}
+      onClose={onClose}
+    >
+      <p>
+        {isGranted
+          ? "The service can no longer act for other accounts or use consumer groups. The tokens that it has requested for users stop working."
+          : "The service can read and write every user's private rows, request their tokens, and consume their messages."}
+      </p>
     </StatementDialog>
   );
 }

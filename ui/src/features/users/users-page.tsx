@@ -16,13 +16,19 @@ import { searchCondition, useRows } from "~/lib/query-hooks";
 import { type Role, useConnection } from "~/lib/session-context";
 import { isUuid, quoted } from "~/lib/sql-text";
 import { UserActivity } from "./user-activity";
-import { CreateUserDialog, PasswordDialog, RoleDialog } from "./user-dialogs";
+import {
+  CreateUserDialog,
+  ImpersonationDialog,
+  PasswordDialog,
+  RoleDialog,
+} from "./user-dialogs";
 
 interface Account {
   user_id: string;
   role: Role;
   email: string | null;
   auth_type: string;
+  can_impersonate: boolean;
   last_seen: string | null;
   deleted_at: string | null;
   purged_at: string | null;
@@ -46,6 +52,7 @@ export function Page(): ReactNode {
     user_id: user,
     role,
     email,
+    can_impersonate,
     deleted_at,
     purged_at,
   }: Account) => {
@@ -72,6 +79,22 @@ export function Page(): ReactNode {
         <>
           {!deleted_at && (
             <>
+              {role === "service" && (
+                <Button
+                  label={`Impersonation for ${label}`}
+                  onClick={() =>
+                    show(
+                      <ImpersonationDialog
+                        user={user}
+                        isGranted={can_impersonate}
+                        onClose={close}
+                      />,
+                    )
+                  }
+                >
+                  Impersonation
+                </Button>
+              )}
               <Button
                 label={`Role for ${label}`}
                 disabled={user === "root"}
@@ -123,9 +146,11 @@ export function Page(): ReactNode {
                 empty="No matching users. Try a different search."
                 columns={{
                   name: (account) => <UserName user={account.user_id} />,
-                  role: ({ role }) => (
+                  role: ({ role, can_impersonate }) => (
                     <Badge tone={role === "user" ? undefined : "info"}>
-                      {role}
+                      {role === "service" && !can_impersonate
+                        ? "isolated service"
+                        : role}
                     </Badge>
                   ),
                   email: (account) => account.email ?? "–",

@@ -262,7 +262,7 @@ impl Auth {
         }
         let user = self.session_user(&verified.claims)?;
         let key_expiry = match &verified.claims.sponsor {
-            Some(grantor) => self.check_grantor(grantor, now)?,
+            Some(grantor) => self.check_grantor(&user.id, grantor, now)?,
             None => None,
         };
         if verified.seen_until.load(Ordering::Relaxed) <= now.0 {

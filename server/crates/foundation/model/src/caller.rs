@@ -20,6 +20,9 @@ pub struct Caller {
     pub role: Role,
     /// The user who sent the request, if it impersonates `user` with EXECUTE AS USER.
     pub actor: Option<UserId>,
+    /// Whether the actor has chosen exactly the permissions of `user`, with EXECUTE AS ROLE or SET ROLE.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_role: bool,
     /// The permissions of the routine whose body is running, or `None` for a client's own statement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub routine: Option<Security>,
@@ -75,6 +78,7 @@ impl Caller {
             user,
             role,
             actor: None,
+            is_role: false,
             routine: None,
             is_hook: false,
             settings: None,
@@ -149,8 +153,9 @@ impl Caller {
                 false
             }
             TableKind::User | TableKind::Stream => true,
+            TableKind::Shared if self.role == Role::Service => !is_migration_history(table),
             TableKind::Shared => {
-                self.role >= Role::Service
+                self.role.is_admin()
                     || self.is_definer()
                     || table.policies.is_some()
                     || table.options.access_level == AccessLevel::Public
@@ -192,15 +197,26 @@ impl Caller {
         table.options.updatable_columns.contains(column) || self.writes_as_service(table)
     }
 
-    /// A service can only write to a user's slice through EXECUTE AS, which the role `user` may not run. An
-    /// impersonated write to a per-user table therefore counts as a write by a service.
+    /// Returns whether a caller who may write `table` must not delete other users' rows. That holds for a public STREAM
+    /// table without policies, which every user may write by default.
+    #[must_use]
+    pub fn deletes_only_own_rows(&self, table: &TableDef) -> bool {
+        table.kind == TableKind::Stream
+            && table.has_one_scope()
+            && table.policies.is_none()
+            && !self.writes_as_service(table)
+    }
+
+    /// A service can only write to a user's slice through EXECUTE AS USER, which the role `user` may not run. Such a
+    /// write to a per-user table therefore counts as a write by a service.
     fn writes_as_service(&self, table: &TableDef) -> bool {
         self.role >= Role::Service
             || self.is_definer()
-            || (self.actor.is_some() && !table.has_one_scope())
+            || (self.actor.is_some() && !self.is_role && !table.has_one_scope())
     }
 
-    /// Returns whether the caller may run statements as this account, which includes reading its rows.
+    /// Returns whether the caller's role and this account's setting allow impersonation. That is final for an administrator.
+    /// A service also needs a grant, which `Users::may_impersonate` in the engine checks.
     #[must_use]
     pub fn may_impersonate(&self, account: &UserRecord) -> bool {
         self.may_act_as(account.role) && !self.is_denied_by(account)
@@ -233,6 +249,7 @@ impl Caller {
             user,
             role,
             actor: Some(self.actor.clone().unwrap_or_else(|| self.user.clone())),
+            is_role: false,
             settings: self.settings.clone(),
             routine: None,
             is_hook: false,
@@ -248,6 +265,13 @@ impl Caller {
             Scope::User(self.user.clone())
         }
     }
+}
+
+/// Returns whether `kalam migrate` keeps its history in this table. A service could otherwise make it skip a migration, or
+/// guess a password from a checksum.
+fn is_migration_history(table: &TableDef) -> bool {
+    let rest = table.id.namespace.as_str().strip_prefix("kalam_migrations");
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('_'))
 }
 
 #[cfg(test)]

@@ -31,6 +31,9 @@ pub struct UserRecord {
     /// service may impersonate it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub impersonation: Option<Impersonation>,
+    /// Whether this is a service account without GRANT IMPERSONATION. It reaches no other account's private rows.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_isolated: bool,
     /// The account's own storage quota. Without it, the server's default applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<Quota>,
@@ -66,6 +69,15 @@ impl UserRecord {
         self.authentication == Authentication::Guest && self.role == Role::User
     }
 
+    /// Sets the role, with its default settings for impersonation. A service that can sign in may be a tenant, so only an
+    /// internal one starts with the grant.
+    pub fn assign_role(&mut self, role: Role) {
+        let is_service = role == Role::Service;
+        self.role = role;
+        self.impersonation = is_service.then_some(Impersonation::Denied);
+        self.is_isolated = is_service && self.authentication != Authentication::Internal;
+    }
+
     /// Returns whether this is a service account that other services must not impersonate.
     #[must_use]
     pub fn denies_impersonation(&self) -> bool {
@@ -78,14 +90,6 @@ impl UserRecord {
 pub enum Impersonation {
     Allowed,
     Denied,
-}
-
-impl Impersonation {
-    /// Returns the default setting for an account with this role.
-    #[must_use]
-    pub fn default_for(role: Role) -> Option<Self> {
-        (role == Role::Service).then_some(Self::Denied)
-    }
 }
 
 /// The limit on the total size of an account's rows.

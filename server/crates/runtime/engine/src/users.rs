@@ -20,8 +20,8 @@ use kalam_link_core::cell::parse_uuid;
 use kalam_model::Value;
 use kalam_model::user_column;
 use kalam_model::{
-    ApplyResult, Authentication, Command, GroupId, Impersonation, MetaCommand, Rejection, Role,
-    Timestamp, UserId, UserRecord,
+    ApplyResult, Authentication, Caller, Command, GroupId, Impersonation, MetaCommand,
+    PrivilegeChange, Rejection, Role, Timestamp, UserId, UserRecord,
 };
 use kalam_sql::statement::AlterUser;
 use kalam_state::{Error, FailedStatement, NodeState, Proposer, expect_done, unexpected};
@@ -126,6 +126,27 @@ impl Users {
         Ok(self.get(id)?.filter(|user| user.deleted_at.is_none()))
     }
 
+    /// Returns whether the caller is a service without GRANT IMPERSONATION. The grant is read from the account, so that a
+    /// change also applies to open connections.
+    pub fn is_isolated(&self, caller: &Caller) -> Result<bool, Error> {
+        Ok(caller.role == Role::Service
+            && self.get(&caller.user)?.is_some_and(|own| own.is_isolated))
+    }
+
+    /// Returns whether the caller may run statements as `account`, which includes reading its rows.
+    pub fn may_impersonate(&self, caller: &Caller, account: &UserRecord) -> Result<bool, Error> {
+        Ok(caller.may_impersonate(account)
+            && (account.id == caller.user || !self.is_isolated(caller)?))
+    }
+
+    /// Fails for an isolated service. Consumer groups have no owner, so it could take the messages of other workers.
+    pub fn check_group_access(&self, caller: &Caller) -> Result<(), Error> {
+        if self.is_isolated(caller)? {
+            return Err(Error::NeedsImpersonationGrant("use a consumer group"));
+        }
+        Ok(())
+    }
+
     /// Adds a statement to this node's log of failed statements.
     pub fn log_failure(&self, failure: FailedStatement) {
         // An account that cannot be read may be purged.
@@ -215,8 +236,7 @@ impl Users {
             Credential::OAuth(identity) => oidc::authentication(identity)?,
             Credential::Internal => Authentication::Internal,
         };
-        self.insert(UserRecord {
-            role: user.role,
+        let mut record = UserRecord {
             email: user.email.map(|email| {
                 if is_email_verified {
                     email.to_lowercase()
@@ -225,10 +245,11 @@ impl Users {
                 }
             }),
             is_email_verified,
-            impersonation: impersonation.or(Impersonation::default_for(user.role)),
             ..new_record(user.id, authentication, now)
-        })
-        .await
+        };
+        record.assign_role(user.role);
+        record.impersonation = impersonation.or(record.impersonation);
+        self.insert(record).await
     }
 
     async fn insert(&self, record: UserRecord) -> Result<Arc<UserRecord>, Error> {
@@ -289,8 +310,7 @@ impl Users {
                     }
                     if user.role != role {
                         user.version += 1;
-                        user.role = role;
-                        user.impersonation = Impersonation::default_for(role);
+                        user.assign_role(role);
                     }
                     user.updated_at = now;
                     Ok(())
@@ -298,14 +318,13 @@ impl Users {
                 .await
             }
             AlterUser::Impersonation(setting) => {
-                self.update(id, |user| {
-                    require_active(user)?;
-                    require_service(user.role)?;
-                    user.impersonation = Some(setting);
-                    user.updated_at = now;
-                    Ok(())
-                })
-                .await
+                self.set_for_service(id, now, |user| user.impersonation = Some(setting))
+                    .await
+            }
+            AlterUser::ImpersonationGrant(change) => {
+                let is_isolated = change == PrivilegeChange::Revoke;
+                self.set_for_service(id, now, |user| user.is_isolated = is_isolated)
+                    .await
             }
             AlterUser::Email(email) => {
                 self.set(id, now, |user| {
@@ -338,6 +357,23 @@ impl Users {
     ) -> Result<Arc<UserRecord>, Error> {
         self.update(id, |user| {
             require_active(user)?;
+            change(user);
+            user.updated_at = now;
+            Ok(())
+        })
+        .await
+    }
+
+    /// Works like [`set`](Self::set), for a setting that only service accounts have.
+    async fn set_for_service(
+        &self,
+        id: &UserId,
+        now: Timestamp,
+        change: impl Fn(&mut UserRecord),
+    ) -> Result<Arc<UserRecord>, Error> {
+        self.update(id, |user| {
+            require_active(user)?;
+            require_service(user.role)?;
             change(user);
             user.updated_at = now;
             Ok(())
@@ -556,6 +592,7 @@ fn new_record(id: UserId, authentication: Authentication, now: Timestamp) -> Use
         purged_at: None,
         last_seen: None,
         impersonation: None,
+        is_isolated: false,
         quota: None,
         is_email_verified: false,
         is_self_registered: false,

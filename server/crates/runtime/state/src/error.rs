@@ -160,9 +160,9 @@ pub enum Error {
     Topic(#[from] TopicRejection),
     #[error("permission denied: consume topics")]
     MayNotConsume,
-    #[error(
-        "ALLOW IMPERSONATION and DENY IMPERSONATION apply only to role service, not to role {0}"
-    )]
+    #[error("permission denied: to {0}, a service needs GRANT IMPERSONATION")]
+    NeedsImpersonationGrant(&'static str),
+    #[error("the settings for IMPERSONATION apply only to role service, not to role {0}")]
     ImpersonationNeedsService(Role),
     #[error("a connection can have at most {max} waiting CONSUME statements")]
     TooManyWaits { max: usize },
@@ -309,7 +309,7 @@ impl Error {
             Self::Topic(TopicRejection::MessagesTooLarge) => ErrorCode::StatementTooLarge,
             Self::Topic(_) | Self::ImpersonationNeedsService(_) => ErrorCode::InvalidInput,
             Self::SerialExhausted { .. } => ErrorCode::SqlExecutionError,
-            Self::MayNotConsume => ErrorCode::PermissionDenied,
+            Self::MayNotConsume | Self::NeedsImpersonationGrant(_) => ErrorCode::PermissionDenied,
             Self::TooManyWaits { .. } => ErrorCode::RateLimitExceeded,
             Self::Conflict | Self::BeingRewritten(_) => ErrorCode::Conflict,
             Self::Exists { .. } | Self::UserDeleted(_) => ErrorCode::AlreadyExists,

@@ -391,6 +391,9 @@ fn other_statement(input: &mut TokenReader<'_>, first: &str) -> Result<Statement
         "SET" if input.eat("SET NAMESPACE") => Ok(Statement::UseNamespace {
             name: input.namespace("the name of a namespace")?,
         }),
+        "GRANT" | "REVOKE" if input.word(1).as_deref() == Some("IMPERSONATION") => {
+            user::impersonation_grant(input)
+        }
         "EXECUTE" if input.eat("EXECUTE AS") => execute_as(input),
         "EXECUTE" if input.eat("EXECUTE FOR") => all_users::execute_for(input),
         "REPLACE" => Err(Error::unsupported_with_hint(
@@ -546,9 +549,11 @@ fn drop(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
 
 /// Parses the rest of `EXECUTE AS`.
 fn execute_as(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
-    input.eat("USER");
+    let is_role = !input.eat("USER") && input.eat("ROLE");
     let user = match parameter(input)? {
+        Some(index) if is_role => ImpersonatedUser::RoleParameter(index),
         Some(index) => ImpersonatedUser::Parameter(index),
+        None if is_role => ImpersonatedUser::RoleName(input.user()?),
         None => ImpersonatedUser::Name(input.user()?),
     };
     input.expect_token(&Token::LParen)?;

@@ -199,12 +199,23 @@ impl CteWrites {
     pub const NAMESPACE: &str = "_returning";
 }
 
-/// The user that EXECUTE AS USER names.
+/// The user that EXECUTE AS names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ImpersonatedUser {
     Name(String),
     /// A 0-based parameter index.
     Parameter(usize),
+    /// The name in EXECUTE AS ROLE, whose statement has exactly the user's permissions.
+    RoleName(String),
+    /// The 0-based parameter index in EXECUTE AS ROLE.
+    RoleParameter(usize),
+}
+
+impl ImpersonatedUser {
+    #[must_use]
+    pub const fn is_role(&self) -> bool {
+        matches!(self, Self::RoleName(_) | Self::RoleParameter(_))
+    }
 }
 
 /// The agent's run that UNDO RUN names.
@@ -570,6 +581,8 @@ pub enum AlterUser {
     Email(String),
     Storage(String),
     Impersonation(Impersonation),
+    /// GRANT IMPERSONATION or REVOKE IMPERSONATION.
+    ImpersonationGrant(kalam_model::PrivilegeChange),
     /// `None` restores the default.
     Quota(Option<Quota>),
     /// The value of `kalam.table_type`. `None` resets it.
@@ -586,6 +599,7 @@ impl std::fmt::Debug for AlterUser {
             Self::Role(role) => write!(f, "Role({role})"),
             Self::Storage(id) => write!(f, "Storage({id})"),
             Self::Impersonation(setting) => write!(f, "Impersonation({setting:?})"),
+            Self::ImpersonationGrant(change) => write!(f, "ImpersonationGrant({change:?})"),
             Self::Quota(quota) => write!(f, "Quota({quota:?})"),
             Self::TableType(name) => write!(f, "TableType({name:?})"),
             Self::UsesOwnRows(is_set) => write!(f, "UsesOwnRows({is_set})"),

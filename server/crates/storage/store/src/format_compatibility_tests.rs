@@ -281,6 +281,7 @@ fn account(authentication: Authentication) -> UserRecord {
         purged_at: Some(Timestamp(6)),
         last_seen: None,
         impersonation: None,
+        is_isolated: false,
         quota: None,
         is_email_verified: false,
         is_self_registered: false,

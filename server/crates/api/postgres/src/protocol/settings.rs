@@ -314,6 +314,11 @@ impl Settings {
         }
     }
 
+    /// Returns whether a role writes per-user tables with the permissions of a service, as in EXECUTE AS USER.
+    pub(crate) fn has_service_writes(&self) -> bool {
+        self.value("kalam.service_writes") == Some("on")
+    }
+
     /// Returns whether the client prefers an error to a result that policies have filtered.
     pub(crate) fn forbids_row_security(&self) -> bool {
         self.value("row_security") == Some("off")

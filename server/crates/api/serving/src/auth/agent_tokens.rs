@@ -80,7 +80,7 @@ impl Auth {
         self.check_family(claims)?;
         let user = self.session_user(claims)?;
         if let Some(grantor) = &claims.sponsor {
-            self.check_grantor(grantor, now)?;
+            self.check_grantor(&user.id, grantor, now)?;
         }
         Ok(Caller::new(user.id.clone(), user.role).as_agent(agent.grant))
     }

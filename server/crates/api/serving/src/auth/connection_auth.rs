@@ -78,7 +78,8 @@ impl Auth {
         session: Option<&str>,
         grantor: Option<&Grantor>,
     ) -> Option<Identity> {
-        let is_valid = |grantor: &Grantor| self.check_grantor(grantor, Timestamp::now()).is_ok();
+        let is_valid =
+            |grantor: &Grantor| self.check_grantor(user, grantor, Timestamp::now()).is_ok();
         self.current_identity(user, session)
             .filter(|_| grantor.is_none_or(is_valid))
     }

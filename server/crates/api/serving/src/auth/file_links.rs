@@ -74,7 +74,7 @@ impl Auth {
         }
         self.catch_up(PERMISSIONS_AGE_MAX).await?;
         if let Some(grantor) = &claims.grantor {
-            self.check_grantor(grantor, Timestamp::now())?;
+            self.check_grantor(&claims.user, grantor, Timestamp::now())?;
         }
         match self
             .engine

@@ -71,7 +71,7 @@ impl Authenticated {
 }
 
 impl Auth {
-    /// Issues an access token for an account with the role `user`. The requester needs the role `service` or higher.
+    /// Issues an access token for an account with the role `user`. The requester must be allowed to impersonate users.
     /// The token is returned only after its audit record is written.
     pub async fn issue_user_token(
         &self,
@@ -139,6 +139,12 @@ impl Auth {
                 "permission denied: only the roles service, dba and system can request user tokens",
             ));
         }
+        if request.requester.user.is_isolated {
+            return Err(RequestError::new(
+                ErrorCode::PermissionDenied,
+                kalam_engine::Error::NeedsImpersonationGrant("request user tokens").to_string(),
+            ));
+        }
         let users = self.engine.users();
         if request.create && users.get(request.user).map_err(auth_failure)?.is_none() {
             self.sign_up_on_behalf(request).await?;
@@ -188,10 +194,11 @@ impl Auth {
         self.engine.audit(record).await.map_err(auth_failure)
     }
 
-    /// Fails if the grantor's account has changed or its API key is no longer active. Otherwise returns the key's
-    /// expiry, if any.
+    /// Fails if the grantor's account has changed, its API key is no longer active, or it may no longer act for `user`.
+    /// Otherwise returns the key's expiry, if any.
     pub(crate) fn check_grantor(
         &self,
+        user: &UserId,
         grantor: &Grantor,
         now: Timestamp,
     ) -> Result<Option<Timestamp>, RequestError> {
@@ -205,6 +212,7 @@ impl Auth {
         let account = users.active(&grantor.user).map_err(auth_failure)?;
         let account = account
             .filter(|account| account.version == grantor.user_version)
+            .filter(|account| !account.is_isolated || account.id == *user)
             .ok_or_else(revoked_error)?;
         let Some(id) = &grantor.key else {
             return Ok(None);

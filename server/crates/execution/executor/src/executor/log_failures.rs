@@ -25,8 +25,8 @@ impl Executor {
     ) {
         let impersonated = statements.iter().find_map(|one| {
             UserId::new(match one.parsed.statement.properties().execute_as? {
-                ImpersonatedUser::Name(name) => name.as_str(),
-                ImpersonatedUser::Parameter(index) => {
+                ImpersonatedUser::Name(name) | ImpersonatedUser::RoleName(name) => name.as_str(),
+                ImpersonatedUser::Parameter(index) | ImpersonatedUser::RoleParameter(index) => {
                     request.params.as_ref()?.get(*index)?.as_str()?
                 }
             })

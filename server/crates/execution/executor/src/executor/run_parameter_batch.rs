@@ -324,8 +324,7 @@ async fn impersonate(
     let Statement::ExecuteAs { user, .. } = &prepared.parsed.statement else {
         return Ok(None);
     };
-    let name = users::impersonated_name(row, user)?;
-    let (caller, audit) = users::impersonate_for_tables(row, name, tables).await?;
+    let (caller, audit) = users::impersonate_named(row, user, tables).await?;
     audit.write(row.state).await?;
     Ok(Some(caller))
 }

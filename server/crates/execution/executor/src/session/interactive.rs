@@ -201,8 +201,8 @@ impl InteractiveTransaction {
             return Err(changed(&caller.user).into());
         }
         for (user, role) in &self.impersonated {
-            let account = users.active(user)?;
-            if !account.is_some_and(|one| one.role == *role && caller.may_impersonate(&one)) {
+            let account = users.active(user)?.filter(|one| one.role == *role);
+            if !account.map_or(Ok(false), |one| users.may_impersonate(caller, &one))? {
                 return Err(changed(user).into());
             }
         }

@@ -27,7 +27,9 @@ pub(crate) async fn parameters(
     if let Statement::ExecuteForAllUsers(write) = statement {
         return Box::pin(parameters(env, write, types)).await;
     }
-    if let Some(ImpersonatedUser::Parameter(index)) = statement.properties().execute_as {
+    if let Some(ImpersonatedUser::Parameter(index) | ImpersonatedUser::RoleParameter(index)) =
+        statement.properties().execute_as
+    {
         types.set(*index, DataType::Text);
     }
     match statement.kind() {

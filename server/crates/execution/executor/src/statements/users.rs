@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use kalam_engine::AccountOptions;
 use kalam_engine::{Credential, NewUser};
-use kalam_model::{Action, Caller, Role, UserId, UserRecord, VersionedFeature};
+use kalam_model::{Action, Caller, PrivilegeChange, Role, UserId, UserRecord, VersionedFeature};
 use kalam_query::request::impersonation_audit::PendingAudit;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -83,10 +83,16 @@ pub(crate) async fn alter(
         | AlterUser::OAuth(_)
         | AlterUser::Email(_)
         | AlterUser::UsesOwnRows(_)
-        | AlterUser::Impersonation(_) => {}
+        | AlterUser::Impersonation(_)
+        | AlterUser::ImpersonationGrant(_) => {}
     }
+    let action = match change {
+        AlterUser::ImpersonationGrant(PrivilegeChange::Grant) => "GRANT_IMPERSONATION",
+        AlterUser::ImpersonationGrant(PrivilegeChange::Revoke) => "REVOKE_IMPERSONATION",
+        _ => "ALTER_USER",
+    };
     let altering = env.state.engine.users().alter(&id, change.clone(), env.now);
-    env.audited("ALTER_USER", id.as_str(), altering).await?;
+    env.audited(action, id.as_str(), altering).await?;
     Ok(env.message(format!("User '{id}' updated")))
 }
 
@@ -166,12 +172,19 @@ pub(crate) async fn impersonate(
     user: &ImpersonatedUser,
     statement: &Statement,
 ) -> Result<(Caller, PendingAudit), Error> {
-    impersonate_for_tables(
-        env,
-        impersonated_name(env, user)?,
-        &audited_tables(env, statement),
-    )
-    .await
+    impersonate_named(env, user, &audited_tables(env, statement)).await
+}
+
+/// Works like [`impersonate`], with the names of the tables for the audit record.
+pub(crate) async fn impersonate_named(
+    env: &StatementEnv<'_>,
+    user: &ImpersonatedUser,
+    tables: &[String],
+) -> Result<(Caller, PendingAudit), Error> {
+    let name = impersonated_name(env, user)?;
+    let (mut caller, audit) = impersonate_for_tables(env, name, tables).await?;
+    caller.is_role = user.is_role();
+    Ok((caller, audit))
 }
 
 pub(crate) fn impersonated_name<'a>(
@@ -179,21 +192,22 @@ pub(crate) fn impersonated_name<'a>(
     user: &'a ImpersonatedUser,
 ) -> Result<&'a str, kalam_sql::Error> {
     match user {
-        ImpersonatedUser::Name(name) => Ok(name),
-        ImpersonatedUser::Parameter(index) => user_param(env, *index),
+        ImpersonatedUser::Name(name) | ImpersonatedUser::RoleName(name) => Ok(name),
+        ImpersonatedUser::Parameter(index) | ImpersonatedUser::RoleParameter(index) => {
+            user_param(env, *index)
+        }
     }
 }
 
-/// Works like [`impersonate`], with the names of the tables for the audit record.
+/// Works like [`impersonate_named`], for a name that is not part of a statement.
 pub(crate) async fn impersonate_for_tables(
     env: &StatementEnv<'_>,
     user: &str,
     tables: &[String],
 ) -> Result<(Caller, PendingAudit), Error> {
-    let denied = || Error::permission_denied(format!("execute as user '{user}'"));
-    let id = user_id(user);
+    let (users, id) = (env.state.engine.users(), user_id(user));
     let account = match &id {
-        Ok(id) if env.caller.may_act_as(Role::User) => env.state.engine.users().active(id)?,
+        Ok(id) if env.caller.may_act_as(Role::User) => users.active(id)?,
         _ => None,
     };
     if account.is_none() && env.caller.role.is_admin() {
@@ -202,9 +216,16 @@ pub(crate) async fn impersonate_for_tables(
         });
     }
     // Non-administrators get the same error for a missing account and for one that they may not impersonate.
-    let Some(account) = account.filter(|account| env.caller.may_impersonate(account)) else {
-        env.audit("EXECUTE_AS", user, "denied").await?;
-        return Err(denied());
+    let account = match account {
+        Some(account) if users.may_impersonate(env.caller, &account)? => account,
+        _ => {
+            env.audit("EXECUTE_AS", user, "denied").await?;
+            return Err(if users.is_isolated(env.caller)? {
+                kalam_engine::Error::NeedsImpersonationGrant("act for another account").into()
+            } else {
+                Error::permission_denied(format!("execute as user '{user}'"))
+            });
+        }
     };
     let impersonated = env.caller.acting_as(account.id.clone(), account.role);
     let inside = StatementEnv {

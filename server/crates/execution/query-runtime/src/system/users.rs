@@ -35,6 +35,7 @@ pub(super) const TABLE: SystemTable = SystemTable {
         ("default_table_type", DataType::Text),
         ("purged_at", DataType::DateTime),
         ("user_rows", DataType::Text),
+        ("can_impersonate", DataType::Boolean),
     ],
     rows: Rows::Pages(open),
 };
@@ -81,5 +82,6 @@ fn row(user: UserRecord, engine: &Engine, now: Timestamp) -> Vec<Value> {
         optional_text(user.default_table_type),
         optional_time(user.purged_at),
         optional_text(user.uses_own_rows.then_some("own")),
+        Value::Boolean(user.role >= Role::Service && !user.is_isolated),
     ]
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use kalam_engine::Table;
-use kalam_model::{PolicyFilter, PolicyPurpose, Row, TableDef};
+use kalam_model::{PolicyFilter, PolicyPurpose, Row, TableDef, Value, user_column};
 use kalam_query_runtime::Error;
 
 use crate::request::statement_env::StatementEnv;
@@ -14,9 +14,14 @@ const INSERTED_ROW_HINT: &str =
 const UPDATED_ROW_HINT: &str = "an updated row must stay visible to the user: for a soft delete, let the SELECT \
     policy show users their own deleted rows, and exclude those rows in queries";
 
-/// The policy filters that a row must satisfy. The list is empty if no policies apply to the caller.
+/// The conditions that a row must satisfy for the caller to write it.
 #[derive(Default)]
-pub struct RequiredPolicies(Vec<(PolicyPurpose, Arc<PolicyFilter>)>);
+pub struct RequiredPolicies {
+    /// Empty if no policies apply to the caller.
+    filters: Vec<(PolicyPurpose, Arc<PolicyFilter>)>,
+    /// The position of the owner column and the caller's value in it, if the caller may delete only their own rows.
+    owner: Option<(usize, Option<Value>)>,
+}
 
 /// The write that produces a new row.
 #[derive(Clone, Copy)]
@@ -43,11 +48,38 @@ impl RequiredPolicies {
                 filters.push((purpose, filter));
             }
         }
-        Ok(Self(filters))
+        Ok(Self {
+            filters,
+            owner: None,
+        })
+    }
+
+    /// Builds the conditions for the rows of a DELETE.
+    pub async fn of_delete(env: &StatementEnv<'_>, table: &TableDef) -> Result<Self, Error> {
+        if !env.caller.deletes_only_own_rows(table) {
+            return Self::of(env, table, &[PolicyPurpose::Read, PolicyPurpose::Delete]).await;
+        }
+        let Some(position) = table.owner_position() else {
+            return Err(Error::PolicyViolation {
+                reason: format!(
+                    "users may delete only their own rows of `{}`, which has no owner column",
+                    table.id
+                ),
+                hint: Some("give the table an OWNER_COLUMN, or policies"),
+                row: None,
+            });
+        };
+        let own = user_column::value_of(&env.caller.user, table.columns[position].data_type);
+        Ok(Self {
+            filters: Vec::new(),
+            owner: Some((position, own)),
+        })
     }
 
     pub fn allows(&self, row: &Row) -> Result<bool, Error> {
-        Ok(self.first_rejecting(row)?.is_none())
+        let is_own =
+            (self.owner.as_ref()).is_none_or(|(at, own)| own.as_ref() == Some(&row.0[*at]));
+        Ok(is_own && self.first_rejecting(row)?.is_none())
     }
 
     /// Fails if the policies reject a row that the statement writes.
@@ -87,7 +119,7 @@ impl RequiredPolicies {
         row: &Row,
         purpose: PolicyPurpose,
     ) -> Result<(), Error> {
-        let Some((_, filter)) = self.0.iter().find(|(known, _)| *known == purpose) else {
+        let Some((_, filter)) = self.filters.iter().find(|(known, _)| *known == purpose) else {
             return Ok(());
         };
         if filter.allows(&row.0).map_err(kalam_store::Error::from)? {
@@ -102,13 +134,15 @@ impl RequiredPolicies {
     }
 
     pub fn reads_column(&self, column: usize) -> bool {
-        self.0
-            .iter()
-            .any(|(_, filter)| filter.columns().contains(&column))
+        self.owner.as_ref().is_some_and(|(at, _)| *at == column)
+            || self
+                .filters
+                .iter()
+                .any(|(_, filter)| filter.columns().contains(&column))
     }
 
     fn first_rejecting(&self, row: &Row) -> Result<Option<(PolicyPurpose, &PolicyFilter)>, Error> {
-        for (purpose, filter) in &self.0 {
+        for (purpose, filter) in &self.filters {
             if !filter.allows(&row.0).map_err(kalam_store::Error::from)? {
                 return Ok(Some((*purpose, &**filter)));
             }
@@ -136,12 +170,12 @@ impl UpdatePolicies {
     /// Also requires that the caller may read the new row, as PostgreSQL does if a statement reads a column. A key
     /// cannot change, so a filter that reads only the key needs no second check.
     pub fn keep_rows_visible(&mut self, table: &TableDef, reads_columns: impl FnOnce() -> bool) {
-        let mut filters = self.before.0.iter();
+        let mut filters = self.before.filters.iter();
         if let Some(read) = filters.find(|(purpose, _)| *purpose == PolicyPurpose::Read)
             && !table.has_key_only_policies()
             && reads_columns()
         {
-            self.after.0.push(read.clone());
+            self.after.filters.push(read.clone());
         }
     }
 }

@@ -26,7 +26,9 @@ impl<'a> ConsumerPermissions<'a> {
         let account = active(&caller.user)?;
         let consumer = Caller::new(account.id.clone(), account.role);
         let may_impersonate = match &caller.actor {
-            Some(id) => Caller::new(id.clone(), active(id)?.role).may_impersonate(&account),
+            Some(id) => {
+                users.may_impersonate(&Caller::new(id.clone(), active(id)?.role), &account)?
+            }
             None => true,
         };
         if !may_impersonate || !consumer.may(Action::Consume) {
@@ -54,6 +56,8 @@ impl<'a> ConsumerPermissions<'a> {
     /// remain until it is purged.
     pub(super) fn may_read_rows_of(&self, owner: &UserId) -> Result<bool, Error> {
         let account = self.users.get(owner)?;
-        Ok(account.is_some_and(|account| self.consumer.may_impersonate(&account)))
+        account.map_or(Ok(false), |account| {
+            self.users.may_impersonate(&self.consumer, &account)
+        })
     }
 }

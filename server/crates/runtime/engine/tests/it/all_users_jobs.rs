@@ -87,6 +87,7 @@ pub fn account(name: &str) -> UserRecord {
         purged_at: None,
         last_seen: None,
         impersonation: None,
+        is_isolated: false,
         quota: None,
         is_email_verified: false,
         is_self_registered: false,

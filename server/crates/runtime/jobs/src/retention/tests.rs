@@ -123,6 +123,7 @@ fn account(name: &str, deleted_at: Option<Timestamp>) -> UserRecord {
         purged_at: None,
         last_seen: None,
         impersonation: None,
+        is_isolated: false,
         quota: None,
         is_email_verified: false,
         is_self_registered: false,

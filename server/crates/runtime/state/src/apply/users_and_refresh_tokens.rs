@@ -161,6 +161,9 @@ impl Applier {
             // An older server would ignore the setting.
             batch.use_feature(VersionedFeature::ImpersonationDenial)?;
         }
+        if user.is_isolated {
+            batch.use_feature(VersionedFeature::SafeDefaults)?;
+        }
         if user.default_table_type.is_some() {
             batch.use_feature(VersionedFeature::DefaultTableType)?;
         }

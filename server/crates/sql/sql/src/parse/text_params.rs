@@ -15,6 +15,8 @@ pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) ->
         "CREATE USER",
         "ALTER USER",
         "DROP USER",
+        "GRANT IMPERSONATION",
+        "REVOKE IMPERSONATION",
         "RESTORE USER",
         "EXPORT USER",
         "SHOW EXPORT",

@@ -1,7 +1,7 @@
-//! Parses CREATE USER, ALTER USER and DROP USER.
+//! Parses CREATE USER, ALTER USER and DROP USER, and GRANT and REVOKE for IMPERSONATION.
 
 use kalam_link_core::Role;
-use kalam_model::{Impersonation, Quota};
+use kalam_model::{Impersonation, PrivilegeChange, Quota};
 use serde_json::Value as Json;
 use sqlparser::tokenizer::Token;
 
@@ -143,6 +143,21 @@ pub(crate) fn alter_user(input: &mut TokenReader<'_>) -> Result<Statement, Error
         return Err(input.expected("PASSWORD, OAUTH, ROLE, EMAIL, STORAGE, QUOTA or a setting"));
     };
     Ok(Statement::AlterUser { user, change })
+}
+
+/// Parses `GRANT IMPERSONATION TO name` or `REVOKE IMPERSONATION FROM name`.
+pub(crate) fn impersonation_grant(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    let change = if input.eat("GRANT IMPERSONATION") {
+        input.expect("TO")?;
+        PrivilegeChange::Grant
+    } else {
+        input.expect("REVOKE IMPERSONATION FROM")?;
+        PrivilegeChange::Revoke
+    };
+    Ok(Statement::AlterUser {
+        user: input.user()?,
+        change: AlterUser::ImpersonationGrant(change),
+    })
 }
 
 /// Parses `SET kalam.name { = | TO } value` or `RESET kalam.name`.

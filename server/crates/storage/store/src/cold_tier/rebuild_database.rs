@@ -526,6 +526,7 @@ fn locked_account(id: &UserId, now: Timestamp) -> UserRecord {
         purged_at: None,
         last_seen: None,
         impersonation: None,
+        is_isolated: false,
         quota: None,
         is_email_verified: false,
         is_self_registered: false,

@@ -154,20 +154,25 @@ impl Connection {
         let sql = enclosable(&request.sql).ok_or_else(|| {
             Error::new(sqlstate::SYNTAX_ERROR, "unbalanced parentheses or quotes")
         })?;
+        let form = if self.settings.has_service_writes() {
+            "USER"
+        } else {
+            "ROLE"
+        };
         request.sql = if matches!(effect, Effect::Read | Effect::Write | Effect::Call) {
             // With a parameter, all users share one cached statement.
             let params = request.params.get_or_insert_default();
             params.push(role.into());
-            format!("EXECUTE AS USER ${} ({sql})", params.len())
+            format!("EXECUTE AS {form} ${} ({sql})", params.len())
         } else {
-            format!("EXECUTE AS USER {} ({sql})", quote::literal(role))
+            format!("EXECUTE AS {form} {} ({sql})", quote::literal(role))
         };
         Ok(())
     }
 
     /// Returns the caller that the role selects. The audit log records an impersonated access to `tables`.
     pub(super) async fn effective_caller(&mut self, tables: &[String]) -> Result<Caller, Error> {
-        let meta = self.meta();
+        let (meta, is_role) = (self.meta(), !self.settings.has_service_writes());
         match self.role() {
             Some(role) => self
                 .context
@@ -175,6 +180,7 @@ impl Connection {
                 .executor
                 .impersonate(&self.caller, role, tables, meta)
                 .await
+                .map(|caller| Caller { is_role, ..caller })
                 .map_err(query_error),
             None => Ok(self.caller.clone()),
         }

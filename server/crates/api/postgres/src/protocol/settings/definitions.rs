@@ -102,6 +102,7 @@ pub(super) const DEFINITIONS: &[Definition] = &[
         "postgres",
         Accepts::OneOf(&["postgres", "http"]),
     ),
+    ("kalam.service_writes", "off", Accepts::Boolean),
     (
         "kalam.table_type",
         "user",

@@ -19,6 +19,7 @@ fn user() -> UserRecord {
         purged_at: None,
         last_seen: None,
         impersonation: None,
+        is_isolated: false,
         quota: None,
         is_email_verified: false,
         is_self_registered: false,

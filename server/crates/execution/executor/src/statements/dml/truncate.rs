@@ -20,6 +20,11 @@ pub(super) fn evaluate(
             "TRUNCATE would bypass the policies of `{name}`, so use DELETE instead"
         )));
     }
+    if env.caller.deletes_only_own_rows(&table.def) {
+        return Err(Error::permission_denied(format!(
+            "TRUNCATE would delete other users' rows of `{name}`, so use DELETE instead"
+        )));
+    }
     if env.catalog().topics().captures_deletes(table.def.number) {
         return Err(Error::Unsupported {
             what: format!("TRUNCATE of `{name}`, whose deletes a topic captures,"),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_link_core::{SeqId, Value};
-use kalam_model::{Mutation, PolicyPurpose, Row, RowKey, TableKind, TriggerEvent, is_provisional};
+use kalam_model::{Mutation, Row, RowKey, TableKind, TriggerEvent, is_provisional};
 use kalam_query::prepared::dml_plan::{Delete, Update, ValueSource};
 use kalam_query::prepared::primary_key_filter::KeyFilter;
 use kalam_query::prepared::row_projection::RowProjection;
@@ -282,12 +282,7 @@ pub(crate) async fn delete(
     write_set: &mut WriteSet,
     id: SliceId,
 ) -> Result<PendingResult, Error> {
-    let required = &RequiredPolicies::of(
-        env,
-        &table.def,
-        &[PolicyPurpose::Read, PolicyPurpose::Delete],
-    )
-    .await?;
+    let required = &RequiredPolicies::of_delete(env, &table.def).await?;
     let limit = RowLimit::bind(env, statement.limit.as_ref())?;
     let mut triggers = RowTriggers::open(env, table, TriggerEvent::Delete, |_| true, write_set)?;
     let (mut bytes, needs_rows) = (0, triggers.is_some() || !statement.returning.is_empty());

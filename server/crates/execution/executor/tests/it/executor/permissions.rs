@@ -92,6 +92,10 @@ async fn row_access_by_role_and_table_type() {
                 "stream" | "wall" => Err(ErrorCode::Unsupported),
                 _ => write,
             };
+            let delete = match table {
+                "wall" if is_user => Err(ErrorCode::PermissionDenied),
+                _ => write,
+            };
             let id = role as i32;
             for (sql, expected) in [
                 (format!("SELECT * FROM {table}"), read),
@@ -106,11 +110,11 @@ async fn row_access_by_role_and_table_type() {
                 (format!("INSERT INTO {table} SELECT {id} + 100, 1"), write),
                 (format!("UPDATE {table} SET n = 2 WHERE id = {id}"), update),
                 (format!("UPDATE {table} SET n = 2 WHERE n = 77"), update),
-                (format!("DELETE FROM {table} WHERE id = {id}"), write),
-                (format!("DELETE FROM {table} WHERE n = 77"), write),
+                (format!("DELETE FROM {table} WHERE id = {id}"), delete),
+                (format!("DELETE FROM {table} WHERE n = 77"), delete),
                 (
                     format!("BEGIN; DELETE FROM {table} WHERE id = {id}; COMMIT"),
-                    write,
+                    delete,
                 ),
             ] {
                 assert_eq!(

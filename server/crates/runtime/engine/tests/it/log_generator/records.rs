@@ -26,6 +26,7 @@ impl LogGenerator {
             purged_at: None,
             last_seen: None,
             impersonation: None,
+            is_isolated: false,
             quota: self.pick(&[None, Some(Quota::Bytes(1_000)), Some(Quota::Unlimited)]),
             is_email_verified: false,
             is_self_registered: false,
