@@ -116,6 +116,31 @@ fn i12_a_corrupt_commit_followed_by_others_is_detected() {
 }
 
 #[test]
+fn i12_a_hole_in_the_last_block_is_detected_without_the_sync_marker() {
+    for at_risk in [AtRisk::Nothing, AtRisk::Streams] {
+        let directory = TempDir::new().unwrap();
+        let store = open(&directory).unwrap();
+        put_at_risk(&store, at_risk);
+        let ranges = [1; 40].map(|n| commit(&directory, &store, n, (Family::Rows, Sync::Yes)));
+        drop(store);
+        lose_synced_mark(&directory);
+        let whole = fs::read(log(&directory)).unwrap();
+        assert!(whole.len() < BLOCK_BYTES);
+        let sectors = (512..ranges[37].end - 512).step_by(512);
+        let length = ranges[20].start + 5..ranges[20].start + 7;
+        for lost in sectors.map(|start| start..start + 512).chain([length]) {
+            fs::write(log(&directory), &whole).unwrap();
+            lose(&directory, &lost);
+            let error = open(&directory).err();
+            assert!(
+                matches!(error, Some(Error::CorruptLog { .. })),
+                "{lost:?}: {error:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn i12_a_log_may_end_anywhere() {
     let directory = TempDir::new().unwrap();
     write(&directory, 0..12);

@@ -25,6 +25,12 @@ const LOG_DATA: u8 = 3;
 /// The constant with which RocksDB masks checksums, so that checksumming data that contains checksums stays reliable.
 const MASK: u32 = 0xa282_ead8;
 
+// The types of the records that hold a commit or one of its fragments.
+const WHOLE: u8 = 1;
+const FIRST: u8 = 2;
+const MIDDLE: u8 = 3;
+const LAST: u8 = 4;
+
 /// The result of inspecting a database's logs.
 pub struct LogInspection {
     /// The first corruption, if any.
@@ -180,13 +186,14 @@ impl LogReader {
                 ..start
             };
             let (length, record) = record(&block[at..]);
-            at += length;
             let Some(record) = record else {
+                at = next_record(block, at);
                 self.broken.get_or_insert(position);
                 self.has_skipped_bytes = true;
                 self.open = None;
                 continue;
             };
+            at += length;
             if let Some(header) = self.header_of_commit(&record, position) {
                 self.was_synced |= self.syncing;
                 let broken = self.missing_before(&header, position);
@@ -203,10 +210,6 @@ impl LogReader {
         record: &Record<'_>,
         position: RecordPosition,
     ) -> Option<Vec<u8>> {
-        const WHOLE: u8 = 1;
-        const FIRST: u8 = 2;
-        const MIDDLE: u8 = 3;
-        const LAST: u8 = 4;
         let part =
             |bytes_max: usize| record.payload[..record.payload.len().min(bytes_max)].to_vec();
         match record.kind {
@@ -252,6 +255,16 @@ impl LogReader {
             None => (count > 0 && previous > self.synced).then_some((broken, previous)),
         }
     }
+}
+
+/// Returns the offset of the first valid record after the invalid one at `invalid`, or the end of the block. It tries every
+/// offset, because the damage can include the length. Otherwise a hole would hide the commits in the rest of its block.
+fn next_record(block: &[u8], invalid: usize) -> usize {
+    let is_valid = |at: &usize| {
+        (WHOLE..=LAST).contains(&block[at + HEADER_BYTES - 1]) && record(&block[*at..]).1.is_some()
+    };
+    let mut offsets = invalid + 1..=block.len() - HEADER_BYTES;
+    offsets.find(is_valid).unwrap_or(block.len())
 }
 
 /// Parses the record at the start of `bytes`, which is the rest of a block. Returns its length, and the record if it is
