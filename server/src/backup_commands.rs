@@ -55,11 +55,7 @@ fn restore(
     print: impl Fn(&str),
 ) -> Result<(), Error> {
     let data = &config.data.dir;
-    let target = match (time, base) {
-        (Some(time), _) => RestoreTarget::Time(time),
-        (None, RestoreBase::Backup(_)) => RestoreTarget::Backup,
-        (None, RestoreBase::History(_)) => RestoreTarget::LastCommit,
-    };
+    let target = RestoreTarget::of(base, time);
     let restored = kalam_backup::restore_into_empty(repository, base, target, data)?;
     let backup = &restored.backup;
     print(&format!(

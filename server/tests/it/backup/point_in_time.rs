@@ -304,11 +304,29 @@ async fn the_restore_of_a_backup_names_the_commits_that_it_leaves_out() {
     let output = restore(&arguments, &target.path().join("data"), &Vec::new()).await;
     assert!(output.unwrap().contains("restore again with --time 2"));
     let staged = server
-        .sql_ok(&format!("RESTORE DATABASE FROM '{source}'"))
+        .sql_ok(&format!(
+            "RESTORE DATABASE FROM '{source}' BACKUP '{}'",
+            arguments[2]
+        ))
         .await;
     let message = staged["results"][0]["message"].as_str().unwrap();
     assert!(
         message.contains("repeat the statement with AT '2"),
         "{message}"
     );
+}
+
+#[tokio::test]
+async fn a_statement_without_a_time_restores_the_last_commit() {
+    let dir = tempdir().unwrap();
+    let (server, source) = (start(dir.path(), &[]).await, quoted(dir.path()));
+    let sql = format!(
+        "CREATE USER TABLE notes (id INT PRIMARY KEY); INSERT INTO notes VALUES (1);
+        RESTORE USER 'root' FROM {source}; INSERT INTO notes VALUES (2); RESTORE DATABASE FROM {source};
+        INSERT INTO notes VALUES (3)"
+    );
+    server.sql_ok(&sql).await;
+    let server = server.start_again().await;
+    let ids = rows(&server.session(), "SELECT id FROM notes ORDER BY id").await;
+    assert_eq!(ids, json!([[1], [2]]));
 }

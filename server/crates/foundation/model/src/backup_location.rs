@@ -28,7 +28,7 @@ impl fmt::Display for BackupLocation {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupSource {
     pub location: BackupLocation,
-    /// The id of the backup. `None` selects the newest one.
+    /// The id of the backup. Without it and without a time, the newest state is restored.
     pub id: Option<String>,
     /// The time up to which the commits after the backup are applied.
     pub time: Option<Timestamp>,

@@ -333,10 +333,13 @@ impl Backups {
 
     fn find(&self, source: &BackupSource) -> Result<(Repository, RestorePoint), Error> {
         let repository = self.source(&source.location)?;
-        let target = (source.time).map_or(RestoreTarget::Backup, RestoreTarget::Time);
         let history = self.history()?;
         let own = RestoreBase::History(HistoryChoice::Own(&history));
         let base = source.id.as_deref().map_or(own, RestoreBase::Backup);
+        let target = RestoreTarget::of(base, source.time);
+        if matches!(target, RestoreTarget::LastCommit) {
+            self.shipping.wait_for_shipment();
+        }
         let find = || repository.restore_point(base, target);
         let point = match find() {
             // The log ends at its last commit. The next one, such as the mistake that is being undone, may be waiting.

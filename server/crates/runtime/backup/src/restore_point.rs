@@ -37,6 +37,18 @@ pub(crate) struct RestorePoint {
     pub time: Timestamp,
 }
 
+impl RestoreTarget {
+    /// Returns the newest state, unless a time or a backup is named.
+    #[must_use]
+    pub const fn of(base: RestoreBase<'_>, time: Option<Timestamp>) -> Self {
+        match (time, base) {
+            (Some(time), _) => Self::Time(time),
+            (None, RestoreBase::Backup(_)) => Self::Backup,
+            (None, RestoreBase::History(_)) => Self::LastCommit,
+        }
+    }
+}
+
 impl Repository {
     /// Finds the files for a target.
     pub(crate) fn restore_point(
@@ -202,11 +214,12 @@ impl Repository {
     }
 }
 
-/// Returns the options of the restore command for the end of a chain.
+/// Returns the options of the restore command for the end of a chain, and the same as SQL clauses.
 fn restore_options(backup: &BackupInfo, chain: &LogChain) -> String {
+    let (id, end) = (&backup.id, iso_8601(chain.end));
     match backup.timeline {
-        Some(_) => format!("--backup {} --time {}", backup.id, iso_8601(chain.end)),
-        None => format!("--backup {}", backup.id),
+        Some(_) => format!("--backup {id} --time {end} (in SQL: BACKUP '{id}' AT '{end}')"),
+        None => format!("--backup {id} (in SQL: BACKUP '{id}')"),
     }
 }
 
