@@ -117,7 +117,7 @@ async fn i6_a_restore_and_a_copy_each_start_a_history_that_restarts_keep() {
 }
 
 /// Runs `discarded`, restores the database to before it, runs `kept`, and restores the user from the discarded period.
-/// Returns the skipped tables and the user's rows.
+/// Returns the error and the user's rows.
 async fn restore_user_from_discarded_period(discarded: &str, kept: &str) -> (Value, Value) {
     let (server, dir) = (ServerProcess::start(&[]).await, tempdir().unwrap());
     let source = quoted(dir.path());
@@ -131,12 +131,12 @@ async fn restore_user_from_discarded_period(discarded: &str, kept: &str) -> (Val
     let server = server.start_again().await;
     server.sql_ok(kept).await;
     let response = server
-        .sql_ok(&format!(
+        .sql(&format!(
             "RESTORE USER 'ada' FROM {source} BACKUP '{later}'"
         ))
         .await;
     (
-        response["results"][0]["message"].clone(),
+        response["error"]["message"].clone(),
         rows(&server.session(), ROWS).await,
     )
 }
@@ -170,7 +170,7 @@ async fn two_different_conversions_are_not_mistaken_for_the_same() {
         message
             .as_str()
             .unwrap()
-            .contains("skipped default.t (converted"),
+            .contains("cannot restore default.t (converted"),
         "{message}"
     );
     assert_eq!(rows, json!([[1, 500]]));

@@ -230,6 +230,16 @@ pub async fn restore_rows(stress: &Stress, saved: &SavedUser) -> Checked {
         stress.users[saved.index].lock().await,
     );
     let sql = format!("RESTORE USER '{}' {}", user.name, saved.point.clauses());
+    let preview = database
+        .rows(&database.root, &format!("{sql} DRY RUN"))
+        .await?;
+    let restorable = preview
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|row| row[4].is_null());
+    let tables = Vec::from_iter(restorable.filter_map(|row| row[0].as_str())).join(", ");
+    let sql = format!("{sql} TABLES ({tables})");
     let result = database.rows(&database.root, &sql).await?;
     let skipped = result[0][4].as_str().unwrap();
     let is_skipped = |table: &str| skipped.contains(&format!("default.{table} ("));

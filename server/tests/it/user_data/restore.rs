@@ -22,7 +22,11 @@ pub(super) fn statement(user: &str, dir: &TempDir) -> String {
 
 /// Restores `ann`, and returns the numbers of inserted, updated and deleted rows, and the skipped tables.
 async fn restore(node: &TestNode, dir: &TempDir) -> Value {
-    let result = rows(node, "root", &statement("ann", dir)).await;
+    restore_with(node, dir, "").await
+}
+
+async fn restore_with(node: &TestNode, dir: &TempDir, clause: &str) -> Value {
+    let result = rows(node, "root", &format!("{} {clause}", statement("ann", dir))).await;
     let count = |column: usize| result[0][column].as_str().unwrap().parse::<u64>().unwrap();
     json!([count(1), count(2), count(3), result[0][4]])
 }
@@ -108,7 +112,12 @@ async fn a_restore_follows_schema_changes() {
     node.sql_ok("ann", damage).await;
 
     let skipped = "default.dropped (dropped), default.rekeyed (different key or column types), default.later (not in the backup)";
-    assert_eq!(restore(&node, &dir).await, json!([2, 1, 0, skipped]));
+    let message = rejected(&node, "root", &statement("ann", &dir), "INVALID_INPUT").await;
+    assert!(message.contains(skipped), "{message}");
+    assert_eq!(
+        restore_with(&node, &dir, "TABLES (altered, recreated)").await,
+        json!([2, 1, 0, skipped])
+    );
     let altered = "SELECT name, CAST(size AS INT), gone, owner FROM altered ORDER BY id";
     let expected = json!([
         ["one", 1, null, "ann"],
@@ -446,7 +455,7 @@ async fn a_restore_follows_a_rewritten_table_but_undoes_no_conversion() {
         ALTER TABLE posts ADD COLUMN loud TEXT GENERATED ALWAYS AS (upper(title)) STORED";
     node.sql_ok("root", changes).await;
     assert_eq!(
-        restore(&node, &dir).await,
+        restore_with(&node, &dir, "TABLES (posts)").await,
         json!([1, 0, 0, "default.items (converted after the backup)"])
     );
     assert_eq!(
@@ -477,7 +486,7 @@ async fn a_restore_names_the_tables_that_were_migrated_by_copying() {
     );
     let added = "default.items (the backup has no values for cents)";
 
-    let result = rows(&node, "root", &sql).await;
+    let result = rows(&node, "root", &format!("{sql} TABLES (items)")).await;
     let skipped =
         "default.fees (created again with other columns: delete the user's rows to restore it)";
     assert_eq!(result[0][4], skipped);

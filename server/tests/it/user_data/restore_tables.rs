@@ -48,7 +48,11 @@ async fn a_dry_run_counts_per_table_and_a_restore_keeps_the_tables_that_it_does_
         expected
     );
     let preview = format!("{restore} TABLES (notes) DRY RUN");
-    assert_eq!(rows(&node, "root", &preview).await, json!([notes]));
+    assert_eq!(
+        rows(&node, "root", &preview).await,
+        json!([expected[1], expected[2], notes])
+    );
+    rejected(&node, "root", &restore, "INVALID_INPUT").await;
     for (table, reason) in [
         ("later", "not in the backup"),
         ("prices", "not a USER table"),
@@ -63,7 +67,11 @@ async fn a_dry_run_counts_per_table_and_a_restore_keeps_the_tables_that_it_does_
     assert_eq!(rows(&node, "ann", versions).await, before);
 
     let result = rows(&node, "root", &format!("{restore} TABLES (default.notes)")).await;
-    assert_eq!(result[0].as_array().unwrap()[1..5], ["3", "2", "1", ""]);
+    let skipped = "default.gone (dropped), default.later (not in the backup)";
+    assert_eq!(
+        result[0].as_array().unwrap()[1..5],
+        ["3", "2", "1", skipped]
+    );
     let state =
         "SELECT count(*)::INT, min(body), max(body), (SELECT max(id) FROM credits) FROM notes";
     assert_eq!(
@@ -108,5 +116,34 @@ async fn a_foreign_key_to_a_table_that_is_not_named_must_hold() {
     );
     node.sql_ok("root", &restore("(messages)")).await;
     assert_eq!(rows(&node, "ann", contents).await, json!([[1, 1], [2, 2]]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_fails_if_owned_rows_have_changed_unless_it_names_its_tables() {
+    let node = TestNode::start().await;
+    set_up(&node).await;
+    let posts = "CREATE SHARED TABLE posts (id INT PRIMARY KEY, author TEXT) WITH (OWNER_COLUMN = 'author', ON_PURGE = 'DELETE');
+        INSERT INTO posts VALUES (1, 'ann'), (2, 'bob'); STORAGE FLUSH TABLE posts; INSERT INTO posts VALUES (3, 'ann')";
+    node.sql_ok("root", posts).await;
+    let dir = back_up(&node).await;
+    let restore = statement("ann", &dir);
+    node.sql_ok(
+        "root",
+        &format!("DELETE FROM posts WHERE id = 2; {restore}"),
+    )
+    .await;
+
+    node.sql_ok("root", "DELETE FROM posts WHERE id = 1").await;
+    node.sql_ok("ann", "INSERT INTO notes VALUES (1, 'later')")
+        .await;
+    let skipped = "default.posts (owned rows of a SHARED table have changed)";
+    let message = rejected(&node, "root", &restore, "INVALID_INPUT").await;
+    assert!(message.contains(skipped), "{message}");
+    let result = rows(&node, "root", &format!("{restore} TABLES (notes)")).await;
+    assert_eq!(
+        result[0].as_array().unwrap()[1..5],
+        ["0", "0", "1", skipped]
+    );
     node.stop().await;
 }

@@ -46,6 +46,10 @@ pub enum UserDataError {
         table: TableId,
         reason: &'static str,
     },
+    #[error(
+        "cannot restore {tables}: to restore only the other tables, name them in TABLES (…); DRY RUN lists them"
+    )]
+    Incomplete { tables: String },
     #[error("`{table}` was altered or dropped during the restore: repeat the statement")]
     TableChanged { table: TableId },
     #[error("the job was cancelled")]
@@ -90,7 +94,9 @@ impl UserDataError {
             Self::ExportFile(_) => ErrorCode::StorageUnavailable,
             Self::ExportUnreachable { .. } => ErrorCode::ClusterUnavailable,
             Self::NotInBackup { .. } => ErrorCode::NotFound,
-            Self::UserDropped { .. } | Self::NotRestorable { .. } => ErrorCode::InvalidInput,
+            Self::UserDropped { .. } | Self::NotRestorable { .. } | Self::Incomplete { .. } => {
+                ErrorCode::InvalidInput
+            }
             Self::Violation { .. } => ErrorCode::ConstraintViolation,
             Self::TableChanged { .. } | Self::Conflict => ErrorCode::Conflict,
             Self::Cancelled => ErrorCode::SqlExecutionError,

@@ -8,6 +8,7 @@
 mod check_references;
 mod check_rows;
 mod count_differences;
+mod owned_rows;
 mod plan_command;
 mod related_rows;
 mod restored_files;
@@ -109,7 +110,16 @@ impl UserRestore {
             let user = self.user.clone();
             return Err(UserDataError::NotInBackup { user });
         }
-        let (pairs, skipped) = table_pair::match_tables(&self.engine, backup, &self.user)?;
+        let (pairs, mut skipped) = table_pair::match_tables(&self.engine, backup, &self.user)?;
+        skipped.extend(owned_rows::changed_tables(
+            &ReadView::now(&self.engine),
+            backup,
+            &self.user,
+        )?);
+        if self.mode == RestoreMode::Write && self.needs_selection(&skipped) {
+            let tables = Vec::from_iter(skipped.iter().map(ToString::to_string)).join(", ");
+            return Err(UserDataError::Incomplete { tables });
+        }
         let Selection {
             pairs,
             skipped,
@@ -152,6 +162,11 @@ impl UserRestore {
         restored.and(advanced)
     }
 
+    /// Returns whether the restore would skip a table that the statement has not left out.
+    fn needs_selection(&self, skipped: &[SkippedTable]) -> bool {
+        self.tables.is_empty() && !skipped.is_empty()
+    }
+
     /// Stores the summary that the restore would have, with the additional list `tables`.
     fn count_differences(
         &self,
@@ -177,9 +192,12 @@ impl UserRestore {
         tables.sort_by(|a, b| a["table_name"].as_str().cmp(&b["table_name"].as_str()));
         let mut summary = summary(&total, skipped, warnings);
         summary.result["tables"] = tables.into();
-        summary
-            .message
-            .insert_str(0, "nothing was written; a restore would report ");
+        let outcome = if self.needs_selection(skipped) {
+            "nothing was written; a restore needs TABLES, and with all other tables would report "
+        } else {
+            "nothing was written; a restore would report "
+        };
+        summary.message.insert_str(0, outcome);
         job.update(|info| info.summary = Some(summary));
         Ok(())
     }

@@ -61,7 +61,7 @@ pub(super) fn select(
     }
     Ok(Selection {
         pairs,
-        skipped: Vec::new(),
+        skipped,
         omitted: omitted.iter().map(id).collect(),
     })
 }
