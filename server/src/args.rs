@@ -58,6 +58,9 @@ pub enum Command {
         /// Id of the history to restore. It is required if a restored or copied database has also written to the source.
         #[arg(long, value_name = "ID", conflicts_with = "backup")]
         history: Option<String>,
+        /// Also undo the purges, password changes and other revocations that followed the restored state.
+        #[arg(long)]
+        revive_accounts: bool,
     },
     /// Check every file of the backups against its checksum, and exit.
     Verify(BackupArgs),

@@ -1,6 +1,8 @@
 //! The commands `kalamdb-server restore` and `kalamdb-server verify`, which read backups without a running server.
 
-use kalam_backup::{HistoryChoice, Repository, RestoreBase, RestoreTarget, Verified, iso_8601};
+use kalam_backup::{
+    HistoryChoice, Repository, RestoreBase, RestoreTarget, RestoredAccounts, Verified, iso_8601,
+};
 use kalam_model::{BucketConfig, PathTemplates, StorageDef, StorageKind, Timestamp};
 use kalam_segment::{FileOptions, StorageRegistry};
 use kalam_serving::config::Config;
@@ -36,12 +38,22 @@ pub fn run(command: &Command, config: &Config, print: impl Fn(&str)) -> Result<(
         }
     };
     match command {
-        Command::Restore { time, history, .. } => {
+        Command::Restore {
+            time,
+            history,
+            revive_accounts,
+            ..
+        } => {
             let history =
                 (history.as_deref()).map_or(HistoryChoice::Unambiguous, HistoryChoice::Id);
             let base =
                 (args.backup.as_deref()).map_or(RestoreBase::History(history), RestoreBase::Backup);
-            restore(&repository, base, *time, config, print)
+            let accounts = if *revive_accounts {
+                RestoredAccounts::Revived
+            } else {
+                RestoredAccounts::Newest
+            };
+            restore(&repository, base, *time, accounts, config, print)
         }
         Command::Verify(_) => verify(&repository, args, print),
     }
@@ -51,12 +63,13 @@ fn restore(
     repository: &Repository,
     base: RestoreBase<'_>,
     time: Option<Timestamp>,
+    accounts: RestoredAccounts,
     config: &Config,
     print: impl Fn(&str),
 ) -> Result<(), Error> {
     let data = &config.data.dir;
     let target = RestoreTarget::of(base, time);
-    let restored = kalam_backup::restore_into_empty(repository, base, target, data)?;
+    let restored = kalam_backup::restore_into_empty(repository, base, target, accounts, data)?;
     let backup = &restored.backup;
     print(&format!(
         "restored backup {} into {}: {} files, {} bytes",
@@ -74,8 +87,8 @@ fn restore(
             "later commits were not applied: to include them, restore again with --time {end}"
         ));
     }
-    if let Some(warning) = restored.purge_warning() {
-        print(&warning);
+    for warning in &restored.warnings {
+        print(warning);
     }
     for storage in restored.dropped_storages {
         print(&format!(

@@ -56,7 +56,9 @@ pub(super) fn open_database(config: &Config) -> Result<Store, Error> {
 /// Starts the engine of a single node. Blocks.
 pub(super) fn open_engine(config: &Config, store: Store) -> Result<Arc<Engine>, Error> {
     kalam_backup::open_history(&store, &config.data.dir)?;
-    Engine::open(store, engine_options(config)).map_err(Error::Engine)
+    let engine = Engine::open(store, engine_options(config)).map_err(Error::Engine)?;
+    kalam_backup::apply_revocations(&engine, &config.data.dir)?;
+    Ok(engine)
 }
 
 /// Describes an error from which a single node can continue with `--recover`.

@@ -12,6 +12,7 @@ mod interruptions;
 mod point_in_time;
 mod restore_in_place;
 mod retention;
+mod revocations;
 pub mod s3_server;
 
 use std::collections::BTreeSet;

@@ -292,14 +292,16 @@ async fn a_restore_names_the_purged_users_that_it_revives() {
 
     let expected = "exist again: 'in_backup', 'in_log';";
     let output = restore(
-        &[source, "--time", &time],
+        &[source, "--time", &time, "--revive-accounts"],
         &target.path().join("data"),
         &Vec::new(),
     )
     .await;
     assert!(output.as_ref().unwrap().contains(expected), "{output:?}");
     let response = server
-        .sql_ok(&format!("RESTORE DATABASE FROM '{source}' AT '{time}'"))
+        .sql_ok(&format!(
+            "RESTORE DATABASE FROM '{source}' AT '{time}' REVIVE ACCOUNTS"
+        ))
         .await;
     assert!(
         response["results"][0]["message"]

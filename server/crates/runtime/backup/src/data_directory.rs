@@ -15,10 +15,12 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use kalam_model::Timestamp;
+use kalam_store::{Store, StoreOptions};
 
 use crate::error::{Error, at};
 use crate::manifest;
 use crate::private_files::{self, rename};
+use crate::revocations::{REVOCATIONS, Revocations};
 
 /// The subdirectory that holds RocksDB.
 pub const DATABASE_DIR: &str = "db";
@@ -47,12 +49,13 @@ const INSTALLING: &str = "restore-installing";
 const SET_ASIDE: &str = "replaced-unfinished";
 
 /// The entries that belong to the database that a restore replaces.
-const REPLACED_ENTRIES: [&str; 6] = [
+const REPLACED_ENTRIES: [&str; 7] = [
     DATABASE_DIR,
     STORAGE_DIR,
     JWT_SECRET,
     STORAGE_KEY,
     NODE_RECORD,
+    REVOCATIONS,
     "exports",
 ];
 
@@ -104,7 +107,28 @@ pub fn finish_restore(data: &Path) -> Result<(), Error> {
     }
     private_files::remove_directory(&data.join(SCRATCH))?;
     private_files::remove_directory(&data.join(BUILDING))?;
+    if has(DATABASE_DIR) {
+        update_staged_revocations(data)?;
+    }
     install(data)
+}
+
+/// Adds the purges and revocations that the server has accepted since it staged a restore.
+fn update_staged_revocations(data: &Path) -> Result<(), Error> {
+    let staged = data.join(STAGED);
+    let Some(mut revocations) = Revocations::read(&staged)? else {
+        return Ok(());
+    };
+    let open =
+        |data: &Path| Store::open_read_only(&data.join(DATABASE_DIR), &StoreOptions::default());
+    let restored = open(&staged)?;
+    let added = (open(data).map_err(Error::from))
+        .and_then(|replaced| revocations.add_replaced(&restored.snapshot(), &replaced.snapshot()));
+    // The damage may be the reason for the restore, so it must not prevent the start.
+    if let Err(error) = added {
+        tracing::error!(%error, "the replaced database is unreadable: repeat the purges and revocations that followed RESTORE DATABASE");
+    }
+    revocations.write(&staged)
 }
 
 /// Locks the data directory against other restores until the result is dropped.

@@ -11,6 +11,7 @@ use kalam_engine::cluster::{Leader, UserRows};
 use kalam_engine::{Engine, Job, JobKind, JobStatus};
 use kalam_model::{BackupLocation, BackupSource, StorageKind, TableOptions, Timestamp, UserId};
 use kalam_segment::{block_on, file_names, storage_lease};
+use kalam_sql::parse::backup::RestoredAccounts;
 use kalam_store::cluster_records::Identity;
 use kalam_store::cold_tier;
 use kalam_store::history::History;
@@ -30,7 +31,7 @@ use crate::restore_point::{RestoreBase, RestorePoint, RestoreTarget};
 use crate::select_history::{self, HistoryChoice};
 use crate::shipping_status::ShippingStatus;
 use crate::transfer::Transfer;
-use crate::{checkpoint, create, data_directory, private_files, prune, purged_users};
+use crate::{checkpoint, create, data_directory, private_files, prune};
 
 /// The number of jobs that can run or wait for their turn.
 const JOBS_MAX: usize = 16;
@@ -63,7 +64,7 @@ pub struct BackupJob {
 pub struct BackupOutcome {
     /// The backup that the job has created or restored.
     pub backup: BackupInfo,
-    pub warning: Option<String>,
+    pub warnings: Vec<String>,
 }
 
 /// The way in which the lease of a destination is checked.
@@ -132,7 +133,11 @@ impl Backups {
     }
 
     /// Starts a job that stages a restore for the next start.
-    pub fn start_restore(self: &Arc<Self>, prepared: PreparedRestore) -> Result<BackupJob, Error> {
+    pub fn start_restore(
+        self: &Arc<Self>,
+        prepared: PreparedRestore,
+        accounts: RestoredAccounts,
+    ) -> Result<BackupJob, Error> {
         let PreparedRestore {
             repository,
             point,
@@ -140,34 +145,29 @@ impl Backups {
         } = prepared;
         self.spawn(JobKind::Restore, parameters, move |backups, job| {
             let transfer = Transfer::of_job(job, backups.engine.store());
-            let is_same_database = point.manifest.info.database_id == backups.database_id()?;
-            let mut replaced = Replaced {
+            let replaced = Replaced {
                 history: backups.history()?,
-                purged_users: Vec::new(),
+                store: backups.engine.store(),
             };
-            if is_same_database {
-                replaced.purged_users =
-                    purged_users::since(&backups.engine.snapshot(), Timestamp::default())?;
-            }
             let restored = restore::stage(
                 &repository,
                 &point,
+                accounts,
                 Some(&replaced),
                 backups.data()?,
                 &transfer,
             )?;
-            let warning = restored.purge_warning();
             tracing::warn!(
                 backup = restored.backup.id,
                 dropped_storages = ?restored.dropped_storages,
-                warning,
+                warnings = ?restored.warnings,
                 "a restore is staged, and replaces all data at the next start"
             );
             job.update(|info| {
                 (info.files, info.bytes) = (restored.backup.files, restored.backup.bytes)
             });
-            let backup = restored.backup;
-            Ok(BackupOutcome { backup, warning })
+            let (backup, warnings) = (restored.backup, restored.warnings);
+            Ok(BackupOutcome { backup, warnings })
         })
     }
 
@@ -249,8 +249,8 @@ impl Backups {
             if outcome.is_err() && !job.is_finished() {
                 backups.failures.fetch_add(1, Ordering::Relaxed);
             }
-            let warning = None;
-            outcome.map(|backup| BackupOutcome { backup, warning })
+            let warnings = Vec::new();
+            outcome.map(|backup| BackupOutcome { backup, warnings })
         })
     }
 

@@ -19,7 +19,7 @@
 //! | `restore` | Builds a data directory from a backup. |
 //! | `verify` | Checks the files of backups against their checksums. |
 //! | `prune` | Deletes expired backups, and the files that no backup uses. |
-//! | `purged_users` | Finds the users that a restore revives. |
+//! | `purged_users` | Finds the users that were purged after a restored state. |
 //! | `restore_point` | Chooses the backup and the log files for a time. |
 //! | `select_history` | Chooses the history that a restore reads. |
 //! | `merge_logs` | Merges small log files. |
@@ -28,6 +28,7 @@
 //! | `open_history` | Determines the history of a single node at its start. |
 //! | `node_record` | The file in which a node keeps its id and its last backup. |
 //! | `data_directory` | The layout of a data directory, and the crash-safe swap that installs a restore. |
+//! | `revocations` | Keeps later purges and revocations in effect after a restore. |
 //! | `listing` | Finds the backups in a repository. |
 //! | `repository` | The directory or bucket that holds backups. |
 //! | `manifest` | The description of one backup. |
@@ -56,6 +57,7 @@ mod purged_users;
 mod repository;
 mod restore;
 mod restore_point;
+mod revocations;
 mod schedule;
 mod select_history;
 mod shipping;
@@ -71,12 +73,14 @@ pub use data_directory::{
 pub use error::Error;
 pub use exports::{Download, ExportFilter, ExportOptions, ExportRecord, Exports};
 pub use jobs::{BackupJob, BackupOutcome, Backups, PreparedRestore};
+pub use kalam_sql::parse::backup::RestoredAccounts;
 pub use listing::ListedBackup;
 pub use manifest::{BackupInfo, iso_8601};
 pub use open_history::open_history;
 pub use repository::Repository;
 pub use restore::{Restored, restore_into_empty};
 pub use restore_point::{RestoreBase, RestoreTarget};
+pub use revocations::apply_revocations;
 pub use schedule::{Schedule, ScheduleWorkers};
 pub use select_history::HistoryChoice;
 pub use shipping_status::ShippingStatus;

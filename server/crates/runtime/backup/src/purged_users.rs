@@ -1,4 +1,5 @@
-//! Finds the users that a restore revives, because they were purged after the restored state.
+//! Finds the users that were purged after a restored state, in the lists of manifests and log files. Those lists remain readable
+//! if the newest state is damaged.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -25,12 +26,12 @@ pub(crate) fn since(snapshot: &Snapshot, time: Timestamp) -> Result<Vec<UserId>,
 }
 
 /// Returns the users in `restored` that are among `purged`, or that the history's later backups or log files list as purged.
-pub(crate) fn revived(
+pub(crate) fn after(
     repository: &Repository,
     point: &RestorePoint,
     restored: &Snapshot,
     mut purged: BTreeSet<UserId>,
-) -> Result<Vec<UserId>, Error> {
+) -> Result<BTreeSet<UserId>, Error> {
     let history = point.manifest.info.history_id();
     let backups = repository.complete_backups()?;
     if let Some(newest) = backups.iter().find(|info| info.history_id() == history)
@@ -49,16 +50,16 @@ pub(crate) fn revived(
             Ok(_) => {}
             // The damage may be the reason why an earlier time is restored.
             Err(error @ Error::Damaged { .. }) => {
-                tracing::warn!(%error, "the list of revived users may be incomplete");
+                tracing::warn!(%error, "the list of later purges may be incomplete");
             }
             Err(error) => return Err(error),
         }
     }
-    let mut revived = Vec::new();
+    let mut existing = BTreeSet::new();
     for user in purged {
         if (USERS.get(restored, &user)?).is_some_and(|account| account.purged_at.is_none()) {
-            revived.push(user);
+            existing.insert(user);
         }
     }
-    Ok(revived)
+    Ok(existing)
 }

@@ -1,21 +1,24 @@
 //! Builds a data directory from a backup and the commit log that follows it. Every part is verified as it is read.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write as _;
 use std::path::Path;
 
-use kalam_model::{Scope, Timestamp, UserId};
+use kalam_model::{ErrorCode, Scope, Timestamp, UserId};
 use kalam_segment::{FileOptions, file_names};
+use kalam_sql::parse::backup::RestoredAccounts;
 use kalam_store::history::History;
 use kalam_store::restored_database::{self, Detached};
-use kalam_store::{LastSeqs, Store, StoreOptions, Sync, raft_groups, replicated_keys};
+use kalam_store::{LastSeqs, Snapshot, Store, StoreOptions, Sync, raft_groups, replicated_keys};
 
 use crate::data_directory::{self, DATABASE_DIR, KEYS, STORAGE_DIR, ScratchDirectory};
 use crate::error::{Error, at};
 use crate::manifest::{self, BackupFile, BackupInfo, FileKind};
 use crate::repository::Repository;
 use crate::restore_point::{RestoreBase, RestorePoint, RestoreTarget};
+use crate::revocations::Revocations;
+use crate::select_history::HistoryChoice;
 use crate::transfer::{Transfer, in_parallel, in_parallel_requests};
 use crate::{private_files, purged_users};
 
@@ -28,6 +31,9 @@ const LOG_BYTES_PER_READ: u64 = 64 << 20;
 /// The size that is assumed for the log file of an older release, whose name has none.
 const UNKNOWN_LOG_BYTES: u64 = 1 << 20;
 
+/// The subdirectory of an unfinished restore for the newest state, in which it looks for revocations.
+const NEWEST_DIR: &str = "newest";
+
 /// The result of a restore.
 #[derive(Debug)]
 pub struct Restored {
@@ -36,24 +42,14 @@ pub struct Restored {
     pub time: Timestamp,
     /// The ids of the original's storages. Their files are now in the storage `local`.
     pub dropped_storages: Vec<String>,
-    /// The users that exist again, although they were purged after the restored state.
-    pub revived_users: Vec<UserId>,
+    /// What the administrator must know about the accounts that were changed after the restored state.
+    pub warnings: Vec<String>,
 }
 
 /// The running database that a staged restore will replace.
-pub(crate) struct Replaced {
+pub(crate) struct Replaced<'a> {
     pub history: History,
-    pub purged_users: Vec<UserId>,
-}
-
-impl Restored {
-    /// Returns the warning about the revived users, if there are any.
-    #[must_use]
-    pub fn purge_warning(&self) -> Option<String> {
-        let names =
-            Vec::from_iter(self.revived_users.iter().map(|user| format!("'{user}'"))).join(", ");
-        (!names.is_empty()).then(|| format!("these users were purged later, and exist again: {names}; repeat DROP USER … PURGE for each"))
-    }
+    pub store: &'a Store,
 }
 
 /// A temporary copy of a backup, from which one user's rows can be read. Dropping it deletes the copy.
@@ -82,6 +78,7 @@ pub fn restore_into_empty(
     repository: &Repository,
     base: RestoreBase<'_>,
     target: RestoreTarget,
+    accounts: RestoredAccounts,
     data: &Path,
 ) -> Result<Restored, Error> {
     let point = repository.restore_point(base, target)?;
@@ -89,12 +86,19 @@ pub fn restore_into_empty(
     private_files::create_directory(data)?;
     let _lock = data_directory::lock(data)?;
     data_directory::check_empty(data)?;
-    let restored =
-        stage(repository, &point, None, data, &Transfer::default()).inspect_err(|_| {
-            if is_new {
-                let _ = fs::remove_dir(data);
-            }
-        })?;
+    let restored = stage(
+        repository,
+        &point,
+        accounts,
+        None,
+        data,
+        &Transfer::default(),
+    )
+    .inspect_err(|_| {
+        if is_new {
+            let _ = fs::remove_dir(data);
+        }
+    })?;
     data_directory::install(data)?;
     Ok(restored)
 }
@@ -103,7 +107,8 @@ pub fn restore_into_empty(
 pub(crate) fn stage(
     repository: &Repository,
     point: &RestorePoint,
-    replaced: Option<&Replaced>,
+    accounts: RestoredAccounts,
+    replaced: Option<&Replaced<'_>>,
     data: &Path,
     transfer: &Transfer<'_>,
 ) -> Result<Restored, Error> {
@@ -123,12 +128,7 @@ pub(crate) fn stage(
         let parent = (manifest.info.history.clone())
             .unwrap_or_else(|| History::first(manifest.info.owner.clone()));
         parent.fork(&store, point.time, replaced.map(|own| &own.history))?;
-        let purged = BTreeSet::from_iter(
-            replaced
-                .into_iter()
-                .flat_map(|own| own.purged_users.clone()),
-        );
-        let revived_users = purged_users::revived(repository, point, &store.snapshot(), purged)?;
+        let warnings = download.revocations(&store.snapshot(), accounts, replaced)?;
         store.flush()?;
         drop(store);
         download.storage(&detached, &logged_files)?;
@@ -138,7 +138,7 @@ pub(crate) fn stage(
             backup: manifest.info.clone(),
             time: point.time,
             dropped_storages: detached.dropped_storages,
-            revived_users,
+            warnings,
         })
     })
 }
@@ -260,6 +260,70 @@ impl Download<'_> {
             self.transfer.check_running()?;
         }
         Ok(files)
+    }
+
+    /// Stores the later purges and revocations for the first start, unless they are to be undone. Returns the warnings about them.
+    fn revocations(
+        &self,
+        restored: &Snapshot,
+        accounts: RestoredAccounts,
+        replaced: Option<&Replaced<'_>>,
+    ) -> Result<Vec<String>, Error> {
+        let history = self.point.manifest.info.history_id();
+        let (mut later, mut warnings) = (Revocations::new(history), Vec::new());
+        if let Some(replaced) = replaced {
+            later.add_replaced(restored, &replaced.store.snapshot())?;
+        }
+        later.purged_users =
+            purged_users::after(self.repository, self.point, restored, later.purged_users)?;
+        if accounts == RestoredAccounts::Revived {
+            let names = Vec::from_iter(later.purged_users.iter().map(|user| format!("'{user}'")))
+                .join(", ");
+            warnings.extend((!names.is_empty()).then(|| format!("these users were purged later, and exist again: {names}; repeat DROP USER … PURGE for each")));
+            return Ok(warnings);
+        }
+        // A server knows more about its own history than its backups do.
+        if replaced.is_none_or(|own| own.history.id != history) {
+            for target in [RestoreTarget::LastCommit, RestoreTarget::Backup] {
+                let added = self.add_newest(&mut later, restored, target);
+                private_files::remove_directory(&self.target.join(NEWEST_DIR))?;
+                match added {
+                    Ok(()) => break,
+                    // The damage may be the reason why an earlier state is restored.
+                    Err(error) if error.code() == ErrorCode::DataCorrupt => {
+                        tracing::warn!(%error, "cannot read the accounts of a later state");
+                        warnings = vec!["the newest state in the source is damaged, so later purges and revocations may be missing: repeat them".to_owned()];
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        later.write(self.target)?;
+        warnings.extend(later.describe());
+        Ok(warnings)
+    }
+
+    /// Adds the revocations in the history's newest state, if that is later than the restored one.
+    fn add_newest(
+        &self,
+        later: &mut Revocations,
+        restored: &Snapshot,
+        target: RestoreTarget,
+    ) -> Result<(), Error> {
+        let history = HistoryChoice::Id(self.point.manifest.info.history_id());
+        let point = (self.repository).restore_point(RestoreBase::History(history), target)?;
+        if point.time <= self.point.time {
+            return Ok(());
+        }
+        let download = Download {
+            repository: self.repository,
+            point: &point,
+            target: &self.target.join(NEWEST_DIR),
+            transfer: self.transfer,
+        };
+        let newest = download.database()?;
+        download.replay_logs(&newest)?;
+        later.add(restored, &newest.snapshot(), point.time)
     }
 
     /// Writes the segments and the uploaded files to the storage `local`.

@@ -321,7 +321,8 @@ impl Store {
             )
     }
 
-    fn open_read_only(dir: &Path, options: &StoreOptions) -> Result<Self, Error> {
+    /// Opens the database in `dir` without locking or changing it.
+    pub fn open_read_only(dir: &Path, options: &StoreOptions) -> Result<Self, Error> {
         let (settings, cache) = (database_options(options), cache(options));
         let database = Database::open_cf_descriptors_read_only(
             &settings,

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use kalam_backup::{BackupInfo, BackupJob, BackupOutcome, Backups, ListedBackup, iso_8601};
 use kalam_link_core::{DataType, Value};
-use kalam_model::{BackupLocation, BackupSource};
+use kalam_model::BackupLocation;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::output::result::{self, StatementResult};
 use kalam_query_runtime::system::unsigned;
-use kalam_sql::parse::backup::BackupStatement;
+use kalam_sql::parse::backup::{BackupStatement, RestoreDatabase};
 
 use super::users;
 
@@ -53,7 +53,7 @@ pub(crate) async fn run(
     users::require_admin(env, "manage backups")?;
     match statement {
         BackupStatement::Backup(destination) => back_up(env, destination).await,
-        BackupStatement::Restore(source) => restore(env, source).await,
+        BackupStatement::Restore(clauses) => restore(env, clauses).await,
         BackupStatement::Show(location) => show(env, location.clone()).await,
     }
 }
@@ -73,7 +73,11 @@ async fn back_up(
     await_job(env, &started, &action, JOB_COLUMNS.len()).await
 }
 
-async fn restore(env: &StatementEnv<'_>, source: &BackupSource) -> Result<StatementResult, Error> {
+async fn restore(
+    env: &StatementEnv<'_>,
+    clauses: &RestoreDatabase,
+) -> Result<StatementResult, Error> {
+    let RestoreDatabase { source, accounts } = clauses;
     if env.state.engine.cluster().is_some() {
         return Err(Error::Unsupported {
             what: "RESTORE DATABASE in a cluster".to_owned(),
@@ -88,7 +92,7 @@ async fn restore(env: &StatementEnv<'_>, source: &BackupSource) -> Result<Statem
     let location = source.location.to_string();
     env.audit("RESTORE_DATABASE", &location, "started").await?;
     // The job starts last, so that a statement that has failed or timed out by now stages nothing.
-    let started = env.state.backups.start_restore(prepared)?;
+    let started = env.state.backups.start_restore(prepared, *accounts)?;
     let action =
         format!("Database restore started from '{location}', and takes effect at the next start");
     await_job(env, &started, &action, RESTORE_COLUMNS).await
@@ -103,7 +107,7 @@ async fn await_job(
 ) -> Result<StatementResult, Error> {
     let job = env.wait_for_job(&started.job).await?;
     let outcome = started.outcome.get();
-    let BackupOutcome { backup, warning } =
+    let BackupOutcome { backup, warnings } =
         outcome.ok_or_else(|| Error::internal("a completed job has no backup"))?;
     let mut row = vec![
         Value::Text(job.id.clone()),
@@ -119,7 +123,7 @@ async fn await_job(
         let end = iso_8601(end);
         format!(". Later commits were not applied: to include them, repeat the statement with AT '{end}'")
     });
-    let warning = (warning.as_ref()).map_or_else(String::new, |text| format!(". Warning: {text}"));
+    let warning = String::from_iter(warnings.iter().map(|text| format!(". Warning: {text}")));
     Ok(StatementResult {
         message: Some(format!("{action}{omitted}{warning}. Job ID: {}", job.id)),
         ..result::rows(&env.caller.user, fields, &[row])

@@ -11,9 +11,25 @@ use crate::token_reader::TokenReader;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupStatement {
     Backup(BackupLocation),
-    Restore(BackupSource),
+    Restore(RestoreDatabase),
     /// SHOW BACKUPS, with the location in its FROM clause.
     Show(Option<BackupLocation>),
+}
+
+/// The clauses of RESTORE DATABASE.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoreDatabase {
+    pub source: BackupSource,
+    pub accounts: RestoredAccounts,
+}
+
+/// The state of the accounts and their credentials after a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoredAccounts {
+    /// Later purges and revocations stay in effect.
+    Newest,
+    /// REVIVE ACCOUNTS: the restore undoes them.
+    Revived,
 }
 
 /// Parses a backup statement. Returns `None` for any other statement, without consuming a token.
@@ -24,7 +40,13 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<BackupStat
         BackupStatement::Backup(location(input)?)
     } else if input.eat("RESTORE DATABASE") {
         input.expect("FROM")?;
-        BackupStatement::Restore(source(input)?)
+        BackupStatement::Restore(RestoreDatabase {
+            source: source(input)?,
+            accounts: match input.eat("REVIVE ACCOUNTS") {
+                true => RestoredAccounts::Revived,
+                false => RestoredAccounts::Newest,
+            },
+        })
     } else if input.eat("SHOW BACKUPS") {
         BackupStatement::Show(input.after("FROM", location)?)
     } else {

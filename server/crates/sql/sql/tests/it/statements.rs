@@ -577,7 +577,7 @@ fn live_queries() {
 #[test]
 fn backup_statements_name_a_directory_or_a_storage() {
     use kalam_model::{BackupLocation, BackupSource};
-    use kalam_sql::parse::backup::BackupStatement;
+    use kalam_sql::parse::backup::{BackupStatement, RestoreDatabase, RestoredAccounts};
 
     let directory = BackupLocation::Directory("/x".to_owned());
     let storage = BackupLocation::Storage("far".to_owned());
@@ -592,8 +592,11 @@ fn backup_statements_name_a_directory_or_a_storage() {
             BackupStatement::Backup(directory),
         ),
         (
-            "RESTORE DATABASE FROM STORAGE Far BACKUP 'b'",
-            BackupStatement::Restore(source),
+            "RESTORE DATABASE FROM STORAGE Far BACKUP 'b' REVIVE ACCOUNTS",
+            BackupStatement::Restore(RestoreDatabase {
+                source,
+                accounts: RestoredAccounts::Revived,
+            }),
         ),
         ("SHOW BACKUPS", BackupStatement::Show(None)),
         (

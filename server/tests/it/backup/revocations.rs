@@ -1,0 +1,143 @@
+//! A restore keeps the purges and revocations that followed the restored state.
+
+use serde_json::{Value, json};
+use tempfile::tempdir;
+
+use super::point_in_time::{shipped, start};
+use super::{back_up, quoted, restored, rows};
+use crate::harness::ServerProcess;
+
+const OLD: &str = "the old password";
+const NEW: &str = "the new password";
+
+/// The credentials that [`revoke`] revokes, and an API key that it keeps.
+struct Credentials {
+    dropped_key: String,
+    kept_key: String,
+    refresh_token: String,
+}
+
+async fn post(server: &ServerProcess, route: &str, token: &str, body: Value) -> reqwest::Response {
+    let url = format!("{}/v1/api/auth/{route}", server.url());
+    let mut request = server.client().post(url).json(&body);
+    if !token.is_empty() {
+        request = request.bearer_auth(token);
+    }
+    request.send().await.unwrap()
+}
+
+async fn sign_in(server: &ServerProcess, user: &str, password: &str) -> reqwest::Response {
+    post(
+        server,
+        "login",
+        "",
+        json!({"user": user, "password": password}),
+    )
+    .await
+}
+
+async fn set_up(server: &ServerProcess) -> Credentials {
+    server
+        .sql_ok("CREATE USER TABLE notes (id INT PRIMARY KEY)")
+        .await;
+    for name in ["purged", "dropped", "changed", "kept"] {
+        let sql = format!(
+            "CREATE USER '{name}' WITH PASSWORD '{OLD}'; EXECUTE AS USER '{name}' (INSERT INTO notes VALUES (1))"
+        );
+        server.sql_ok(&sql).await;
+    }
+    server.sql_ok("STORAGE FLUSH ALL").await;
+    let key = async |name: &str| {
+        let row = rows(
+            &server.session(),
+            &format!("CREATE API KEY '{name}' FOR 'kept'"),
+        )
+        .await;
+        let mut texts = row[0].as_array().unwrap().iter().filter_map(Value::as_str);
+        texts
+            .find(|text| text.starts_with("kalam_"))
+            .unwrap()
+            .to_owned()
+    };
+    let tokens: Value = sign_in(server, "kept", OLD).await.json().await.unwrap();
+    Credentials {
+        dropped_key: key("dropped").await,
+        kept_key: key("kept").await,
+        refresh_token: tokens["refresh_token"].as_str().unwrap().to_owned(),
+    }
+}
+
+async fn revoke(server: &ServerProcess, credentials: &Credentials) {
+    let signed_out = post(server, "logout", &credentials.refresh_token, json!({})).await;
+    assert!(signed_out.status().is_success());
+    let sql = format!(
+        "DROP USER 'purged' PURGE; DROP USER 'dropped'; ALTER USER 'changed' SET PASSWORD '{NEW}';
+        DROP API KEY 'dropped'; EXECUTE AS USER 'kept' (DELETE FROM notes)"
+    );
+    server.sql_ok(&sql).await;
+}
+
+/// Checks that the rows are restored, and whether the revoked credentials and the purged rows are too.
+async fn check(server: &ServerProcess, credentials: &Credentials, is_revived: bool) {
+    for (user, password, works) in [
+        ("purged", OLD, is_revived),
+        ("dropped", OLD, is_revived),
+        ("changed", OLD, is_revived),
+        ("changed", NEW, !is_revived),
+        ("kept", OLD, true),
+    ] {
+        let status = sign_in(server, user, password).await.status();
+        assert_eq!(status.is_success(), works, "{user}, {password}: {status}");
+    }
+    for (key, works) in [
+        (&credentials.dropped_key, is_revived),
+        (&credentials.kept_key, true),
+    ] {
+        let request = server
+            .client()
+            .get(format!("{}/v1/api/auth/me", server.url()));
+        let status = request.bearer_auth(key).send().await.unwrap().status();
+        assert_eq!(status.is_success(), works, "{status}");
+    }
+    let refreshed = post(server, "refresh", &credentials.refresh_token, json!({})).await;
+    assert_eq!(refreshed.status().is_success(), is_revived);
+    let sql = "SELECT count(*)::INT FROM all_users('notes') WHERE _user <> 'dropped'";
+    let expected = if is_revived { 3 } else { 2 };
+    assert_eq!(rows(&server.session(), sql).await, json!([[expected]]));
+    assert_eq!(rows(&server.session(), "CHECK DATABASE").await, json!([]));
+}
+
+#[tokio::test]
+async fn a_restore_in_place_keeps_the_revocations_until_its_restart() {
+    for is_staged_first in [false, true] {
+        let (server, dir) = (ServerProcess::start(&[]).await, tempdir().unwrap());
+        let (credentials, source) = (set_up(&server).await, quoted(dir.path()));
+        back_up(&server.session(), &source).await;
+        let restore = format!("RESTORE DATABASE FROM {source}");
+        if is_staged_first {
+            server.sql_ok(&restore).await;
+            revoke(&server, &credentials).await;
+        } else {
+            revoke(&server, &credentials).await;
+            let response = server.sql_ok(&restore).await.to_string();
+            let counts = "1 purged user(s), 2 changed or dropped account(s), 1 dropped API key(s)";
+            assert!(response.contains(counts), "{response}");
+        }
+        let server = server.start_again().await;
+        check(&server, &credentials, false).await;
+        server.sql_ok(&format!("{restore} REVIVE ACCOUNTS")).await;
+        check(&server.start_again().await, &credentials, true).await;
+    }
+}
+
+#[tokio::test]
+async fn the_restore_command_keeps_the_revocations_in_the_commit_log() {
+    let dir = tempdir().unwrap();
+    let (server, source) = (start(dir.path(), &[]).await, dir.path().to_str().unwrap());
+    let credentials = set_up(&server).await;
+    let time = shipped(&server.session(), "SELECT 1").await;
+    revoke(&server, &credentials).await;
+    shipped(&server.session(), "SELECT 1").await;
+    let copy = restored(&[source, "--time", &time], &Vec::new()).await;
+    check(&copy, &credentials, false).await;
+}
