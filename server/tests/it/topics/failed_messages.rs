@@ -198,3 +198,19 @@ async fn a_message_that_crashes_its_worker_fails_alone() {
     assert_eq!(columns, json!([0, 1]));
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i17_a_message_that_one_consumer_may_not_read_fails_and_can_be_retried() {
+    let node = start().await;
+    write(&node, 0, &["root", "ann"]).await;
+    let worker = connect(&node).await;
+    assert_eq!(consume_offsets(&worker, "").await, [1]);
+    report(&worker, "ACK", "OFFSETS (1)").await;
+    let listed = "SELECT user_id, error LIKE '%may not read%' FROM system.failed_messages";
+    let response = node.sql_ok("root", listed).await;
+    assert_eq!(response["results"][0]["rows"], json!([["root", true]]));
+    let retry = format!("{RETRY}; CONSUME FROM ai.news GROUP 'g'");
+    let response = node.sql_ok("root", &retry).await;
+    assert_eq!(response["results"][1]["rows"][0][6], "root", "{response}");
+    node.stop().await;
+}

@@ -365,6 +365,9 @@ pub enum TopicCommand {
         partition: u16,
         incarnation: Incarnation,
         offsets: Vec<u64>,
+        /// If given, the messages are also listed as failed at this time, so that another consumer can retry them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        failed_at: Option<Timestamp>,
     },
     DropGroup {
         group: GroupName,

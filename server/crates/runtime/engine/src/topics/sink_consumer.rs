@@ -129,6 +129,7 @@ impl SinkConsumer {
             partition: delivery.partition,
             incarnation,
             offsets: vec![delivery.message.offset],
+            failed_at: None,
         };
         self.engine.topic_command(&self.topic, skip).await
     }

@@ -209,9 +209,11 @@ impl Applier {
                 partition,
                 incarnation,
                 offsets,
+                failed_at,
             } => {
                 let partition = partition_of(&*def?, partition)?;
-                position_of(batch, partition, &group, incarnation)?.skip(batch, &offsets)?;
+                position_of(batch, partition, &group, incarnation)?
+                    .skip(batch, &offsets, failed_at)?;
                 return Ok(ApplyResult::Done);
             }
             TopicCommand::DropGroup { group } => {

@@ -22,6 +22,10 @@ const WORDS: Space<(Partition, GroupName, u64), u64> = Space::new(36, "acknowled
 
 const WORD_BITS: u64 = u64::BITS as u64;
 
+/// The error of a message that has failed because it was skipped.
+const UNREADABLE: &str =
+    "the consumer may not read the message, because it cannot impersonate the message's user";
+
 /// The position and counters of a consumer group in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupPosition {
@@ -122,13 +126,25 @@ impl GroupPosition {
     }
 
     /// Acknowledges the offsets, and counts those that were not acknowledged yet as skipped. Another group's retry does
-    /// not count.
-    pub fn skip(&mut self, batch: &mut Batch, offsets: &[u64]) -> Result<(), Error> {
+    /// not count. With `failed_at`, the counted messages are also listed as failed.
+    pub fn skip(
+        &mut self,
+        batch: &mut Batch,
+        offsets: &[u64],
+        failed_at: Option<Timestamp>,
+    ) -> Result<(), Error> {
+        let mut undelivered = Vec::new();
         for &offset in offsets {
             let header = header(batch, self.partition, offset)?;
             let retried_for = header.and_then(|header| header.retried_for);
             let is_own = retried_for.is_none_or(|group| group == self.group);
-            self.skipped += u64::from(is_own && !self.has_acknowledged(batch, offset)?);
+            if is_own && !self.has_acknowledged(batch, offset)? {
+                undelivered.push((offset, 0));
+            }
+        }
+        self.skipped += undelivered.len() as u64;
+        if let Some(at) = failed_at.filter(|_| !undelivered.is_empty()) {
+            self.fail(batch, &undelivered, (UNREADABLE, at))?;
         }
         self.acknowledge(batch, offsets)
     }

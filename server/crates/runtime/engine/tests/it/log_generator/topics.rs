@@ -113,6 +113,7 @@ impl LogGenerator {
                 partition,
                 incarnation: Incarnation(at),
                 offsets: vec![offset],
+                failed_at: None,
             },
             _ => TopicCommand::Acknowledge {
                 group,
