@@ -662,6 +662,7 @@ impl Error {
             hint: self.hint(),
             fields: Box::new(self.fields()),
         }
+        .abridged()
     }
 
     /// Returns the code and message for a job that fails with this error. The message is worded for administrators.
