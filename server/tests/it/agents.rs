@@ -1,6 +1,7 @@
 //! Agent tokens, their journal and UNDO RUN.
 
 mod model;
+mod random_histories;
 mod random_runs;
 mod tokens;
 mod undo;

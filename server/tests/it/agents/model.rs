@@ -30,8 +30,12 @@ pub struct Model {
     written: BTreeMap<(RowId, usize), [Option<Value>; 2]>,
     /// The row of each applied journal row, by position.
     pub journal: BTreeMap<u64, RowId>,
-    /// The rows in which the run has overwritten a later edit, or that an undo must leave alone for another reason.
-    pub disturbed: BTreeSet<RowId>,
+    /// The old and the new values of those journal rows.
+    values: BTreeMap<u64, [Value; 2]>,
+    /// The rows in which the run has overwritten a later edit.
+    disturbed: BTreeSet<RowId>,
+    /// The rows in which a trigger may have replaced a value that the model does not track.
+    pub stamped: BTreeSet<RowId>,
 }
 
 impl Model {
@@ -58,16 +62,29 @@ impl Model {
                 continue;
             }
             (before.as_ref().map(|row| &row[column]) == old.as_ref()).then_some(())?;
-            after[column] = new.clone().unwrap_or_default();
+            after[column] = new.unwrap_or_default();
+        }
+        self.rows.extend((!new.is_null()).then_some((id, after)));
+        self.journal.insert(position, id);
+        self.values.insert(position, [old.clone(), new.clone()]);
+        self.track(position, id);
+        Some(())
+    }
+
+    /// Notes the values that a journal row has written.
+    fn track(&mut self, position: u64, id: RowId) {
+        for (column, name) in COLUMNS.iter().enumerate() {
+            let [old, new] =
+                (self.values[&position].each_ref()).map(|values| values.get(name).cloned());
+            if old.is_none() && new.is_none() {
+                continue;
+            }
             let [_, last] =
                 (self.written.entry((id, column))).or_insert([old.clone(), old.clone()]);
             if std::mem::replace(last, new) != old {
                 self.disturbed.insert(id);
             }
         }
-        self.rows.extend((!new.is_null()).then_some((id, after)));
-        self.journal.insert(position, id);
-        Some(())
     }
 
     /// Returns the rows that the run has deleted, and that existed before it.
@@ -104,18 +121,38 @@ impl Model {
     }
 
     /// Returns whether an undo may report the row as a conflict.
-    pub fn may_conflict(&self, id: RowId) -> bool {
+    fn may_conflict(&self, id: RowId) -> bool {
         let undone = self.undone();
         let is_needed = |(child, row): (&RowId, &Row)| parent_of(*child, row) == Some(id);
         self.edited().contains(&id)
+            || (self.stamped.contains(&id) && !undone.contains_key(&id))
             || is_orphan(&undone, id)
             || (!undone.contains_key(&id) && undone.iter().any(is_needed))
     }
 
-    /// Forgets the run's changes to a row.
-    pub fn keep(&mut self, id: RowId) {
-        self.written.retain(|(own, _), _| *own != id);
-        self.journal.retain(|_, own| *own != id);
+    /// Forgets the changes at these positions. Returns `None` unless each may conflict, if only because another one is kept.
+    pub fn keep(&mut self, positions: &BTreeSet<u64>) -> Option<()> {
+        let mut ids = BTreeSet::from_iter(positions.iter().map(|position| self.journal[position]));
+        while !ids.is_empty() {
+            let kept = Vec::from_iter(ids.iter().copied().filter(|id| self.may_conflict(*id)));
+            kept.first()?;
+            for id in kept {
+                ids.remove(&id);
+                self.disturbed.remove(&id);
+                self.written.retain(|(own, _), _| *own != id);
+                self.journal
+                    .retain(|position, own| *own != id || !positions.contains(position));
+                for (position, _) in self
+                    .journal
+                    .clone()
+                    .into_iter()
+                    .filter(|(_, own)| *own == id)
+                {
+                    self.track(position, id);
+                }
+            }
+        }
+        Some(())
     }
 
     pub fn of(rows: Rows) -> Self {

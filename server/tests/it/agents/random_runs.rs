@@ -73,7 +73,8 @@ const QUERIES: [(&str, &[&str]); 9] = [
 ];
 
 /// The statements that no token allows.
-const FORBIDDEN: [&str; 12] = [
+const FORBIDDEN: [&str; 13] = [
+    "DELETE FROM logged",
     "UPDATE codes SET code = 'b'",
     "DELETE FROM codes",
     "TRUNCATE steps",
@@ -291,8 +292,6 @@ impl World {
         let sql = if is_forbidden {
             self.count("forbidden");
             FORBIDDEN[self.counts["forbidden"] as usize % FORBIDDEN.len()].to_owned()
-        } else if self.random.one_in(20) {
-            "DELETE FROM logged WHERE id = (SELECT min(id) FROM logged)".to_owned()
         } else {
             self.random_write()
         };
@@ -349,9 +348,6 @@ impl World {
             (added.iter())
                 .try_for_each(|(position, id, old, new, _)| model.change(*position, *id, old, new))
         });
-        // Restoring such a row would fire a trigger that writes.
-        let logged = self.model.journal.values().filter(|id| id.0 == "logged");
-        self.model.disturbed.extend(logged);
         self.count(if code.is_some() { "denied" } else { "written" });
     }
 
@@ -382,18 +378,16 @@ impl World {
         assert_eq!(applied, self.model.journal.len(), "{context}");
         let details = response["error"]["details"].as_str().unwrap_or_default();
         let positions = details.strip_prefix("UNDO_CONFLICT ").expect(&context);
-        let ids = positions
-            .split(',')
-            .map(|position| self.model.journal[&position.parse().unwrap()]);
-        let ids = BTreeSet::from_iter(ids);
-        self.advance(&edit, &rows, &context, |model| {
-            ids.iter().all(|id| model.may_conflict(*id)).then_some(())
-        });
+        let kept = BTreeSet::from_iter(
+            positions
+                .split(',')
+                .map(|position| position.parse().unwrap()),
+        );
+        self.advance(&edit, &rows, &context, |model| model.keep(&kept));
         let keep = format!(
             "UPDATE agent.changes SET status = 'kept' WHERE run = '{run}' AND position IN ({positions})"
         );
         self.nodes[node].sql_ok(&self.user, &keep).await;
-        ids.into_iter().for_each(|id| self.model.keep(id));
         self.count("conflict");
     }
 
@@ -469,12 +463,16 @@ impl World {
     fn random_edit(&mut self) -> Edit {
         let (table, text) = (self.random.pick(&WRITTEN), json!(self.text()));
         let parent = json!(parent_table(table).map(|parents| self.existing(parents)));
-        match self.random.below(6) {
+        let edit = match self.random.below(6) {
             0 => Edit::Insert(self.deleted_or_new(table), [text, Value::Null, Value::Null]),
             1 | 2 => Edit::Insert((table, self.next_id()), [text, Value::Null, parent]),
             3 => Edit::Set((table, self.existing(table)), PARENT, parent),
             column => Edit::Set((table, self.existing(table)), column as usize % 2, text),
+        };
+        if let Edit::Set(id @ ("tasks", _), ..) = edit {
+            self.model.stamped.insert(id);
         }
+        edit
     }
 
     /// Sometimes returns an edit, with its node and its delay.
@@ -493,7 +491,7 @@ impl World {
         (self.as_user(node, &sql, params).await["results"][0]["row_count"] == 1).then_some(edit)
     }
 
-    /// Changes a table's definition, which ends the undo of its rows.
+    /// Changes a table's definition, which must not affect the undo of its rows.
     async fn migrate(&mut self) {
         let (table, column) = (self.random.pick(&WRITTEN), self.next_id());
         self.administer(&format!(
@@ -501,8 +499,6 @@ impl World {
             self.namespace
         ))
         .await;
-        let changed = self.model.journal.values().filter(|id| id.0 == table);
-        self.model.disturbed.extend(changed);
     }
 
     async fn administer(&self, sql: &str) {

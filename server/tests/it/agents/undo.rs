@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{assert_fails, rows, run, run_ok, start, token};
-use crate::harness::{PgClient, TestNode};
+use crate::harness::{PgClient, TestNode, eventually};
 
 async fn token_for_all(node: &TestNode, tables: &[&str]) -> String {
     let verbs = |table: &&str| ((*table).to_owned(), json!(["insert", "update", "delete"]));
@@ -139,8 +139,7 @@ async fn a_row_that_a_constraint_or_trigger_rejects_can_be_kept() {
             IF OLD.id = 2 AND OLD.low = 1 THEN RAISE EXCEPTION 'final'; END IF;
             IF OLD.id = 3 AND OLD.low = 1 THEN RETURN OLD; END IF;
             RETURN NEW;
-        END $$;
-        CREATE TRIGGER guard BEFORE UPDATE ON spans FOR EACH ROW EXECUTE FUNCTION guard()",
+        END $$",
     )
     .await;
     let fill =
@@ -152,10 +151,11 @@ async fn a_row_that_a_constraint_or_trigger_rejects_can_be_kept() {
         run_ok(&node, &token, &sql).await;
     }
     run_ok(&node, &token, "```DELETE FROM spans WHERE id = 5```").await;
-    let edits = "UPDATE spans SET high = 2 WHERE id = 1; INSERT INTO spans VALUES (6, 0, 0, 'n5')";
+    let edits = "UPDATE spans SET high = 2 WHERE id = 1; UPDATE spans SET high = 7 WHERE id = 3; INSERT INTO spans VALUES (6, 0, 0, 'n5')";
     node.sql_ok("ann", edits).await;
     // These changes leave the journal's values valid.
-    let migration = "COMMENT ON TABLE spans IS 'Spans'; ALTER TABLE spans ALTER COLUMN low SET DEFAULT 0; STORAGE FLUSH ALL";
+    let migration = "COMMENT ON TABLE spans IS 'Spans'; ALTER TABLE spans ALTER COLUMN low SET DEFAULT 0; STORAGE FLUSH ALL;
+        CREATE TRIGGER guard BEFORE UPDATE ON spans FOR EACH ROW EXECUTE FUNCTION guard()";
     node.sql_ok("root", migration).await;
     let response = node.sql("ann", "UNDO RUN 'r'").await;
     assert_fails(
@@ -184,24 +184,44 @@ async fn i25_a_forged_journal_grants_nothing() {
         .await;
     let token = token_for_all(&node, &["profiles"]).await;
     run_ok(&node, &token, "UPDATE profiles SET name = 'Anne'").await;
-    let forge = |values: &str| format!("UPDATE agent.changes SET status = 'applied', {values}");
+    for sql in [
+        "UPDATE agent.changes SET status = 'applied', old_values = '{}'",
+        "INSERT INTO agent.changes SELECT * FROM agent.changes",
+        "WITH forged AS (UPDATE agent.changes SET table_version = '' RETURNING run) SELECT * FROM forged",
+    ] {
+        assert_fails(
+            &node.sql("ann", sql).await,
+            "PERMISSION_DENIED",
+            "can only delete rows",
+        );
+    }
+    // A replay of an undone deletion passes through the triggers.
+    let set_plan =
+        |plan: &str| format!("EXECUTE AS USER 'ann' (UPDATE profiles SET plan = '{plan}')");
+    node.sql_ok("root", &set_plan("pro")).await;
+    run_ok(&node, &token, "DELETE FROM profiles").await;
+    let plan = "SELECT plan FROM profiles";
+    node.sql_ok("ann", "UNDO RUN 'r'").await;
+    assert_eq!(rows(&node, plan).await, json!([["pro"]]));
+    let replay = "DELETE FROM profiles; UPDATE agent.changes SET status = 'applied'; UNDO RUN 'r';
+        DELETE FROM agent.changes WHERE position = 2";
+    node.sql_ok("ann", replay).await;
+    assert_eq!(rows(&node, plan).await, json!([["free"]]));
+    // Users could write the rows that have no provenance.
+    let forge = |values: &str| {
+        format!("EXECUTE AS USER 'ann' (UPDATE agent.changes SET status = 'applied', {values})")
+    };
     let undo = "EXECUTE AS USER 'ann' (UNDO RUN 'r')";
-    node.sql_ok(
-        "ann",
-        &forge(r#"old_values = '{"plan": "pro"}', new_values = '{"plan": "free"}'"#),
-    )
-    .await;
-    node.sql_ok("root", undo).await;
-    assert_eq!(
-        rows(&node, "SELECT plan FROM profiles").await,
-        json!([["free"]])
-    );
+    let values = r#"old_values = '{"plan": "pro"}', new_values = '{"plan": "free"}'"#;
+    node.sql_ok("root", &format!("{}; {undo}", forge(values)))
+        .await;
+    assert_eq!(rows(&node, plan).await, json!([["free"]]));
     for (values, words) in [
         (r#"old_values = '{"id": "x"}'"#, "invalid journal row"),
         ("row_key = '[]'", "invalid journal row"),
         ("table_name = 'system.users'", "earlier definition"),
     ] {
-        node.sql_ok("ann", &forge(values)).await;
+        node.sql_ok("root", &forge(values)).await;
         assert_fails(&node.sql("root", undo).await, "CONSTRAINT_VIOLATION", words);
     }
 }
@@ -211,8 +231,7 @@ async fn a_replaced_row_gets_its_protected_values_back_and_keeps_its_children() 
     let node = start(
         "CREATE USER TABLE lists (id INT PRIMARY KEY, plan TEXT); REVOKE UPDATE (plan) ON lists FROM user;
         CREATE USER TABLE tasks (id INT PRIMARY KEY, list INT REFERENCES lists ON DELETE CASCADE);
-        CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NULL; END $$;
-        CREATE TRIGGER skip BEFORE DELETE ON tasks FOR EACH ROW WHEN (OLD.id = 9) EXECUTE FUNCTION skip()",
+        CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NULL; END $$",
     )
     .await;
     node.sql_ok(
@@ -228,6 +247,10 @@ async fn a_replaced_row_gets_its_protected_values_back_and_keeps_its_children() 
     let all = "SELECT plan, t.id FROM lists JOIN tasks t ON list = lists.id ORDER BY 2";
     assert_eq!(rows(&node, all).await, json!([["pro", 1], ["pro", 2]]));
     run_ok(&node, &token, "INSERT INTO tasks VALUES (9, 1)").await;
+    let skip = "CREATE TRIGGER skip BEFORE DELETE ON tasks FOR EACH ROW EXECUTE FUNCTION skip()";
+    node.sql_ok("root", skip).await;
+    let response = run(&node, &token, "INSERT INTO tasks VALUES (10, 1)").await;
+    assert_fails(&response, "PERMISSION_DENIED", "could not be undone");
     assert_fails(
         &node.sql("ann", "UNDO RUN 'r'").await,
         "CONSTRAINT_VIOLATION",
@@ -240,8 +263,7 @@ async fn i25_an_undo_destroys_nothing_through_protected_columns_or_triggers() {
     let node = start(
         "CREATE USER TABLE orders (id INT PRIMARY KEY, paid BOOLEAN); REVOKE UPDATE (paid) ON orders FROM user;
         CREATE USER TABLE notes (id INT PRIMARY KEY);
-        CREATE FUNCTION clean_up() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN DELETE FROM notes; RETURN OLD; END $$;
-        CREATE TRIGGER clean_up AFTER DELETE ON orders FOR EACH ROW WHEN (OLD.id = 2) EXECUTE FUNCTION clean_up()",
+        CREATE FUNCTION clean_up() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN DELETE FROM notes; RETURN OLD; END $$",
     )
     .await;
     let token = token_for_all(&node, &["orders"]).await;
@@ -262,6 +284,9 @@ async fn i25_an_undo_destroys_nothing_through_protected_columns_or_triggers() {
     )
     .await;
     run_ok(&node, &token, "INSERT INTO orders (id) VALUES (2)").await;
+    let trigger =
+        "CREATE TRIGGER clean_up AFTER DELETE ON orders FOR EACH ROW EXECUTE FUNCTION clean_up()";
+    node.sql_ok("root", trigger).await;
     assert_fails(
         &node.sql("ann", "UNDO RUN 'r'").await,
         "CONSTRAINT_VIOLATION",
@@ -318,5 +343,162 @@ async fn i25_a_child_that_arrives_before_the_commit_is_not_lost() {
         };
         let (removed, added) = tokio::join!(remove, add);
         assert_ne!(removed["status"], added["status"], "{removed} {added}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_row_that_a_restart_cannot_restore_stays_in_the_journal() {
+    let node = start(
+        "CREATE USER TABLE notes (id INT PRIMARY KEY, title TEXT, code TEXT GENERATED ALWAYS AS (lower(title)) STORED UNIQUE)",
+    )
+    .await;
+    node.sql_ok(
+        "ann",
+        "INSERT INTO notes (id, title) VALUES (1, 'a'), (2, 'b'); UNDO RUN 'r' RESTART",
+    )
+    .await;
+    let token = token(
+        &node,
+        json!({"tables": {"notes": ["update", "delete"]}, "max_rows": 2}),
+    )
+    .await;
+    run_ok(&node, &token, "UPDATE notes SET title = 'c' WHERE id = 2").await;
+    run_ok(&node, &token, "DELETE FROM notes WHERE id = 1").await;
+    node.sql_ok(
+        "ann",
+        "INSERT INTO notes (id, title) VALUES (3, 'A'), (4, 'B')",
+    )
+    .await;
+    let response = node.sql("ann", "UNDO RUN 'r'").await;
+    assert_eq!(response["error"]["details"], "UNDO_CONFLICT 1,2");
+    node.sql_ok("ann", "DELETE FROM notes WHERE id = 4").await;
+    let reason = "had a unique value that another row has now";
+    assert_eq!(
+        rows(&node, "UNDO RUN 'r' RESTART").await,
+        json!([
+            [null, "default.notes", "{\"id\":2}", "undone", null],
+            [1, "default.notes", "{\"id\":1}", "kept", reason]
+        ])
+    );
+    run_ok(&node, &token, "DELETE FROM notes").await;
+    let undo = "UNDO RUN 'r' SKIP CONFLICTS";
+    let mut client = PgClient::open(&node, "ann").await;
+    client.ok(undo).await;
+    node.sql_ok("ann", "DELETE FROM notes WHERE id = 3").await;
+    assert_eq!(rows(&node, undo).await[0][3], "undone");
+    let titles = rows(&node, "SELECT title FROM notes ORDER BY id").await;
+    assert_eq!(titles, json!([["a"], ["b"]]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undo_follows_schema_changes_with_and_without_provenance() {
+    for has_provenance in [true, false] {
+        let node =
+            start("CREATE USER TABLE notes (id INT PRIMARY KEY, title TEXT, old TEXT)").await;
+        node.sql_ok(
+            "ann",
+            "INSERT INTO notes VALUES (1, 'a', 'x'), (2, 'b', 'x')",
+        )
+        .await;
+        let token = token_for_all(&node, &["notes"]).await;
+        run_ok(&node, &token, "DELETE FROM notes WHERE id = 1").await;
+        run_ok(&node, &token, "UPDATE notes SET title = 'c'").await;
+        run_ok(&node, &token, "INSERT INTO notes VALUES (3, 'd'), (4, 'e')").await;
+        if !has_provenance {
+            let strip =
+                "UPDATE agent.changes SET table_version = split_part(table_version, ' ', 1)";
+            node.sql_ok("root", &format!("EXECUTE AS USER 'ann' ({strip})"))
+                .await;
+        }
+        let migration = "ALTER TABLE notes ADD COLUMN stars INT NOT NULL DEFAULT 5; ALTER TABLE notes ALTER COLUMN stars SET DEFAULT 1;
+            ALTER TABLE notes ADD COLUMN token UUID NOT NULL DEFAULT gen_random_uuid(); ALTER TABLE notes ADD COLUMN photo FILE;
+            ALTER TABLE notes DROP COLUMN old; ALTER TABLE notes RENAME COLUMN title TO name; ALTER TABLE notes RENAME TO memos;
+            REVOKE UPDATE (name) ON memos FROM user";
+        node.sql_ok("root", migration).await;
+        node.sql_ok("ann", "UPDATE memos SET stars = 2 WHERE id = 4")
+            .await;
+        let response = node.sql("ann", "UNDO RUN 'r'").await;
+        assert_fails(
+            &response,
+            "CONSTRAINT_VIOLATION",
+            "protected after the change",
+        );
+        assert_eq!(response["error"]["details"], "UNDO_CONFLICT 2,4");
+        node.sql_ok("root", "GRANT UPDATE (name) ON memos TO user")
+            .await;
+        node.sql_ok("ann", "UNDO RUN 'r' SKIP CONFLICTS").await;
+        assert_eq!(
+            rows(&node, "SELECT id, name, stars FROM memos ORDER BY id").await,
+            json!([[1, "a", 5], [2, "b", 5], [4, "e", 2]])
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undo_revives_no_row_after_its_retention() {
+    let node = start("CREATE USER TABLE notes (id INT PRIMARY KEY)").await;
+    node.sql_ok("ann", "INSERT INTO notes VALUES (1)").await;
+    let token = token_for_all(&node, &["notes"]).await;
+    run_ok(&node, &token, "DELETE FROM notes").await;
+    node.sql_ok("ann", "INSERT INTO notes VALUES (2)").await;
+    node.sql_ok("root", "ALTER TABLE notes SET (RETENTION_SECONDS = 1)")
+        .await;
+    eventually("a newer row to expire", async || {
+        (rows(&node, "SELECT id FROM notes").await == json!([])).then_some(())
+    })
+    .await;
+    let response = node.sql("ann", "UNDO RUN 'r'").await;
+    assert_fails(
+        &response,
+        "CONSTRAINT_VIOLATION",
+        "older than the retention",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_run_is_accepted_only_as_long_as_its_undo_fits_one_commit() {
+    let node = start("CREATE USER TABLE docs (id INT PRIMARY KEY, body TEXT)").await;
+    for id in 1..=2 {
+        node.sql_ok(
+            "ann",
+            &format!("INSERT INTO docs VALUES ({id}, repeat('x', 9000000))"),
+        )
+        .await;
+    }
+    let token = token_for_all(&node, &["docs"]).await;
+    run_ok(&node, &token, "DELETE FROM docs WHERE id = 1").await;
+    let response = run(&node, &token, "DELETE FROM docs").await;
+    assert_fails(
+        &response,
+        "PERMISSION_DENIED",
+        "the most that an undo can restore",
+    );
+    node.sql_ok("ann", "UNDO RUN 'r'").await;
+    let lengths = rows(&node, "SELECT length(body)::int FROM docs").await;
+    assert_eq!(lengths, json!([[9_000_000], [9_000_000]]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_error_quotes_only_the_ends_of_a_long_value() {
+    let node = start(
+        "CREATE USER TABLE docs (id INT PRIMARY KEY, body TEXT);
+        CREATE FUNCTION tell() RETURNS trigger LANGUAGE plpgsql AS $$
+            BEGIN RAISE EXCEPTION '%', OLD.body USING DETAIL = OLD.body, HINT = OLD.body; END $$;
+        CREATE TRIGGER tell BEFORE DELETE ON docs FOR EACH ROW EXECUTE FUNCTION tell()",
+    )
+    .await;
+    node.sql_ok("ann", "INSERT INTO docs VALUES (1, repeat('é', 500000))")
+        .await;
+    let token = token_for_all(&node, &["docs"]).await;
+    for sql in [
+        "SELECT body::date FROM docs",
+        "SELECT body::int FROM docs",
+        "DELETE FROM docs",
+    ] {
+        for response in [run(&node, &token, sql).await, node.sql("ann", sql).await] {
+            let bytes = response.to_string().len();
+            assert!(bytes < 32_000, "{sql}: {bytes}");
+            assert_fails(&response, "SQL_EXECUTION_ERROR", "éé");
+        }
     }
 }

@@ -96,7 +96,7 @@ async fn run_plain(
             let running: BoxFuture<'_, _> = Box::pin(all_users::execute(env, prepared, write, key));
             running.await
         }
-        (_, Statement::UndoRun(_)) => {
+        (_, Statement::UndoRun(..)) => {
             prepared.check_params(env.params)?;
             let running: BoxFuture<'_, _> = Box::pin(agent::undo::run(env, prepared));
             running.await
@@ -244,7 +244,7 @@ fn start_utility<'s>(
         | Statement::Call(_)
         | Statement::Truncate { .. }
         | Statement::ExecuteForAllUsers(_)
-        | Statement::UndoRun(_)
+        | Statement::UndoRun(..)
         | Statement::Subscribe(_) => ready(Err(Error::internal(
             "a query or write was dispatched as a utility statement",
         )))

@@ -7,6 +7,8 @@ pub(crate) mod grant;
 mod journal;
 mod record_changes;
 mod reversal;
+mod row_writes;
+mod table_version;
 pub(crate) mod undo;
 
 use kalam_engine::ConstraintChecks;
@@ -79,7 +81,12 @@ pub(crate) fn check_write(step: &Step<'_>, table: &TableDef) -> Result<(), Error
         return Err(AgentError::RoutineWrite.into());
     }
     let Some(grant) = &env.caller.agent else {
-        return Ok(());
+        let is_journal = (table.id.namespace.as_str(), &*table.id.name) == AgentGrant::JOURNAL;
+        return if is_journal {
+            check_journal_write(step)
+        } else {
+            Ok(())
+        };
     };
     let verb = match step.statement.as_write() {
         Some(Write::Insert(_)) => Verb::Insert,
@@ -94,11 +101,29 @@ pub(crate) fn check_write(step: &Step<'_>, table: &TableDef) -> Result<(), Error
     Err(AgentError::Verb { verb, table }.into())
 }
 
+/// Lets a user delete journal rows and set their status, but nothing else. An undo restores the recorded values in spite of
+/// triggers, so a forged row would bypass them.
+fn check_journal_write(step: &Step<'_>) -> Result<(), Error> {
+    let (caller, routines) = (step.env.caller, step.env.routines);
+    let is_trusted = caller.role.is_admin()
+        || caller.actor.is_some()
+        || caller.is_definer()
+        || (routines.is_journal_write && caller.routine.is_none());
+    let sets_values = match step.statement.as_write() {
+        Some(Write::Update(update)) => update.assignments.iter().any(|one| one.column != "status"),
+        other => matches!(other, Some(Write::Insert(_))),
+    };
+    if sets_values && !is_trusted {
+        return Err(AgentError::JournalWrite.into());
+    }
+    Ok(())
+}
+
 /// Evaluates one attempt of an agent's statement, or of UNDO RUN.
 pub(crate) async fn evaluate(step: &Step<'_>) -> Result<Attempt, Error> {
     let env = &step.env;
     if let Statement::UndoRun(run) = step.statement {
-        return undo::evaluate(env, run).await;
+        return undo::evaluate(env, run, undo::UndoMode::Whole).await;
     }
     let grant = (env.caller.agent.as_deref()).ok_or(Error::internal("a run has no grant"))?;
     let mut transaction = Transaction::serializable(env, ConstraintChecks::AsDeclared);

@@ -277,6 +277,26 @@ impl Transaction {
         }
     }
 
+    /// Starts writes that [`end_rehearsal`](Self::end_rehearsal) discards. They defer their constraints, and have their own size limit.
+    pub fn begin_rehearsal(&mut self, env: &StatementEnv<'_>) -> (Checkpoint, ConstraintChecks) {
+        let checkpoint = self.checkpoint();
+        self.writes.push(StatementWrites {
+            step: self.steps,
+            first_seq: SeqId::ZERO,
+            writes: Vec::new(),
+            arbiters: Vec::new(),
+            budget: WriteBudget::new(env.state.limits.command_bytes_max),
+            mutations: 0,
+        });
+        let checks = std::mem::replace(&mut self.checks, ConstraintChecks::Deferred);
+        (checkpoint, checks)
+    }
+
+    pub fn end_rehearsal(&mut self, (checkpoint, checks): (Checkpoint, ConstraintChecks)) {
+        self.roll_back_to(checkpoint);
+        self.checks = checks;
+    }
+
     /// Runs a write of a routine's body. It can fire triggers, whose bodies call this function again.
     pub fn write_nested<'a>(
         &'a mut self,

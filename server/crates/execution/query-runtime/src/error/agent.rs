@@ -34,6 +34,19 @@ pub enum AgentError {
         "permission denied: the statement changes {rows} row(s), but this run may change only {left} more"
     )]
     Budget { rows: usize, left: usize },
+    #[error(
+        "permission denied: the changes of this run would exceed {bytes_max} bytes, which is the most that an undo can restore"
+    )]
+    UndoTooLarge { bytes_max: usize },
+    /// The rejection itself is not shown, because a trigger's message can contain rows of unlisted tables.
+    #[error(
+        "permission denied: the statement could not be undone, because a constraint or trigger would reject its reversal"
+    )]
+    Irreversible,
+    #[error(
+        "permission denied: a user can only delete rows of `agent.changes`, or set their status"
+    )]
+    JournalWrite,
     #[error("run '{0}' has no changes in the journal")]
     UnknownRun(String),
     #[error(
@@ -65,6 +78,9 @@ impl AgentError {
             | Self::HiddenCascade
             | Self::RoutineWrite
             | Self::ForeignKeyColumn { .. }
+            | Self::UndoTooLarge { .. }
+            | Self::Irreversible
+            | Self::JournalWrite
             | Self::Budget { .. } => ErrorCode::PermissionDenied,
             Self::UnknownRun(_) => ErrorCode::NotFound,
             // Clients would retry a CONFLICT.
@@ -78,13 +94,13 @@ impl AgentError {
             Self::Statement => {
                 "send one statement, without BEGIN or COMMIT; the tool's description has the tables"
             }
-            Self::HiddenCascade | Self::RoutineWrite => {
+            Self::HiddenCascade | Self::RoutineWrite | Self::Irreversible => {
                 "nothing was changed: tell the user that they must make this change themselves"
             }
-            Self::Budget { .. } => "nothing was changed: change fewer rows, or tell the user",
-            Self::Conflicts(_) => {
-                "to keep those rows, set the status of their rows in `agent.changes` to 'kept', and undo again"
+            Self::Budget { .. } | Self::UndoTooLarge { .. } => {
+                "nothing was changed: change fewer rows, or tell the user"
             }
+            Self::Conflicts(_) => "to keep those rows and undo the rest, add SKIP CONFLICTS",
             _ => return None,
         })
     }

@@ -16,6 +16,10 @@ pub struct RoutineContext {
     pub deletes_purged_children: bool,
     /// Whether the write belongs to UNDO RUN, which changes only the rows of its journal: it does not cascade, and triggers cannot write.
     pub is_undo: bool,
+    /// Whether the undo removes the values from its journal rows, because they and the restored rows do not both fit.
+    pub clears_journal_values: bool,
+    /// Whether the server has generated the write, to maintain the journal of agent runs.
+    pub is_journal_write: bool,
 }
 
 impl RoutineContext {
@@ -26,6 +30,8 @@ impl RoutineContext {
         skips_triggers: true,
         deletes_purged_children: false,
         is_undo: false,
+        clears_journal_values: false,
+        is_journal_write: false,
     };
 }
 

@@ -1,27 +1,53 @@
 //! Checks the unique indexes and foreign keys of an undo row by row. The commit would name no row that the user could keep.
 
 use kalam_engine::{ReadView, Table};
-use kalam_model::{Row, RowKey, Scope};
+use kalam_model::{Row, Scope};
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
-use kalam_store::Slice;
 use kalam_store::index::{IndexEntries, values_of};
+use kalam_store::{Lookup, Slice};
 
-/// The write of one row in an undo.
-pub(super) struct RowWrite {
-    pub key: RowKey,
-    pub current: Option<Row>,
-    pub restored: Option<Row>,
+use super::reversal::RowHistory;
+
+const REFERENCED: &str = "is referenced by a row that remains";
+
+/// Returns the index and the reason of each written row that violates a constraint. `after` has all writes of the undo.
+pub(super) async fn find(
+    env: &StatementEnv<'_>,
+    after: &ReadView,
+    rows: &[RowHistory],
+) -> Result<Vec<(usize, &'static str)>, Error> {
+    let (scope, mut conflicts) = (Scope::User(env.caller.user.clone()), Vec::new());
+    for (index, row) in rows.iter().enumerate() {
+        if row.earlier.is_empty() {
+            continue;
+        }
+        // Only the written row has the values of generated columns and triggers.
+        let (table, mut written) = (&row.table, None);
+        if !table.indexes.is_empty() || table.def.foreign_keys().next().is_some() {
+            let mut stored = Lookup::new(env.permissions(after).reader(table, env.now).await?);
+            written = env.read_with_deadline(stored.by_key(&row.key, &[])).await?;
+        }
+        let written = written.map(|(_, row)| row);
+        let reason = violation(after, (table, &scope), row, written.as_ref())?;
+        conflicts.extend(reason.map(|reason| (index, reason)));
+    }
+    // Keeping a parent can resolve the conflicts of its restored children.
+    if conflicts.iter().any(|(_, reason)| *reason == REFERENCED) {
+        conflicts.retain(|(_, reason)| *reason == REFERENCED);
+    }
+    Ok(conflicts)
 }
 
-/// Returns the reason for a conflict, if there is one. `after` has all writes of the undo.
-pub(super) fn find(
+fn violation(
     after: &ReadView,
     (table, scope): (&Table, &Scope),
-    row: &RowWrite,
+    row: &RowHistory,
+    written: Option<&Row>,
 ) -> Result<Option<&'static str>, Error> {
     let (links, snapshot) = (after.catalog.foreign_keys(), &after.snapshot);
     let own = Slice::new(table.def.number, scope);
-    if let Some(restored) = &row.restored {
+    if let Some(restored) = written {
         for index in (table.indexes.iter()).filter(|index| index.is_unique) {
             let values = values_of(index, &table.def, restored);
             let entries = IndexEntries::new(&own, index.number);
@@ -34,6 +60,10 @@ pub(super) fn find(
         for link in links.of(table.def.number) {
             let parents = Slice::new(link.parent_number(), scope);
             if let Some(key) = link.to_parent.key_of(restored)
+                && (row.current.as_ref())
+                    .and_then(|row| link.to_parent.key_of(row))
+                    .as_ref()
+                    != Some(&key)
                 && !link.to_parent.exists(snapshot, &parents, &key)?
             {
                 return Ok(Some("references a row that was deleted later"));
@@ -51,7 +81,7 @@ pub(super) fn find(
                 .next_page(snapshot, 1)?)
             .is_empty()
         {
-            return Ok(Some("is referenced by a row that remains"));
+            return Ok(Some(REFERENCED));
         }
     }
     Ok(None)

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use kalam_engine::Catalog;
-use kalam_link_core::cell::{append_cell, append_text, value_from_cell};
-use kalam_link_core::{BytesEncoding, Value};
+use kalam_link_core::cell::{append_cell, append_text};
+use kalam_link_core::{BytesEncoding, SeqId, Value};
 use kalam_model::{AgentGrant, Caller, Namespace, Row, TableDef, TableId, TableKind};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::read::source_rows::SourceRows;
@@ -13,9 +13,9 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::error::agent::AgentError;
 use kalam_sql::statement::Statement;
-use serde_json::{Map, Value as Json, json};
-use twox_hash::XxHash64;
+use serde_json::{Value as Json, json};
 
+use super::table_version::{Provenance, SKIPPED};
 use crate::statements::dml::Step;
 use crate::statements::transaction::{StepResult, Transaction};
 
@@ -31,6 +31,7 @@ const COLUMNS: [&str; 8] = [
 ];
 
 /// The change of one row. The key and the values are JSON objects, and an update has only the changed columns.
+#[derive(Clone)]
 pub(super) struct Change {
     pub table_name: String,
     pub table_version: String,
@@ -39,6 +40,46 @@ pub(super) struct Change {
     pub old_values: Option<String>,
     /// `None` for a delete.
     pub new_values: Option<String>,
+    /// The time at which the journal row was last written. It stands in for a missing [`Provenance`].
+    pub time_ms: u64,
+}
+
+impl Change {
+    pub fn provenance(&self) -> Option<Provenance> {
+        Provenance::parse(&self.table_version)
+    }
+
+    /// Returns a number that the changes of one statement share.
+    pub fn statement(&self) -> i64 {
+        (self.provenance()).map_or(self.time_ms.cast_signed(), |own| own.time)
+    }
+}
+
+/// A row of the journal.
+pub(super) struct Entry {
+    pub position: i32,
+    pub change: Change,
+    status: String,
+}
+
+impl Entry {
+    /// Returns whether an undo tries to reverse the change.
+    pub fn is_open(&self) -> bool {
+        self.status == "applied" || (self.status == "kept" && !self.is_kept_by_user())
+    }
+
+    pub fn is_kept_by_user(&self) -> bool {
+        self.status == "kept" && !self.change.table_version.ends_with(SKIPPED)
+    }
+}
+
+/// The size of a run's journal.
+#[derive(Default)]
+pub(super) struct RunSize {
+    pub last_position: usize,
+    /// The changes that count towards the row budget. Kept changes do not, because they outlast a restart.
+    pub rows: usize,
+    pub undo_bytes: usize,
 }
 
 /// Fails unless the journal exists, and `user` can write it.
@@ -54,18 +95,23 @@ pub(super) fn check_table(catalog: &Catalog, user: &Caller) -> Result<(), Error>
     is_usable.then_some(()).ok_or(AgentError::NoJournal.into())
 }
 
-/// Returns the number of changes that a run has made.
-pub(super) async fn length(
+pub(super) async fn size(
     env: &StatementEnv<'_>,
     transaction: &Transaction,
     run: &str,
-) -> Result<usize, Error> {
-    let sql = "SELECT position FROM agent.changes WHERE run = $1 ORDER BY position DESC LIMIT 1";
-    match select(env, transaction, sql, run).await?.concat()[..] {
-        [] => Ok(0),
-        [Value::Int(last)] => Ok(usize::try_from(last).unwrap_or(0)),
-        _ => Err(AgentError::NoJournal.into()),
+) -> Result<RunSize, Error> {
+    let sql = "SELECT position, table_version, status FROM agent.changes WHERE run = $1";
+    let mut size = RunSize::default();
+    for row in select(env, transaction, sql, run).await? {
+        let [Value::Int(position), Value::Text(version), status] = &row[..] else {
+            return Err(AgentError::NoJournal.into());
+        };
+        size.last_position = (size.last_position).max(usize::try_from(*position).unwrap_or(0));
+        size.rows += usize::from(!matches!(status, Value::Text(status) if status == "kept"));
+        let bytes = Provenance::parse(version).map_or(0, |own| own.undo_bytes);
+        size.undo_bytes = size.undo_bytes.saturating_add(bytes);
     }
+    Ok(size)
 }
 
 /// Adds changes after the first `length` ones.
@@ -74,6 +120,7 @@ pub(super) async fn append(
     transaction: &mut Transaction,
     (run, length): (&str, usize),
     changes: Vec<Change>,
+    status: &str,
 ) -> Result<(), Error> {
     let (mut rows, count) = (
         InputRows::new(COLUMNS.map(str::to_owned).into()),
@@ -87,11 +134,12 @@ pub(super) async fn append(
         for object in [Some(change.row_key), change.old_values, change.new_values] {
             rows.push(object.map_or(Value::Null, Value::Json));
         }
-        rows.push_text("applied");
+        rows.push_text(status);
     }
     let (request, rows) = (rows.insert_into("agent.changes"), Arc::new(rows));
     let mut env = env.clone();
     env.meta.input_rows = Some(&rows);
+    env.routines.is_journal_write = true;
     let params = request.params.unwrap_or_default();
     write_exactly(
         &env,
@@ -103,49 +151,107 @@ pub(super) async fn append(
     .await
 }
 
-/// Returns the changes of a run that are neither undone nor kept, oldest first, each with its position.
-pub(super) async fn applied(
+/// Returns the journal rows of a run, oldest first. Fails if one is missing.
+pub(super) async fn entries(
     env: &StatementEnv<'_>,
     transaction: &Transaction,
     run: &str,
-) -> Result<Vec<(i32, Change)>, Error> {
+) -> Result<Vec<Entry>, Error> {
     let columns = COLUMNS[1..].join(", ");
-    let sql = format!("SELECT {columns} FROM agent.changes WHERE run = $1 ORDER BY position");
-    let (rows, mut changes) = (select(env, transaction, &sql, run).await?, Vec::new());
-    if rows.is_empty() {
-        return Err(AgentError::UnknownRun(run.to_owned()).into());
+    let sql = format!("SELECT _seq, {columns} FROM agent.changes WHERE run = $1");
+    let mut entries = select_entries(env, transaction, &sql, run).await?;
+    entries.sort_by_key(|entry| entry.position);
+    if (1..).zip(&entries).any(|(at, entry)| entry.position != at) {
+        return Err(AgentError::IncompleteJournal.into());
     }
-    for (position, row) in (1..).zip(rows) {
-        if row[0] != Value::Int(position) {
-            return Err(AgentError::IncompleteJournal.into());
-        }
-        let mut values = row.into_iter().skip(1);
-        let mut next = || match values.next() {
-            Some(Value::Text(text) | Value::Json(text)) => Some(text),
-            _ => None,
-        };
-        let change = Change {
-            table_name: next().unwrap_or_default(),
-            table_version: next().unwrap_or_default(),
-            row_key: next().unwrap_or_default(),
-            old_values: next(),
-            new_values: next(),
-        };
-        if next().is_some_and(|status| status == "applied") {
-            changes.push((position, change));
-        }
-    }
-    Ok(changes)
+    Ok(entries)
 }
 
-pub(super) async fn mark_undone(
+/// Returns the deletions that the undo of another run can still reverse, without their values.
+pub(super) async fn deletes_of_other_runs(
+    env: &StatementEnv<'_>,
+    transaction: &Transaction,
+    run: &str,
+) -> Result<Vec<Entry>, Error> {
+    let sql = "SELECT _seq, position, table_name, table_version, row_key FROM agent.changes \
+        WHERE run <> $1 AND status <> 'undone' AND new_values IS NULL";
+    select_entries(env, transaction, sql, run).await
+}
+
+/// Marks each open change as kept or undone. An undone change loses its provenance, so that it cannot be replayed with it.
+pub(super) async fn mark(
     env: &StatementEnv<'_>,
     transaction: &mut Transaction,
     run: &str,
+    open: &[&Entry],
+    is_skipped: impl Fn(&Entry) -> bool,
+) -> Result<(), Error> {
+    let (mut kept, mut retried, mut undone) = (Vec::new(), String::new(), 0);
+    for entry in open {
+        match (is_skipped(entry), entry.status == "applied") {
+            (true, true) => kept.push(entry.position.to_string()),
+            (false, false) => retried += &format!(", {}", entry.position),
+            _ => {}
+        }
+        undone += usize::from(!is_skipped(entry));
+    }
+    let sql = format!(
+        "UPDATE agent.changes SET status = 'kept', table_version = replace(table_version, '{SKIPPED}', '') || '{SKIPPED}' \
+        WHERE run = $1 AND position IN ({})",
+        kept.join(", ")
+    );
+    write_run(env, transaction, &sql, run, kept.len()).await?;
+    let values = match env.routines.clears_journal_values {
+        true => ", old_values = NULL, new_values = NULL",
+        false => "",
+    };
+    let sql = format!(
+        "UPDATE agent.changes SET status = 'undone', table_version = split_part(table_version, ' ', 1){values} \
+        WHERE run = $1 AND (status = 'applied' OR position IN (0{retried}))"
+    );
+    write_run(env, transaction, &sql, run, undone).await
+}
+
+/// Deletes the undone changes of a run, and renumbers the kept ones.
+pub(super) async fn restart(
+    env: &StatementEnv<'_>,
+    transaction: &mut Transaction,
+    run: &str,
+    entries: &[Entry],
+    is_skipped: impl Fn(&Entry) -> bool,
+) -> Result<(), Error> {
+    let mut kept = Vec::new();
+    for entry in entries {
+        if is_skipped(entry) || entry.is_kept_by_user() {
+            let mut change = entry.change.clone();
+            if is_skipped(entry) && !change.table_version.ends_with(SKIPPED) {
+                change.table_version += SKIPPED;
+            }
+            kept.push(change);
+        }
+    }
+    let sql = "DELETE FROM agent.changes WHERE run = $1";
+    write_run(env, transaction, sql, run, entries.len()).await?;
+    if kept.is_empty() {
+        return Ok(());
+    }
+    append(env, transaction, (run, 0), kept, "kept").await
+}
+
+/// Changes `count` journal rows of a run.
+async fn write_run(
+    env: &StatementEnv<'_>,
+    transaction: &mut Transaction,
+    sql: &str,
+    run: &str,
     count: usize,
 ) -> Result<(), Error> {
-    let sql = "UPDATE agent.changes SET status = 'undone' WHERE run = $1 AND status = 'applied'";
-    write_exactly(env, transaction, &Prepared::of(sql)?, &[json!(run)], count).await
+    if count == 0 {
+        return Ok(());
+    }
+    let mut env = env.clone();
+    env.routines.is_journal_write = true;
+    write_exactly(&env, transaction, &Prepared::of(sql)?, &[json!(run)], count).await
 }
 
 /// Runs a generated write, and fails unless it changes `count` rows.
@@ -163,6 +269,39 @@ pub(super) async fn write_exactly(
             "a trigger that skips a row of the journal or of an undo",
         )),
     }
+}
+
+/// Runs a query that selects `_seq`, and then any number of the [`COLUMNS`] after `run`.
+async fn select_entries(
+    env: &StatementEnv<'_>,
+    transaction: &Transaction,
+    sql: &str,
+    run: &str,
+) -> Result<Vec<Entry>, Error> {
+    let entry_of = |row: Vec<Value>| {
+        let [Value::BigInt(seq), Value::Int(position), ..] = row[..] else {
+            return Err(AgentError::NoJournal.into());
+        };
+        let mut values = row.into_iter().skip(2);
+        let mut next = || match values.next() {
+            Some(Value::Text(text) | Value::Json(text)) => Some(text),
+            _ => None,
+        };
+        Ok(Entry {
+            position,
+            change: Change {
+                table_name: next().unwrap_or_default(),
+                table_version: next().unwrap_or_default(),
+                row_key: next().unwrap_or_default(),
+                old_values: next(),
+                new_values: next(),
+                time_ms: SeqId(seq.cast_unsigned()).unix_ms(),
+            },
+            status: next().unwrap_or_default(),
+        })
+    };
+    let rows = select(env, transaction, sql, run).await?;
+    rows.into_iter().map(entry_of).collect()
 }
 
 async fn select(
@@ -191,14 +330,6 @@ fn with_params<'a>(env: &StatementEnv<'a>, params: &'a [Json]) -> StatementEnv<'
     env
 }
 
-/// Identifies a table and its columns, for which alone the journal's values have a meaning. The result is stored.
-pub(super) fn table_version(table: &TableDef) -> String {
-    let columns =
-        (table.columns.iter()).map(|own| format!("{} {} {}\0", own.id.0, own.name, own.data_type));
-    let hash = XxHash64::oneshot(0, String::from_iter(columns).as_bytes());
-    format!("{}.{hash:x}", table.number.0)
-}
-
 /// Encodes the columns at `positions` as a JSON object, with the values in the protocol's encoding.
 pub(super) fn encode(
     table: &TableDef,
@@ -216,17 +347,6 @@ pub(super) fn encode(
     }
     out.push(b'}');
     String::from_utf8(out).expect("JSON is UTF-8")
-}
-
-/// Reverses [`encode`]. Returns `None` for an invalid object, which the user may have written.
-pub(super) fn decode(table: &TableDef, object: &str) -> Option<Vec<(usize, Value)>> {
-    let value_of = |(name, cell): (String, Json)| {
-        let position = table.column_index(&name)?;
-        let value = value_from_cell(&cell, table.columns[position].data_type).ok()?;
-        Some((position, value))
-    };
-    let object: Map<String, Json> = serde_json::from_str(object).ok()?;
-    object.into_iter().map(value_of).collect()
 }
 
 /// Returns whether two values of a column are the same. Unlike `==`, this holds for two NaNs.

@@ -1,8 +1,9 @@
-//! Checks every row that an agent's statement has changed, and adds its journal row.
+//! Checks every row that an agent's statement has changed, makes sure that it can be undone, and adds its journal row.
 //!
 //! The check looks at the rows instead of the statement, because cascades bypass permissions.
 
-use kalam_engine::{Catalog, ReadView};
+use kalam_engine::{COMMAND_BYTES_MAX, Catalog, ReadView};
+use kalam_link_core::SeqId;
 use kalam_model::{AgentGrant, Caller, Mutation, Row, TableDef, TableWrite, Verb};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -10,7 +11,12 @@ use kalam_query_runtime::error::agent::AgentError;
 use kalam_store::Lookup;
 
 use super::journal::{self, Change};
+use super::table_version::{self, Provenance};
+use super::undo;
 use crate::statements::transaction::Transaction;
+
+/// An upper bound on what a change adds to a commit besides its names and values: two mutations, the run's id and the provenance.
+const CHANGE_BYTES: usize = 512;
 
 /// `before` is the transaction's view without its writes.
 pub(super) async fn record(
@@ -24,8 +30,8 @@ pub(super) async fn record(
         caller: &user,
         ..env.clone()
     };
-    let length = journal::length(env, transaction, &grant.run).await?;
-    let left = (grant.rows_max as usize).saturating_sub(length);
+    let size = journal::size(env, transaction, &grant.run).await?;
+    let left = (grant.rows_max as usize).saturating_sub(size.rows);
     let rows = transaction
         .writes()
         .map(|write| write.mutations.len())
@@ -40,7 +46,17 @@ pub(super) async fn record(
     if rows > left {
         return Err(AgentError::Budget { rows, left }.into());
     }
-    journal::append(env, transaction, (&grant.run, length), changes).await
+    let bytes_max = env.state.limits.command_bytes_max.min(COMMAND_BYTES_MAX);
+    let provenances = changes.iter().filter_map(Change::provenance);
+    let bytes: usize = provenances.map(|own| own.undo_bytes).sum();
+    if size.undo_bytes.saturating_add(bytes) > bytes_max {
+        return Err(AgentError::UndoTooLarge { bytes_max }.into());
+    }
+    if !Box::pin(undo::rehearse(env, transaction, &changes)).await? {
+        return Err(AgentError::Irreversible.into());
+    }
+    let end = (&*grant.run, size.last_position);
+    journal::append(env, transaction, end, changes, "applied").await
 }
 
 fn check_verbs(catalog: &Catalog, grant: &AgentGrant, write: &TableWrite) -> Result<(), Error> {
@@ -98,12 +114,32 @@ async fn add_changes(
             check_reversible(env, &before.catalog, def, &columns)?;
         }
         let values = |row: &Row| journal::encode(def, row, columns.iter().copied());
+        let key = journal::encode(def, old.as_ref().or(new).ok_or(MISSING)?, def.key_indexes());
+        let (name, old_values, new_values) = (
+            def.id.to_string(),
+            old.as_ref().map(values),
+            new.map(values),
+        );
+        // An undo either restores the row, or rewrites the journal row to keep it.
+        let journal_bytes: usize = old_values.iter().chain(&new_values).map(String::len).sum();
+        let bytes = journal_bytes.max(old.as_ref().map_or(0, Row::encoded_bytes));
+        let updated = new.filter(|_| old.is_some());
+        let provenance = Provenance {
+            time: env.now.0,
+            origin: def.origin().0,
+            schema_version: def.schema_version,
+            conversions: table_version::conversions(def),
+            written_ms: old_seq.map_or(0, SeqId::unix_ms),
+            row_hash: updated.map_or(0, |row| table_version::row_hash(def, row, 0..row.0.len())),
+            undo_bytes: bytes + name.len() + key.len() + CHANGE_BYTES,
+        };
         changes.push(Change {
-            table_name: def.id.to_string(),
-            table_version: journal::table_version(def),
-            row_key: journal::encode(def, old.as_ref().or(new).ok_or(MISSING)?, def.key_indexes()),
-            old_values: old.as_ref().map(values),
-            new_values: new.map(values),
+            table_name: name,
+            table_version: provenance.table_version(def),
+            row_key: key,
+            old_values,
+            new_values,
+            time_ms: env.now.unix_ms(),
         });
     }
     Ok(())

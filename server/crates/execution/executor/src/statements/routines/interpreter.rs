@@ -195,6 +195,14 @@ impl<'a, 't> Interpreter<'a, 't> {
 
     /// Continues at the innermost handler for an error, or returns the error.
     fn catch(&mut self, mut failure: Failure) -> Result<(), Error> {
+        // A trigger that ignored the restrictions of an agent would let a write commit without its checks or its audit row.
+        let is_denial = matches!(
+            failure.error.code,
+            ErrorCode::PermissionDenied | ErrorCode::TableNotFound
+        );
+        if is_denial && (self.env.caller.agent.is_some() || self.env.routines.is_undo) {
+            self.protected.clear();
+        }
         while let Some((_, handlers, checkpoint)) = self.protected.pop() {
             let catches = |handler: &&Handler| {
                 handler
