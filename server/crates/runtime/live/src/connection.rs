@@ -5,6 +5,7 @@
 //! polling the next, so a slow socket applies backpressure to the reading of rows (I7).
 
 mod auth;
+mod output_queue;
 mod subscription;
 mod sync;
 
@@ -26,6 +27,7 @@ use crate::load_job::{ClientInfo, LoadJob, LoadResult, SubscriptionFailure};
 use crate::service::Live;
 use auth::AuthState;
 pub use auth::Identity;
+use output_queue::OutputQueue;
 use subscription::Subscriptions;
 use sync::PendingSync;
 
@@ -126,7 +128,7 @@ pub struct Conn {
     /// The time from which other traffic carries a progress report, if the client has requested reports.
     progress_at: Option<Timestamp>,
     sync: Option<Box<PendingSync>>,
-    output: VecDeque<Output>,
+    output: OutputQueue,
     received_at: Timestamp,
     pinged_at: Option<Timestamp>,
     /// The start of the current rate limit second, and the number of messages since then.
@@ -188,7 +190,7 @@ impl Conn {
             has_sync: false,
             progress_at: None,
             sync: None,
-            output: VecDeque::new(),
+            output: OutputQueue::default(),
             received_at: now,
             pinged_at: None,
             messages: (now, 0),
@@ -247,11 +249,7 @@ impl Conn {
         if self.output.is_empty() {
             self.advance_sync();
         }
-        let output = self.output.pop_front();
-        if self.output.is_empty() {
-            self.output = VecDeque::new();
-        }
-        output
+        self.output.pop_front()
     }
 
     /// Records that a frame of any type was received.
@@ -320,7 +318,10 @@ impl Conn {
             ClientMessage::Subscribe { subscription } => self.subscribe(subscription, seq_sum, now),
             ClientMessage::NextBatch {
                 subscription_id, ..
-            } => self.next_batch(&subscription_id, now),
+            } => {
+                self.next_batch(&subscription_id, now);
+                self.close_if_flooded();
+            }
             ClientMessage::Unsubscribe { subscription_id } => {
                 self.subscriptions.remove_id(&subscription_id);
             }
@@ -443,6 +444,7 @@ impl Conn {
                     "terminated by KILL LIVE QUERY",
                 ),
             }
+            self.close_if_flooded();
         }
     }
 

@@ -26,6 +26,7 @@ use kalam_state::{Catalog, Table};
 use kalam_store::Slice;
 use parking_lot::Mutex;
 
+use crate::ledger::TimeCharge;
 use outbound_queue::{ConnQueue, LargeChangeCharge, Slot};
 use polled_rows::is_system_table;
 use row_deltas::{RowVersion, VersionedDelta};
@@ -461,9 +462,33 @@ impl Feed {
 
     /// Returns whether routing a change to the feed can cost more than one comparison.
     pub(crate) fn evaluates_expressions(&self) -> bool {
-        self.policy.is_some()
-            || self.shape.query.projection.has_computed()
+        self.policy.is_some() || self.has_own_expressions()
+    }
+
+    fn has_own_expressions(&self) -> bool {
+        self.shape.query.projection.has_computed()
             || !self.predicate.as_ref().is_none_or(Predicate::is_equality)
+    }
+
+    /// Starts to charge the time of the query's expressions to a subscriber. Returns `None` if no subscriber has time left.
+    pub(crate) fn charge_time(&self) -> Option<TimeCharge> {
+        if !self.has_own_expressions() {
+            return Some(TimeCharge::default());
+        }
+        TimeCharge::start(self.subscribers.lock().iter().map(|own| own.queue.ledger()))
+    }
+
+    /// Leaves a change to be read from storage instead of evaluating it. A change to a hidden row causes nothing (I16).
+    pub(crate) fn postpone(&self, change: &Change) {
+        let is_visible = match &change.kind {
+            ChangeKind::Insert { new: row } | ChangeKind::Delete { old: row, .. } => {
+                self.is_visible(row)
+            }
+            ChangeKind::Update { old, new, .. } => self.is_visible(old) || self.is_visible(new),
+        };
+        if is_visible {
+            self.overflow();
+        }
     }
 
     /// Returns whether the policies allow a row.

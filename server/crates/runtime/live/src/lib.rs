@@ -25,11 +25,13 @@
 //! | `system_table_subscriptions` | Polls the system tables that have subscribers. |
 //! | `routing` | Routes each commit to the feeds that it may affect, and re-executes derived feeds. |
 //! | `feed` | One query on one slice: its rows, policies, LIMIT window, frames and subscribers' queues. |
+//! | `ledger` | The totals of each account: connections, memory and the time of its filters. |
 //! | `parse_cache` | The parsed SQL of recent subscriptions. |
 //! | `seq_gaps` | The sequence numbers that this database has never assigned, from which no client may resume. |
 
 mod connection;
 mod feed;
+mod ledger;
 mod load_job;
 mod parse_cache;
 mod routing;
@@ -42,6 +44,7 @@ pub use connection::{Conn, ConnOptions, Identity, Output};
 pub use feed::limit_window::check_limit;
 pub use feed::outbound_queue::{ConnQueue, Peer, QueueLimits};
 pub use feed::read_snapshot_or_changes::YieldFn;
+pub use ledger::{AccountLimits, ConnectionCharge, ConnectionLimit, LedgerUsage, Ledgers};
 pub use load_job::{LoadJob, LoadResult};
 pub use routing::derived::{
     DerivedFailure, DerivedQuery, FailureCause, PrepareDerived, QueryRows, QuerySources,

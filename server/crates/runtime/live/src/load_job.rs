@@ -10,6 +10,7 @@ mod subscribe_derived;
 
 use std::cell::Cell;
 use std::sync::{Arc, Weak};
+use std::time::Instant;
 
 use kalam_link_core::codec::Frame;
 use kalam_link_core::diagnostics::{ErrorFields, Position};
@@ -19,6 +20,7 @@ use kalam_model::{Caller, SeqId, Timestamp, UserId};
 use kalam_state::{Error, Permissions};
 use kalam_store::Snapshot;
 use serde::Serialize;
+use tokio::sync::OwnedSemaphorePermit;
 
 pub(crate) use read_batches::BATCH_ROWS_MAX;
 pub(crate) use subscribe_derived::DerivedStart;
@@ -30,6 +32,7 @@ use crate::feed::read_snapshot_or_changes::{
     LoadError, LoadProgress, RowLoader, ScanControl, TableSnapshot, YieldFn,
 };
 use crate::feed::{Feed, Subscriber};
+use crate::ledger::{Ledger, Memory, MemoryCharge};
 use crate::routing::FeedRegistration;
 use crate::routing::derived::{DerivedFailure, MembershipReads};
 use crate::service::Live;
@@ -44,6 +47,13 @@ pub(crate) struct ClientInfo {
     pub(crate) negotiated: bool,
     pub(crate) caller: Caller,
     pub(crate) batch_rows: u32,
+}
+
+impl ClientInfo {
+    /// Returns the ledger of the connection's account, unless the account has no limits.
+    fn limited_ledger(&self) -> Option<&Arc<Ledger>> {
+        self.queue.ledger().filter(|ledger| ledger.has_limits())
+    }
 }
 
 /// A subscription as the client requested it.
@@ -117,6 +127,25 @@ pub struct LoadJob {
 pub struct LoadResult {
     pub(crate) slot: Slot,
     pub(crate) outcome: LoadOutcome,
+    /// The memory of the result, which a socket does not take while its client is not reading.
+    _charge: MemoryCharge,
+}
+
+impl LoadResult {
+    fn new(queue: &ConnQueue, slot: Slot, outcome: LoadOutcome) -> Self {
+        let mut charge = queue.charge(Memory::Frames);
+        if let LoadOutcome::Subscribed { frames, next, .. }
+        | LoadOutcome::Continued { frames, next } = &outcome
+        {
+            let frame_bytes = frames.iter().map(|frame| frame.as_bytes().len());
+            charge.resize(frame_bytes.sum::<usize>() + next.memory_bytes());
+        }
+        Self {
+            slot,
+            outcome,
+            _charge: charge,
+        }
+    }
 }
 
 /// The ways in which a load job can finish.
@@ -153,6 +182,17 @@ pub(crate) enum NextAction {
     Live(SeqId),
     /// Send the changes after this seq through a window.
     Window(Box<Window>, SeqId),
+}
+
+impl NextAction {
+    /// Returns the size of the rows that the subscription keeps.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        match self {
+            Self::Wait { load, .. } => load.progress.memory_bytes(),
+            Self::Window(window, _) => window.memory_bytes(),
+            Self::CatchUp(_) | Self::Resync(_) | Self::Live(_) => 0,
+        }
+    }
 }
 
 /// The error that is sent to the client when a load job fails.
@@ -255,9 +295,25 @@ impl LoadJob {
     #[must_use]
     pub fn reject(&self, message: String) -> LoadResult {
         let code = LiveErrorCode::SubscriptionLimitExceeded;
-        LoadResult {
-            slot: self.slot,
-            outcome: LoadOutcome::Failed(SubscriptionFailure::new(code, message)),
+        let outcome = LoadOutcome::Failed(SubscriptionFailure::new(code, message));
+        LoadResult::new(&self.client.queue, self.slot, outcome)
+    }
+
+    /// Waits until the job's account may run another load. Hold the permit while the job runs. An account that has used up
+    /// its filter time catches up only once it has time again, because it would immediately fall behind again.
+    pub fn turn(&self) -> impl Future<Output = Option<OwnedSemaphorePermit>> + Send + use<> {
+        let ledger = self.client.limited_ledger().cloned();
+        let catches_up = matches!(
+            self.task,
+            LoadTask::CatchUp { .. } | LoadTask::Refresh { .. }
+        );
+        async move {
+            let ledger = ledger?;
+            let behind = ledger.time_behind(Instant::now());
+            if catches_up && !behind.is_zero() {
+                tokio::time::sleep(behind).await;
+            }
+            Some(ledger.load_turn().await)
         }
     }
 
@@ -278,9 +334,9 @@ impl LoadJob {
     /// server time that is sent to the client.
     #[must_use]
     pub fn run_with(self, pause: &YieldFn<'_>, clock: &dyn Fn() -> Timestamp) -> LoadResult {
-        let slot = self.slot;
+        let (queue, slot) = (Arc::clone(&self.client.queue), self.slot);
         let outcome = self.work(pause, clock).unwrap_or_else(LoadOutcome::Failed);
-        LoadResult { slot, outcome }
+        LoadResult::new(&queue, slot, outcome)
     }
 
     fn work(
@@ -304,6 +360,7 @@ impl LoadJob {
                 cancellation: &cancellation,
                 pause,
                 rows: Cell::new(0),
+                yielded_at: Cell::new(client.limited_ledger().map(|_| Instant::now())),
             },
             clock,
         };

@@ -1,7 +1,8 @@
 //! Tracks connections and subscriptions, and routes each committed change to its subscribers.
 //!
 //! Publishing never waits for a subscriber (I7). The writer thread hands each commit to the router thread. If the
-//! router's queue is full, the affected subscriptions catch up from storage.
+//! router's queue is full, the affected subscriptions catch up from storage. So do the subscriptions of an account whose
+//! filters have used up its share of the router's time.
 
 mod bulk_inserts;
 pub(crate) mod derived;
@@ -398,7 +399,7 @@ impl SubscriptionRegistry {
         for change in changes.iter().rev() {
             for feed in self.candidates(change, &mut feeds) {
                 if let Entry::Vacant(entry) = lasts.entry(Arc::as_ptr(&feed))
-                    && !matches!(feed.evaluate(change), Ok(None))
+                    && may_affect(change, &feed)
                 {
                     entry.insert((change.seq, feed));
                 }
@@ -546,6 +547,15 @@ impl SubscriptionRegistry {
     }
 }
 
+/// Returns whether a change must be delivered to a feed. That is not the case if the feed's subscribers will read it from storage.
+fn may_affect(change: &Change, feed: &Feed) -> bool {
+    let Some(_time) = feed.charge_time() else {
+        feed.postpone(change);
+        return false;
+    };
+    !matches!(feed.evaluate(change), Ok(None))
+}
+
 /// Queues a change for the subscribers of a feed that it affects. `last` is the last seq of the commit that they
 /// receive.
 ///
@@ -558,6 +568,9 @@ fn deliver(
     encodings: &mut Vec<Arc<RoutedChange>>,
     large_bytes: &Arc<AtomicUsize>,
 ) {
+    let Some(time) = feed.charge_time() else {
+        return feed.postpone(change);
+    };
     match feed.evaluate(change) {
         Ok(None) => {}
         Ok(Some(effect)) => {
@@ -580,6 +593,7 @@ fn deliver(
                     encodings.len() - 1
                 }
             };
+            drop(time);
             for subscriber in feed.subscribers.lock().iter() {
                 subscriber
                     .queue

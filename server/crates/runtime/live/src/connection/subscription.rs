@@ -8,13 +8,14 @@
 //! Changes are buffered until a subscription is live, and those that its snapshot already contains are then skipped. If
 //! the buffer overflows, the changes are dropped and read from storage instead.
 
+mod change_buffer;
 mod derived;
 mod progress;
 
-use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 use kalam_link_core::SubscriptionId;
+use kalam_link_core::codec::Frame;
 use kalam_link_core::message::{
     Feature, LiveErrorCode, ResyncReason, ServerMessage, SubscribeOptions, SubscriptionRequest,
 };
@@ -24,16 +25,21 @@ use super::sync::AwaitedWork;
 use super::{ABOUT_SUBSCRIBE, Conn, ErrorMessage, Output};
 use crate::feed::encode_ack_and_window::WindowChangeEncoder;
 use crate::feed::limit_window::{Window, WindowChange};
-use crate::feed::outbound_queue::{QueueLimits, QueuedBytes, Slot};
+use crate::feed::outbound_queue::Slot;
 use crate::feed::read_snapshot_or_changes::{LoadProgress, RowLoader};
 use crate::feed::{Feed, RoutedChange, Status};
+use crate::ledger::{Memory, MemoryCharge};
 use crate::load_job::resume::resync_message;
 use crate::load_job::{
     LoadJob, LoadOutcome, LoadResult, LoadTask, NextAction, Resync, SubscribeRequest,
     SubscriptionFailure,
 };
 use crate::routing::FeedRegistration;
+use change_buffer::ChangeBuffer;
 use derived::DerivedSubscription;
+
+/// The memory that a subscription counts, without its query and its rows.
+const SUBSCRIPTION_BYTES: usize = 2 << 10;
 
 /// One subscription of a connection.
 struct ActiveSubscription {
@@ -47,6 +53,7 @@ struct ActiveSubscription {
     owes_commit: bool,
     /// The driver's reservation for the memory of a large query.
     memory: Option<Box<dyn Send + Sync>>,
+    charge: MemoryCharge,
     state: State,
 }
 
@@ -97,46 +104,6 @@ impl ActiveSubscription {
     }
 }
 
-/// The changes that are buffered until a subscription is live. It allocates only when used.
-#[derive(Default)]
-struct ChangeBuffer(Option<Box<BufferedChanges>>);
-
-/// The contents of a [`ChangeBuffer`].
-#[derive(Default)]
-struct BufferedChanges {
-    changes: VecDeque<Arc<RoutedChange>>,
-    bytes: QueuedBytes,
-    /// Whether changes were dropped, and must be read from storage instead.
-    overflowed: bool,
-}
-
-impl ChangeBuffer {
-    fn push(&mut self, change: Arc<RoutedChange>, limits: QueueLimits) {
-        let buffered = self.0.get_or_insert_default();
-        if buffered.overflowed {
-            return;
-        }
-        buffered.bytes = buffered.bytes.with(&change, limits);
-        if buffered.changes.len() >= limits.changes || buffered.bytes.exceeds(limits) {
-            buffered.overflow();
-        } else {
-            buffered.changes.push_back(change);
-        }
-    }
-
-    fn overflow(&mut self) {
-        self.0.get_or_insert_default().overflow();
-    }
-}
-
-impl BufferedChanges {
-    fn overflow(&mut self) {
-        self.overflowed = true;
-        self.changes = VecDeque::new();
-        self.bytes = QueuedBytes::default();
-    }
-}
-
 /// The subscriptions of a connection, ordered by slot.
 #[derive(Default)]
 pub(super) struct Subscriptions {
@@ -164,7 +131,7 @@ impl Subscriptions {
         self.subs.iter_mut().find(|sub| sub.id == *id)
     }
 
-    fn begin(&mut self, id: SubscriptionId, resync: Option<Resync>) -> Slot {
+    fn begin(&mut self, id: SubscriptionId, resync: Option<Resync>, charge: MemoryCharge) -> Slot {
         let slot = self.next_slot;
         self.next_slot += 1;
         self.subs.push(ActiveSubscription {
@@ -174,6 +141,7 @@ impl Subscriptions {
             registration: None,
             owes_commit: false,
             memory: None,
+            charge,
             state: State::Starting {
                 buffered: ChangeBuffer::default(),
                 resync,
@@ -274,7 +242,12 @@ impl Conn {
     }
 
     fn begin(&mut self, request: SubscribeRequest, resync: Option<Resync>, now: Timestamp) {
-        let slot = self.subscriptions.begin(request.id.clone(), resync);
+        let mut charge = self.queue.charge(Memory::Subscriptions);
+        if let Err(limit) = charge.try_resize(SUBSCRIPTION_BYTES + request.sql.len()) {
+            let code = LiveErrorCode::SubscriptionLimitExceeded;
+            return self.error(request.id.as_str(), code, &limit.to_string());
+        }
+        let slot = self.subscriptions.begin(request.id.clone(), resync, charge);
         let work = LoadTask::Subscribe {
             request: Box::new(request),
             resync,
@@ -394,6 +367,22 @@ impl Conn {
         self.fail_with(slot, &SubscriptionFailure::new(code, message));
     }
 
+    /// Counts a subscription with rows of this size in its account's ledger. Returns false if that has failed the subscription.
+    fn charge_rows(&mut self, slot: Slot, rows_bytes: usize) -> bool {
+        let Some(sub) = self.subscriptions.get(slot) else {
+            return false;
+        };
+        let query_bytes = (sub.registration.as_ref()).map_or(0, |own| own.feed.key.text.len());
+        let charged = sub
+            .charge
+            .try_resize(SUBSCRIPTION_BYTES + query_bytes + rows_bytes);
+        if let Err(limit) = &charged {
+            let code = LiveErrorCode::SubscriptionLimitExceeded;
+            self.fail_subscription(slot, code, &limit.to_string());
+        }
+        charged.is_ok()
+    }
+
     fn fail_with(&mut self, slot: Slot, failure: &SubscriptionFailure) {
         if let Some(sub) = self.subscriptions.remove(slot) {
             self.message(&ErrorMessage {
@@ -428,6 +417,21 @@ impl Conn {
                 have_changed: false,
             } => return self.send_derived_batch(slot, now),
             LoadOutcome::Continued { frames, next } => (frames, next),
+        };
+        if self.charge_rows(slot, next.memory_bytes()) {
+            self.continue_after_load(slot, frames, next, now);
+        }
+    }
+
+    fn continue_after_load(
+        &mut self,
+        slot: Slot,
+        frames: Vec<Frame>,
+        next: NextAction,
+        now: Timestamp,
+    ) {
+        let Some(sub) = self.subscriptions.get(slot) else {
+            return;
         };
         // Nothing has been sent yet, and a feed with an outdated schema or policy filter receives no further changes.
         if let (State::Starting { resync, .. }, Some(registration)) =
@@ -539,7 +543,7 @@ impl Conn {
             State::Starting { buffered, .. }
             | State::Reading(buffered)
             | State::Waiting { buffered, .. } => {
-                buffered.push(change, self.options.queue_limits);
+                buffered.push(change, &self.queue);
             }
             // The change is read from storage when the client continues.
             State::Stalled { .. } | State::Derived(_) => {}
@@ -630,7 +634,11 @@ impl Conn {
             self.output.push_back(Output::Send(frame));
         }
         *until = window.expires_ms(feed).map(Timestamp::from_unix_ms);
-        if window.needs_refill() {
+        let (bytes, needs_refill) = (window.memory_bytes(), window.needs_refill());
+        if !self.charge_rows(slot, bytes) {
+            return;
+        }
+        if needs_refill {
             self.refresh(slot, now);
         } else if !more {
             self.send_commit_marker(slot);

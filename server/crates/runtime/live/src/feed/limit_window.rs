@@ -165,6 +165,10 @@ impl Window {
         self.bytes > ORDERED_BYTES_MAX
     }
 
+    pub(crate) const fn memory_bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Returns the rows that the client has.
     pub(crate) fn visible(&self) -> &[SeqRow] {
         &self.rows[..self.rows.len().min(self.limit)]

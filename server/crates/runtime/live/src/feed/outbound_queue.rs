@@ -2,17 +2,18 @@
 //! instead (I7).
 //!
 //! One append to a large row would fill a queue, because its change has both versions of the row. *Large* changes therefore have
-//! a separate budget, which all connections of the node share.
+//! a separate budget, which all connections of the node share. All changes also count in the ledger of the connection's account.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use kalam_model::{Timestamp, UserId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::RoutedChange;
+use crate::ledger::{ConnectionCharge, Ledger, Memory, MemoryCharge};
 
 /// The limits on the changes that are queued for one receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +74,7 @@ pub(crate) struct QueuedBytes {
 
 impl QueuedBytes {
     /// Returns the sizes with a further change. A large change counts as an ordinary one if the node's budget is used up.
-    pub(crate) fn with(mut self, change: &RoutedChange, limits: QueueLimits) -> Self {
+    fn with(mut self, change: &RoutedChange, limits: QueueLimits) -> Self {
         match &change.large_charge {
             Some(charge) if charge.total <= limits.large_bytes => self.large += change.bytes(),
             _ => self.ordinary += change.bytes(),
@@ -88,7 +89,11 @@ impl QueuedBytes {
         }
     }
 
-    pub(crate) const fn exceeds(self, limits: QueueLimits) -> bool {
+    pub(crate) const fn total(self) -> usize {
+        self.ordinary + self.large
+    }
+
+    const fn exceeds(self, limits: QueueLimits) -> bool {
         self.ordinary > limits.bytes || self.large > limits.large_bytes / 4
     }
 }
@@ -143,6 +148,7 @@ pub(crate) enum Event {
 struct QueuedEvents {
     events: VecDeque<Event>,
     bytes: QueuedBytes,
+    charge: MemoryCharge,
     /// The subscriptions whose changes are dropped until the connection takes their overflow event.
     overflowed: BTreeSet<Slot>,
 }
@@ -157,6 +163,7 @@ pub struct ConnQueue {
     received_ms: AtomicU64,
     /// Whether an [`Event::UserChanged`] has arrived since the flag was last taken.
     has_user_changed: AtomicBool,
+    account: OnceLock<ConnectionCharge>,
 }
 
 impl ConnQueue {
@@ -168,7 +175,38 @@ impl ConnQueue {
             notify: Notify::new(),
             received_ms: AtomicU64::new(now.unix_ms()),
             has_user_changed: AtomicBool::new(false),
+            account: OnceLock::new(),
         }
+    }
+
+    /// Counts the connection in an account's ledger. Only the first call has an effect.
+    pub fn charge_to(&self, charge: ConnectionCharge) {
+        if self.account.set(charge).is_ok() {
+            self.queued.lock().charge = self.charge(Memory::Changes);
+        }
+    }
+
+    pub(crate) fn ledger(&self) -> Option<&Arc<Ledger>> {
+        self.account.get().map(|charge| &charge.ledger)
+    }
+
+    /// Returns an empty charge to the connection's account.
+    pub(crate) fn charge(&self, kind: Memory) -> MemoryCharge {
+        MemoryCharge::new(self.ledger(), kind)
+    }
+
+    /// Returns the size of `count` waiting changes with a further one, or `None` if that exceeds a limit.
+    pub(crate) fn admit_change(
+        &self,
+        count: usize,
+        bytes: QueuedBytes,
+        change: &RoutedChange,
+    ) -> Option<QueuedBytes> {
+        let bytes = bytes.with(change, self.limits);
+        let fits = count < self.limits.changes
+            && !bytes.exceeds(self.limits)
+            && (self.ledger()).is_none_or(|ledger| ledger.has_room_for_change(change.bytes()));
+        fits.then_some(bytes)
     }
 
     /// Returns the number of the connection.
@@ -205,15 +243,14 @@ impl ConnQueue {
         if queued.overflowed.contains(&slot) {
             return;
         }
-        let bytes = queued.bytes.with(change, self.limits);
-        if queued.events.len() >= self.limits.changes || bytes.exceeds(self.limits) {
-            queued.overflow(slot, self.limits);
-        } else {
-            queued.bytes = bytes;
+        if let Some(bytes) = self.admit_change(queued.events.len(), queued.bytes, change) {
+            queued.set_bytes(bytes);
             queued.events.push_back(Event::Change {
                 slot,
                 change: Arc::clone(change),
             });
+        } else {
+            queued.overflow(slot, self.limits);
         }
         drop(queued);
         self.notify.notify_one();
@@ -258,7 +295,7 @@ impl ConnQueue {
             self.notify.notify_one();
             return (events, false);
         }
-        queued.bytes = QueuedBytes::default();
+        queued.set_bytes(QueuedBytes::default());
         queued.overflowed.clear();
         if queued.events.capacity() <= KEPT_CAPACITY && queued.events.is_empty() {
             return (VecDeque::new(), true);
@@ -280,9 +317,15 @@ impl QueuedEvents {
 
     fn count_bytes(&mut self, limits: QueueLimits) {
         let events = self.events.iter();
-        self.bytes = events.fold(QueuedBytes::default(), |bytes, event| {
+        let bytes = events.fold(QueuedBytes::default(), |bytes, event| {
             bytes.with_event(event, limits)
         });
+        self.set_bytes(bytes);
+    }
+
+    fn set_bytes(&mut self, bytes: QueuedBytes) {
+        self.bytes = bytes;
+        self.charge.resize(bytes.total());
     }
 
     /// Returns the number of events to take, unless all can be taken.

@@ -12,6 +12,7 @@ use std::iter::Rev;
 use std::pin::pin;
 use std::sync::Weak;
 use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
 
 use kalam_link_core::Value;
 use kalam_model::{Restriction, Row, SeqId, SeqRange, ServerError, Timestamp};
@@ -31,6 +32,9 @@ use super::sent_rows::SentRows;
 
 /// The number of rows after which a scan yields to other jobs. Reading that many takes a few milliseconds.
 const ROWS_PER_YIELD: usize = 4_096;
+
+/// The time after which the scan of an account with limits yields, because its filter can take that long for one row.
+const TIME_PER_YIELD: Duration = Duration::from_millis(20);
 
 /// The number of non-matching rows that a window skips along a key or index before it falls back to another access
 /// path.
@@ -86,6 +90,8 @@ pub(crate) struct ScanControl<'a> {
     pub(crate) cancellation: &'a Weak<()>,
     pub(crate) pause: &'a YieldFn<'a>,
     pub(crate) rows: Cell<usize>,
+    /// The time of the last yield, if the scan also yields by time.
+    pub(crate) yielded_at: Cell<Option<Instant>>,
 }
 
 impl ScanControl<'_> {
@@ -93,8 +99,12 @@ impl ScanControl<'_> {
     pub(crate) fn count_row(&self) -> Result<(), LoadError> {
         let rows = self.rows.get() + 1;
         self.rows.set(rows);
-        if rows.is_multiple_of(ROWS_PER_YIELD) {
+        let yielded_at = self.yielded_at.get();
+        if rows.is_multiple_of(ROWS_PER_YIELD)
+            || yielded_at.is_some_and(|at| at.elapsed() > TIME_PER_YIELD)
+        {
             (self.pause)(&mut || ());
+            self.yielded_at.set(yielded_at.map(|_| Instant::now()));
             self.check_cancelled()?;
         }
         Ok(())
@@ -209,6 +219,11 @@ pub(crate) struct LoadProgress {
 }
 
 impl LoadProgress {
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let ordered = self.ordered.as_ref().map_or(0, VecDeque::len);
+        ordered * size_of::<SeqId>() + self.window.as_ref().map_or(0, Window::memory_bytes)
+    }
+
     /// Returns whether the client has rows from an older snapshot, which the load may have to remove.
     fn follows_older_rows(&self) -> bool {
         self.deletes_after < self.snapshot_seq

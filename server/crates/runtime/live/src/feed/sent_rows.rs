@@ -12,10 +12,12 @@ use parking_lot::Mutex;
 
 use super::read_snapshot_or_changes::LoadBatch;
 use super::{Feed, ResultChange, RoutedChange};
+use crate::ledger::MemoryCharge;
 
-/// The maximum number of rows that one subscription remembers, which take about 10 MB. A subscription with more rows
-/// resyncs instead of catching up.
+/// The maximum number of rows that one subscription remembers, which take about 10 MB. A subscription with more rows,
+/// or whose account has no memory for them, resyncs instead of catching up.
 const ROWS_MAX: usize = 500_000;
+const ROW_BYTES: usize = 20;
 
 /// The rows that a client has. The subscription's connection and its load jobs take turns in using them.
 #[derive(Default)]
@@ -27,12 +29,16 @@ pub(crate) struct SentRows(Mutex<Option<Box<RowIds>>>);
 struct RowIds {
     hasher: RandomState,
     ids: BTreeSet<u64>,
+    charge: MemoryCharge,
 }
 
 impl SentRows {
     /// Starts recording, for a client that has no rows yet.
-    pub(crate) fn start(&self) {
-        *self.0.lock() = Some(Box::default());
+    pub(crate) fn start(&self, charge: MemoryCharge) {
+        *self.0.lock() = Some(Box::new(RowIds {
+            charge,
+            ..RowIds::default()
+        }));
     }
 
     pub(crate) fn stop(&self) {
@@ -113,7 +119,8 @@ impl SentRows {
                 known.ids.pop_first();
             }
         }
-        if known.ids.len() > ROWS_MAX {
+        let rows = known.ids.len();
+        if rows > ROWS_MAX || known.charge.try_resize(rows * ROW_BYTES).is_err() {
             *recorded = None;
         }
     }

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
+use std::time::Instant;
 
 use kalam_link_core::message::BatchControl;
 use kalam_model::{SeqId, Timestamp};
@@ -73,10 +74,7 @@ impl LoadJob {
                 }
             });
             let result = match outcome {
-                Some(outcome) => LoadResult {
-                    slot: job.slot,
-                    outcome,
-                },
+                Some(outcome) => LoadResult::new(&job.client.queue, job.slot, outcome),
                 None => job.run_with(pause, clock),
             };
             if let LoadOutcome::Subscribed { frames, .. } = &result.outcome {
@@ -113,6 +111,7 @@ impl LoadJob {
                 cancellation: &self.cancellation,
                 pause,
                 rows: Cell::new(0),
+                yielded_at: Cell::new(self.client.limited_ledger().map(|_| Instant::now())),
             },
             clock,
         }

@@ -24,6 +24,7 @@ use crate::feed::outbound_queue::Slot;
 use crate::feed::read_snapshot_or_changes::{DELETES_MAX, RowLoader, TableSnapshot};
 use crate::feed::row_security::FeedPolicy;
 use crate::feed::{Feed, FeedKey, Subscriber};
+use crate::ledger::Memory;
 use crate::routing::FeedRegistration;
 use crate::routing::feed_index::FeedIndex;
 
@@ -283,7 +284,8 @@ impl JobContext<'_> {
             }
             // A window is read again as a whole instead of catching up.
             if feed.can_hide_rows() && !feed.is_window() {
-                subscriber.sent_rows.start();
+                let charge = subscriber.queue.charge(Memory::Subscriptions);
+                subscriber.sent_rows.start(charge);
             }
         }
         let (mut batch, mut next) = self.batch(subscriber, feed, Box::new(load), 0)?;

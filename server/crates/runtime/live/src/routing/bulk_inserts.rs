@@ -28,7 +28,11 @@ impl SubscriptionRegistry {
         }
         let columns = BTreeSet::from_iter(feeds.iter().flat_map(|feed| feed.filter_columns()));
         insert.add_changes(changes, &Vec::from_iter(columns), |row, seq| {
-            (feeds.iter()).any(|feed| !matches!(feed.matches(row, seq), Ok(false)))
+            feeds.iter().any(|feed| {
+                // Routing postpones the row for a feed whose subscribers have no time left.
+                let time = feed.charge_time();
+                time.is_none() || !matches!(feed.matches(row, seq), Ok(false))
+            })
         })
     }
 

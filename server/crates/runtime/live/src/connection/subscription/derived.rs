@@ -65,14 +65,8 @@ impl Conn {
     /// mailbox until the next round of events. One commit could otherwise encode the whole result of every subscription
     /// (I7).
     pub(in crate::connection) fn derived_notified(&mut self, slot: Slot, now: Timestamp) {
-        let mut bytes = 0;
-        for output in &self.output {
-            if let Output::Send(frame) = output {
-                bytes += frame.as_bytes().len();
-            }
-            if bytes >= BATCH_BYTES {
-                return self.queue.push(Event::Derived { slot });
-            }
+        if self.output.bytes() >= BATCH_BYTES {
+            return self.queue.push(Event::Derived { slot });
         }
         self.derived_delivered(slot, now);
     }

@@ -17,6 +17,7 @@ use super::result::DerivedResult;
 use super::turns::UserShare;
 use crate::feed::Subscriber;
 use crate::feed::outbound_queue::Event;
+use crate::ledger::TimeCharge;
 
 /// The maximum number of changes that wait for the task. With more, the query is re-executed instead.
 const CHANGES_MAX: usize = 1_024;
@@ -213,6 +214,13 @@ impl DerivedFeed {
         members
             .map(|(member, _)| Arc::clone(&member.subscriber))
             .collect()
+    }
+
+    /// Starts to charge time to a subscriber. Returns `None` if no subscriber has time left.
+    pub(super) fn charge_time(&self) -> Option<TimeCharge> {
+        let state = self.state.lock();
+        let members = state.members.values();
+        TimeCharge::start(members.map(|(member, _)| member.subscriber.queue.ledger()))
     }
 
     /// Returns whether a subscriber waits for its first result. The newest one is the last to get it.

@@ -26,7 +26,7 @@ use super::memberships::MembershipReads;
 use super::query::{DerivedFailure, DerivedQuery, FailureCause, QueryRows};
 use super::result::DerivedResult;
 use super::triggers::{Listener, Trigger, TriggerSet};
-use super::turns::{MemoryCharge, USER_BYTES_MAX};
+use crate::ledger::{Memory, MemoryCharge, MemoryLimit};
 use crate::routing::SubscriptionRegistry;
 
 /// The minimum pause between two executions of a feed, unless a subscriber waits for its first result.
@@ -62,7 +62,7 @@ pub(super) struct FeedTask {
     has_timed_out: bool,
     /// The time at which to execute again because a STREAM row has expired. `None` if there are no such rows.
     expires_at: Option<Instant>,
-    memory: Option<MemoryCharge>,
+    memory: MemoryCharge,
     /// The listener for memberships, and for changes whose rows are unknown.
     _permanent: Listener,
     _watched: WatchedTables,
@@ -113,7 +113,7 @@ impl FeedTask {
             last_run: (Instant::now(), Duration::ZERO),
             has_timed_out: false,
             expires_at: None,
-            memory: None,
+            memory: MemoryCharge::default(),
             _permanent: registry.derived.triggers.listen(feed, triggers),
             _watched: watched,
         }
@@ -170,7 +170,9 @@ impl FeedTask {
             self.feed.finish_work();
             return Ok(());
         }
-        let Some(rows) = self.query.update(&changes) else {
+        // Without time for this async thread, the query is re-executed in its user's turn.
+        let time = self.feed.charge_time();
+        let Some(rows) = time.and_then(|_time| self.query.update(&changes)) else {
             self.feed.request_run();
             return Ok(());
         };
@@ -301,8 +303,8 @@ impl FeedTask {
         let next = self.next_result(rows)?;
         let result = next.as_ref().or(self.result.as_ref());
         let bytes = result.map_or(0, |result| result.memory_bytes()) + dependencies.memory_bytes();
-        self.memory = None;
-        self.memory = Some(member.share.charge(bytes).ok_or_else(out_of_memory)?);
+        self.memory = member.subscriber.queue.charge(Memory::Subscriptions);
+        (self.memory.try_resize(bytes)).map_err(|limit| out_of_memory(&limit))?;
         self.dependencies = dependencies;
         self.memberships = MembershipReads::of(&self.feed.sources, &member.caller, log, shared_seq);
         if self.listener.as_ref().map(Listener::triggers) != Some(&triggers) {
@@ -343,13 +345,10 @@ impl FeedTask {
     }
 }
 
-fn out_of_memory() -> DerivedFailure {
+fn out_of_memory(limit: &MemoryLimit) -> DerivedFailure {
     DerivedFailure {
-        code: LiveErrorCode::SubscriptionFailed,
-        message: format!(
-            "the user's live joins and aggregates need more than {USER_BYTES_MAX} bytes of memory: \
-             close some of them, or select fewer rows"
-        ),
+        code: LiveErrorCode::SubscriptionLimitExceeded,
+        message: limit.to_string(),
         hint: None,
         cause: FailureCause::User,
     }

@@ -1,4 +1,4 @@
-//! Shares the CPU time and memory of derived feeds between users.
+//! Shares the CPU time of derived feeds between users.
 //!
 //! An execution needs its user's turn, and then a slot. A user has one turn, so each user has at most one execution
 //! that holds or waits for a slot, and the slots go to users in rotation. A slow execution gives up its slot and
@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::pin::pin;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -21,9 +21,6 @@ const SLOTS_MIN: usize = 2;
 /// executions cannot start faster than they finish.
 const SLOT_TIME: Duration = Duration::from_millis(25);
 
-/// The memory limit for the results and dependencies of one user's feeds.
-pub(super) const USER_BYTES_MAX: usize = 256 << 20;
-
 /// The slots of a node, and the shares of the users who have subscriptions.
 pub(super) struct Turns {
     slots: Semaphore,
@@ -31,16 +28,9 @@ pub(super) struct Turns {
     users: Mutex<HashMap<UserId, Weak<UserShare>>>,
 }
 
-/// One user's turn and memory.
+/// One user's turn.
 pub(super) struct UserShare {
     turn: Arc<Semaphore>,
-    bytes: AtomicUsize,
-}
-
-/// A guard that counts memory towards a user's limit.
-pub(super) struct MemoryCharge {
-    share: Arc<UserShare>,
-    bytes: usize,
 }
 
 /// A guard that counts an execution as in flight.
@@ -71,7 +61,6 @@ impl Turns {
         }
         let share = Arc::new(UserShare {
             turn: Arc::new(Semaphore::new(1)),
-            bytes: AtomicUsize::new(0),
         });
         users.insert(user.clone(), Arc::downgrade(&share));
         share
@@ -97,22 +86,6 @@ impl UserShare {
         let permit = Arc::clone(&self.turn).acquire_owned().await;
         permit.expect("the semaphore is never closed")
     }
-
-    /// Counts `bytes` towards the user's limit. Returns `None` if they exceed it.
-    pub(super) fn charge(self: &Arc<Self>, bytes: usize) -> Option<MemoryCharge> {
-        let total = self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        let charge = MemoryCharge {
-            share: Arc::clone(self),
-            bytes,
-        };
-        (total <= USER_BYTES_MAX).then_some(charge)
-    }
-}
-
-impl Drop for MemoryCharge {
-    fn drop(&mut self) {
-        self.share.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
 }
 
 impl Drop for InFlight<'_> {
@@ -124,18 +97,6 @@ impl Drop for InFlight<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_users_memory_is_limited_and_returned() {
-        let turns = Turns::default();
-        let share = |name| turns.share_of(&UserId::new(name).unwrap());
-        let charge = share("alice").charge(USER_BYTES_MAX).unwrap();
-        assert!(share("alice").charge(1).is_none());
-        assert!(share("bob").charge(1).is_some());
-        let alice = share("alice");
-        drop(charge);
-        assert!(alice.charge(USER_BYTES_MAX).is_some());
-    }
 
     #[tokio::test]
     async fn executions_that_never_finish_give_up_their_slots() {
