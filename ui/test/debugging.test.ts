@@ -25,7 +25,7 @@ test("leads from an email address to the user's usage, failed statements, sessio
   await live.ready();
   const root = await fixture.visit("/users");
   await root.press(EMAIL, "link");
-  await root.sees("Unlimited");
+  await root.sees("10 GB");
   await root.inspect("user-activity");
 
   await root.press("Failed statements");

@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use serde_json::{Value, json};
 
-use crate::harness::{TestNode, TestResponse};
+use crate::harness::{TestNode, TestResponse, eventually};
 
 const SETTINGS: [(&str, &str); 1] = [("KALAMDB_STORAGE_USER_QUOTA_BYTES", "10500")];
 
@@ -203,4 +203,106 @@ async fn a_quota_covers_the_writes_through_all_nodes() {
         .await;
     assert_eq!(fill(&nodes[0], "alice", "t", 30).await, 1);
     join_all(nodes.map(TestNode::stop)).await;
+}
+
+/// The limit on the retained data of an account with a quota of 5 MB.
+const RETAINED_BYTES_MAX: u64 = 20_000_000;
+
+async fn start_with_large_row() -> TestNode {
+    let node = TestNode::start_with(&[("KALAMDB_STORAGE_USER_QUOTA_BYTES", "5000000")]).await;
+    prepare(&node).await;
+    node.sql_ok("alice", "INSERT INTO t VALUES (0, repeat('x', 1000000))")
+        .await;
+    node
+}
+
+/// Repeats a request until it is rejected for the account's retained data, and returns the size in `column`.
+async fn fill_retained(
+    node: &TestNode,
+    column: &str,
+    mut request: impl AsyncFnMut(u64) -> TestResponse,
+) -> u64 {
+    for number in 0..30 {
+        let response = request(number).await;
+        if response.status >= 400 {
+            assert_eq!(response.status, 403, "{}", response.text());
+            assert!(response.text().contains("retained data"));
+            let sql = format!("SELECT {column}, retained_limit_bytes FROM system.storage_usage");
+            let usage = rows(node, "alice", &sql).await;
+            assert_eq!(usage[0][1], RETAINED_BYTES_MAX.to_string());
+            return usage[0][0].as_str().unwrap().parse().unwrap();
+        }
+    }
+    panic!("the limit had no effect");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stored_responses_are_limited() {
+    let node = start_with_large_row().await;
+    let update = "UPDATE t SET body = body RETURNING body AS b1, body AS b2, body AS b3";
+    let send = async |node: &TestNode, sql: &str, id: u64| {
+        let body = json!({"sql": sql, "request_id": id.to_string()});
+        node.sql_response("alice", &body).await
+    };
+    let request = async |number| send(&node, update, number).await;
+    let stored = fill_retained(&node, "response_bytes", request).await;
+    assert_eq!(stored / 1_000_000, 18);
+
+    let node = node.restart().await;
+    assert_eq!(send(&node, update, 100).await.status, 403);
+    assert_eq!(send(&node, update, 0).await.status, 200);
+    let delete = "DELETE FROM t RETURNING body AS b1, body AS b2, body AS b3";
+    assert_eq!(send(&node, delete, 101).await.status, 200);
+    assert_eq!(send(&node, delete, 102).await.status, 403);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn topic_messages_are_limited() {
+    let node = start_with_large_row().await;
+    let topic =
+        "CREATE TOPIC edits; ALTER TOPIC edits ADD SOURCE t ON UPDATE WITH (payload = 'full')";
+    node.sql_ok("root", topic).await;
+    let update = json!({"sql": "UPDATE t SET body = body"});
+    let request = async |_| node.sql_response("alice", &update).await;
+    let stored = fill_retained(&node, "topic_bytes", request).await;
+    assert!((20..=22).contains(&(stored / 1_000_000)), "{stored}");
+    node.create_user("bob", "user").await;
+    node.sql_ok("bob", &insert("t", 0)).await;
+    node.sql_ok("root", "CLEAR TOPIC edits").await;
+    eventually("the user can write again", async || {
+        (node.sql_response("alice", &update).await.status == 200).then_some(())
+    })
+    .await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleted_files_are_limited() {
+    let node = start_with_large_row().await;
+    let table = "CREATE USER TABLE docs (id INT PRIMARY KEY, f FILE)";
+    node.sql_ok("root", table).await;
+    let token = node.token("alice").await;
+    let request = async |_| {
+        let upload = node.post("/v1/files/default/docs?name=a.bin");
+        let file = TestResponse::of(upload.bearer_auth(&token).body(vec![7; 2_000_000])).await;
+        if file.status < 400 {
+            let body = json!({"sql": "INSERT INTO docs VALUES (0, $1)", "params": [file.json()]});
+            assert_eq!(node.sql_response("alice", &body).await.status, 200);
+            node.sql_ok("alice", "DELETE FROM docs").await;
+        }
+        file
+    };
+    let kept = fill_retained(&node, "deleted_file_bytes", request).await;
+    assert_eq!(kept, RETAINED_BYTES_MAX);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_user_has_a_quota_by_default() {
+    let node = TestNode::start().await;
+    prepare(&node).await;
+    let quota = "SELECT quota_bytes FROM system.storage_usage";
+    assert_eq!(rows(&node, "alice", quota).await, json!([["10000000000"]]));
+    node.stop().await;
 }

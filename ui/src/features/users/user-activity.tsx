@@ -15,9 +15,23 @@ import { useUserLabels } from "~/lib/user-names";
 import { RestoreRowsDialog } from "./restore-rows-dialog";
 
 type Usage = Record<
-  "used_bytes" | "hot_bytes" | "cold_bytes" | "file_bytes",
+  | "used_bytes"
+  | "hot_bytes"
+  | "cold_bytes"
+  | "file_bytes"
+  | "response_bytes"
+  | "topic_bytes"
+  | "deleted_file_bytes"
+  | "connections"
+  | "subscription_bytes"
+  | "queued_bytes"
+  | "filter_ms",
   string
-> & { quota_bytes: string | null };
+> &
+  Record<"quota_bytes" | "retained_limit_bytes", string | null>;
+
+const limit = (value: string | null) =>
+  value === null ? "Unlimited" : bytes(value);
 
 export function UserActivity({
   user,
@@ -57,20 +71,46 @@ export function UserActivity({
         </p>
         <QueryContent query={usage}>
           {(items) => (
-            <List
-              label="Storage usage"
-              items={items}
-              keyOf={() => user}
-              empty="The user stores nothing."
-              columns={{
-                used: (row) => bytes(row.used_bytes),
-                quota: ({ quota_bytes }) =>
-                  quota_bytes === null ? "Unlimited" : bytes(quota_bytes),
-                hot: (row) => bytes(row.hot_bytes),
-                cold: (row) => bytes(row.cold_bytes),
-                files: (row) => bytes(row.file_bytes),
-              }}
-            />
+            <>
+              {" "}
+              <List
+                label="Storage usage"
+                items={items}
+                keyOf={() => user}
+                empty="The user stores nothing."
+                columns={{
+                  used: (row) => bytes(row.used_bytes),
+                  quota: (row) => limit(row.quota_bytes),
+                  hot: (row) => bytes(row.hot_bytes),
+                  cold: (row) => bytes(row.cold_bytes),
+                  files: (row) => bytes(row.file_bytes),
+                }}
+              />
+              <List
+                label="Retained data"
+                items={items}
+                keyOf={() => user}
+                empty="Nothing is retained."
+                columns={{
+                  "stored responses": (row) => bytes(row.response_bytes),
+                  "topic messages": (row) => bytes(row.topic_bytes),
+                  "deleted files": (row) => bytes(row.deleted_file_bytes),
+                  limit: (row) => limit(row.retained_limit_bytes),
+                }}
+              />
+              <List
+                label="Usage on this node"
+                items={items}
+                keyOf={() => user}
+                empty="The user is not connected."
+                columns={{
+                  connections: (row) => row.connections,
+                  subscriptions: (row) => bytes(row.subscription_bytes),
+                  "send queues": (row) => bytes(row.queued_bytes),
+                  "filter time": (row) => `${row.filter_ms} ms`,
+                }}
+              />
+            </>
           )}
         </QueryContent>
         <div className="actions">

@@ -148,8 +148,8 @@ settings! {
         port: u16 = 8080,
         /// Number of threads that serve requests; 0 means one per CPU.
         worker_threads: usize = 0,
-        /// Maximum number of concurrent connections, including WebSockets and PostgreSQL connections. Further HTTP
-        /// connections wait until one closes, and PostgreSQL connections are rejected. The process's open file limit
+        /// Maximum number of concurrent connections, including WebSockets and PostgreSQL connections. Some are
+        /// [reserved](limits.md#totals-per-account) for health checks and administrators. The process's open file limit
         /// can lower this maximum.
         connections_max: usize = 20_000,
         /// Time limit for receiving a request's headers. Idle connections are also closed after this time, so keep it
@@ -261,7 +261,7 @@ settings! {
         reserve_bytes: Option<u64> = None,
         /// Storage quota of each account with the role `user`; 0 means no limit. `ALTER USER … SET QUOTA` overrides it.
         /// See [storage quotas](../sql/users-and-permissions.md#storage-quotas).
-        user_quota_bytes: u64 = 0,
+        user_quota_bytes: u64 = 10_000_000_000,
         /// Time limit for a request to a bucket, including retries. One second is added per 256 KB.
         bucket_timeout_ms: u64 = kalam_segment::FileOptions::default().bucket_timeout_ms,
         /// Whether a storage without CREDENTIALS may access its bucket with the machine's own cloud role.
@@ -365,6 +365,12 @@ settings! {
         quota_bytes: u64 = 100_000_000,
         /// Storage quota of each guest; 0 means no limit.
         guest_quota_bytes: u64 = 5_000_000,
+        /// Replaces `limits.connections_per_user` for guests.
+        guest_connections: usize = kalam_engine::live::AccountLimits::GUEST.connections,
+        /// Replaces `limits.live_memory_per_user_bytes` for guests.
+        guest_live_memory_bytes: usize = kalam_engine::live::AccountLimits::GUEST.live_memory_bytes,
+        /// Replaces `limits.live_time_per_user_ms` for guests.
+        guest_live_time_ms: usize = kalam_engine::live::AccountLimits::GUEST.live_time_ms,
         /// How long an idle guest stays signed in before it is purged. The time is at least `jwt.access_seconds`.
         guest_days: u16 = 30,
         /// Procedure that runs as the user at each sign-in, as `namespace.name`.
@@ -439,6 +445,13 @@ settings! {
         transaction_memory_bytes: u64 = kalam_executor::Limits::default().transaction_memory_bytes,
         /// The part of `transaction_memory_bytes` that the transactions of one user can take.
         transaction_memory_per_user_bytes: u64 = kalam_executor::Limits::default().transaction_memory_per_user_bytes,
+        /// Maximum number of WebSockets and PostgreSQL connections of [one account](limits.md#totals-per-account) per node; 0
+        /// means no limit.
+        connections_per_user: usize = kalam_engine::live::AccountLimits::USER.connections,
+        /// Memory for the subscriptions of one account per node, and as much again for its send queues; 0 means no limit.
+        live_memory_per_user_bytes: usize = kalam_engine::live::AccountLimits::USER.live_memory_bytes,
+        /// Time per second in which a node evaluates one account's live query filters on changes; 0 means no limit.
+        live_time_per_user_ms: usize = kalam_engine::live::AccountLimits::USER.live_time_ms,
         /// Maximum number of rows in a result.
         result_rows_max: u64 = kalam_executor::Limits::default().result_rows_max,
         /// Maximum total size of a request's results.

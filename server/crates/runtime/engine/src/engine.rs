@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use kalam_jobs::{ColdTier, Indexer, Retention};
 use kalam_link_core::SeqId;
-use kalam_live::{Live, seq_gaps};
+use kalam_live::{Ledgers, Live, seq_gaps};
 use kalam_model::{
     ApplyResult, Command, GroupId, GroupLayout, RaftGroup, RowKey, Scope, SnowflakeGenerator,
     TableWrite, Timestamp, UserId, VersionedFeature, WriteCommand,
@@ -74,6 +74,7 @@ pub struct Engine {
     user_quota_bytes: Option<u64>,
     sign_up_quota_bytes: Option<u64>,
     guest_quota_bytes: Option<u64>,
+    ledgers: Ledgers,
     rejected_writes: RejectedWrites,
     upload_bytes_max: u64,
     upload_turns: KeyedSemaphore<UserId>,
@@ -126,6 +127,7 @@ impl Engine {
         let used_until = snowflake_watermark.get().max(last_change);
         let state = Arc::new(NodeState::new(applier.catalog(), last_seq));
         state.users.set_capacity(options.cached_accounts);
+        (state.usage.retained).set_keep_hours(options.keep_replaced_hours);
         applier.report_usage_to(Arc::clone(&state.usage));
         let live = Live::start(store.clone(), Arc::clone(&state))?;
         let reclaimer = Reclaimer::start(store.clone()).map_err(Error::Thread)?;
@@ -169,6 +171,7 @@ impl Engine {
             user_quota_bytes: options.user_quota_bytes,
             sign_up_quota_bytes: options.sign_up_quota_bytes,
             guest_quota_bytes: options.guest_quota_bytes,
+            ledgers: Ledgers::default(),
             rejected_writes: RejectedWrites::default(),
             upload_bytes_max: options.upload_bytes_max,
             upload_turns: KeyedSemaphore::new(uploads::CONCURRENT_PER_USER),

@@ -4,6 +4,8 @@
 //! whichever node proposed it. Other removals, such as expiry, are not reported, so the cached usage can be too high. It
 //! is then measured again before it causes a rejection. Nothing here is stored or affects the result of `apply` (I2).
 
+pub mod retained;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -15,6 +17,8 @@ use kalam_store::system_records::TABLES;
 use kalam_store::{LastSeqs, Layouts, Reader, Store};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
+
+use retained::RetainedCache;
 
 /// The number of cached users. Others are measured again at their next write.
 const USERS_CACHED: usize = 65_536;
@@ -34,6 +38,8 @@ pub(crate) enum UsageChange {
     Rows(UserId, i64),
     /// An upload of this size has finished.
     File(UserId, u64),
+    /// A file of this size was deleted, and is kept for a while.
+    DeletedFile(UserId, u64),
     /// Rows of unknown size were removed from this scope.
     Removal(Scope),
     /// Existing rows have gained or lost their owners.
@@ -47,6 +53,7 @@ pub struct UsageCache {
     users: OnceLock<Cache<UserId, Arc<UserUsage>>>,
     /// The number of commits that may have removed rows of any user.
     removals: AtomicU64,
+    pub retained: RetainedCache,
 }
 
 impl UsageCache {
@@ -131,6 +138,9 @@ impl UsageCache {
                     counts.used_bytes += *bytes as i64;
                     counts.is_exact = false;
                 }),
+                UsageChange::DeletedFile(user, bytes) => {
+                    self.retained.record_deleted_file(user, *bytes)
+                }
                 UsageChange::Removal(Scope::User(user)) => {
                     update(user, &|counts| counts.is_exact = false)
                 }
@@ -181,12 +191,16 @@ impl UsageCache {
         drop(counts);
         let tables = TABLES.all(&snapshot)?;
         let measured = StorageUsage::measure(&snapshot, &tables, user, Timestamp::now())?;
-        let valid_for = VALID_MIN.max(started.elapsed() * VALID_PER_DURATION);
         let mut counts = usage.counts.lock();
         counts.used_bytes += measured.total_bytes() as i64;
-        counts.valid_until = Some(Instant::now() + valid_for);
+        counts.valid_until = Some(valid_until(started));
         Ok(())
     }
+}
+
+/// Returns the time until which a measurement that has just finished can cause rejections.
+fn valid_until(started: Instant) -> Instant {
+    Instant::now() + VALID_MIN.max(started.elapsed() * VALID_PER_DURATION)
 }
 
 /// The cached usage of one user.

@@ -128,6 +128,18 @@ pub fn slots_of_users(reader: &impl Reader, users: &BTreeSet<UserId>) -> Result<
     Ok(slots)
 }
 
+/// Returns the size of a user's records in one slot. The key of each is stored again in its time entry.
+pub(crate) fn bytes_of_user(reader: &impl Reader, slot: Slot, user: &UserId) -> Result<u64, Error> {
+    let prefix = key_encoding::request_key(slot, user, "");
+    // The user's writer records follow the requests, and have a limit of their own.
+    let (end, mut bytes) = (key_encoding::writer_key(slot, user, ""), 0);
+    reader.scan(Family::Requests, &prefix..&end, &mut |key, value| {
+        bytes += (2 * key.len() + value.len()) as u64;
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(bytes)
+}
+
 /// Deletes up to [`PURGE_KEYS_MAX`] requests in one slot that were made by or on behalf of the users, and returns the
 /// number deleted.
 pub fn purge_users(

@@ -1,10 +1,11 @@
-//! Measures the storage that a user's rows and files take, as quotas count it.
+//! Measures the storage that a user's rows and files take, as quotas count it, and the data that the server retains for
+//! the user.
 //!
 //! [`StorageUsage::measure`] states the rule.
 
 use kalam_model::{
-    Row, RowSizes, Scope, SeqId, SeqRange, TableDef, TableKind, TableNumber, Timestamp, Upload,
-    UserId, VersionedFeature,
+    Row, RowSizes, Scope, SeqId, SeqRange, Slot, TableDef, TableKind, TableNumber, Timestamp,
+    Upload, UserId, VersionedFeature,
 };
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +18,10 @@ use crate::remote::RemoteRead;
 use crate::row_layout::Layouts;
 use crate::snapshot::Snapshot;
 use crate::uploads::{self, Selection};
-use crate::{cluster_records, owned_rows, row_codec, stream_table, system_records};
+use crate::{
+    cluster_records, idempotent_requests, owned_rows, row_codec, stream_table, system_records,
+    topic,
+};
 
 /// The allowance for the keys of a row, which RocksDB stores for both tiers.
 const KEY_BYTES: u64 = 32;
@@ -185,6 +189,59 @@ impl StorageUsage {
             self.hot_bytes += with_key(row.len());
         }
         Ok(())
+    }
+}
+
+/// The size of the data that a user's writes have left behind, and that the server deletes after a while.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RetainedUsage {
+    /// The stored responses of the user's idempotent requests, except those on behalf of other users.
+    pub response_bytes: u64,
+    pub topic_bytes: u64,
+    pub deleted_file_bytes: u64,
+}
+
+impl RetainedUsage {
+    /// Reads all of the user's stored responses and topic messages. No record has the size of a deleted file, so the caller
+    /// supplies that total.
+    pub fn measure(
+        snapshot: &Snapshot,
+        user: &UserId,
+        deleted_file_bytes: u64,
+    ) -> Result<Self, Error> {
+        const PAGE_MESSAGES: usize = 512;
+        let own = Slot::of_user(user);
+        let mut usage = Self {
+            response_bytes: idempotent_requests::bytes_of_user(snapshot, own, user)?,
+            topic_bytes: 0,
+            deleted_file_bytes,
+        };
+        // The first slot has the requests that wrote nothing. The measurement must not depend on another user's group.
+        let remote_groups = snapshot.remote_groups().collect();
+        let local = snapshot.clone().without_remote(&remote_groups);
+        for slot in [Slot(0), Slot::SHARED_REQUESTS] {
+            if slot != own {
+                usage.response_bytes += idempotent_requests::bytes_of_user(&local, slot, user)?;
+            }
+        }
+        for def in topic::TOPICS.all(&local)? {
+            let (prefix, mut cursor) = ((def.number, user), Vec::new());
+            while let offsets =
+                topic::USER_OFFSETS.next_page_under(&local, &prefix, &mut cursor, PAGE_MESSAGES)?
+                && !offsets.is_empty()
+            {
+                for offset in offsets {
+                    let message = topic::message(&local, def.partition_of(user), offset)?;
+                    usage.topic_bytes += message.map_or(0, |message| message.bytes() as u64);
+                }
+            }
+        }
+        Ok(usage)
+    }
+
+    #[must_use]
+    pub const fn total_bytes(&self) -> u64 {
+        self.response_bytes + self.topic_bytes + self.deleted_file_bytes
     }
 }
 

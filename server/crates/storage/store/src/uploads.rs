@@ -270,12 +270,14 @@ pub fn put_uploader(batch: &mut Batch, place: &UploadPlace, user: &UserId) {
     UPLOADERS.put(batch, &place.id.0, user);
 }
 
-pub fn delete_uploader(batch: &mut Batch, id: UploadId) -> Result<(), Error> {
-    if let Some(user) = UPLOADERS.get(batch, &id.0)? {
-        SHARED_BY_UPLOADER.delete(batch, &(user, id.0));
+/// Deletes the record of who has uploaded a file, and returns that user.
+pub fn delete_uploader(batch: &mut Batch, id: UploadId) -> Result<Option<UserId>, Error> {
+    let uploader = UPLOADERS.get(batch, &id.0)?;
+    if let Some(user) = &uploader {
+        SHARED_BY_UPLOADER.delete(batch, &(user.clone(), id.0));
         UPLOADERS.delete(batch, &id.0);
     }
-    Ok(())
+    Ok(uploader)
 }
 
 /// Returns a user's finished uploads to shared tables.

@@ -8,9 +8,27 @@ use lettre::transport::smtp::extension::ClientId;
 use lettre::{AsyncSmtpTransport, Tokio1Executor};
 use reqwest_of_object_store::Url;
 
+use kalam_engine::live::AccountLimits;
+
 use super::{Config, ConfigError, MailConfig, reject_if};
 
 impl Config {
+    /// Returns the limits on the totals of a user and of a guest.
+    #[must_use]
+    pub const fn account_limits(&self) -> (AccountLimits, AccountLimits) {
+        let user = AccountLimits {
+            connections: self.limits.connections_per_user,
+            live_memory_bytes: self.limits.live_memory_per_user_bytes,
+            live_time_ms: self.limits.live_time_per_user_ms,
+        };
+        let guest = AccountLimits {
+            connections: self.accounts.guest_connections,
+            live_memory_bytes: self.accounts.guest_live_memory_bytes,
+            live_time_ms: self.accounts.guest_live_time_ms,
+        };
+        (user, guest)
+    }
+
     /// Returns the lifetime of a guest's session that is not refreshed.
     pub(crate) fn guest_seconds(&self) -> u64 {
         (u64::from(self.accounts.guest_days) * 86_400).max(self.jwt.access_seconds)

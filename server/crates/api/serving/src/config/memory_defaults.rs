@@ -70,6 +70,16 @@ impl Config {
                 &mut self.websocket.large_changes_bytes,
                 memory / 16,
             ),
+            (
+                "limits.live_memory_per_user_bytes",
+                &mut limits.live_memory_per_user_bytes,
+                memory / 16,
+            ),
+            (
+                "accounts.guest_live_memory_bytes",
+                &mut self.accounts.guest_live_memory_bytes,
+                memory / 32,
+            ),
         ] {
             *bytes = fit(path, *bytes as u64, part) as usize;
         }
@@ -188,7 +198,7 @@ mod tests {
         assert_eq!(small.limits.request_memory_bytes, 384 << 20);
         assert_eq!(small.storage.block_cache_bytes, 64 << 20);
         assert_eq!(small.storage.row_cache_bytes, 500_000_000);
-        assert_eq!(small.to_toml().matches("# memory limit").count(), 9);
+        assert_eq!(small.to_toml().matches("# memory limit").count(), 10);
         assert!(!load(8 << 30).to_toml().contains("# memory limit"));
     }
 }

@@ -1,5 +1,5 @@
-//! `system.storage_usage`: the size of each account's rows and files, and its quota. Administrators see all accounts, and other
-//! users see their own. Hot rows are counted by scanning them.
+//! `system.storage_usage`: what each account holds on disk and in this node's memory, and its quota. Administrators see all
+//! accounts, and other users see their own. Hot rows are counted by scanning them.
 
 use std::sync::Arc;
 
@@ -28,6 +28,14 @@ pub(super) const TABLE: SystemTable = SystemTable {
         ("cold_bytes", DataType::BigInt),
         ("quota_bytes", DataType::BigInt),
         ("file_bytes", DataType::BigInt),
+        ("response_bytes", DataType::BigInt),
+        ("topic_bytes", DataType::BigInt),
+        ("deleted_file_bytes", DataType::BigInt),
+        ("retained_limit_bytes", DataType::BigInt),
+        ("connections", DataType::BigInt),
+        ("subscription_bytes", DataType::BigInt),
+        ("queued_bytes", DataType::BigInt),
+        ("filter_ms", DataType::BigInt),
     ],
     rows: Rows::Pages(open),
 };
@@ -72,6 +80,8 @@ impl UsageReader {
         for user in users.into_iter().filter(|user| user.purged_at.is_none()) {
             let tables = self.catalog.tables().map(|table| &*table.def);
             let usage = StorageUsage::measure(&self.snapshot, tables, &user.id, self.now)?;
+            let retained = self.engine.retained_usage(&self.snapshot, &user.id)?;
+            let live = self.engine.ledgers().usage_of(&user.id);
             rows.push(vec![
                 text(user.id.as_str()),
                 unsigned(usage.total_bytes()),
@@ -79,6 +89,14 @@ impl UsageReader {
                 unsigned(usage.cold_bytes),
                 self.engine.quota_bytes(&user).map_or(Value::Null, unsigned),
                 unsigned(usage.file_bytes),
+                unsigned(retained.response_bytes),
+                unsigned(retained.topic_bytes),
+                unsigned(retained.deleted_file_bytes),
+                (self.engine.retained_bytes_max(&user)).map_or(Value::Null, unsigned),
+                unsigned(live.connections as u64),
+                unsigned(live.subscription_bytes as u64),
+                unsigned(live.queued_bytes as u64),
+                unsigned(live.filter_time.as_millis() as u64),
             ]);
         }
         Ok(rows)

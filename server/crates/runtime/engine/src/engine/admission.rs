@@ -1,11 +1,14 @@
 //! Checks a write against the disk reserve and the storage quotas before it is proposed. A write that only deletes is
 //! admitted, unless it stores a large response.
 
+mod retained_data;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use kalam_live::Ledgers;
 use kalam_model::TableId;
 use kalam_model::{
     Mutation, Quota, RaftGroup, Role, Scope, TableWrite, UserId, UserRecord, WriteCommand,
@@ -14,10 +17,12 @@ use kalam_state::Error;
 use kalam_state::cluster::UserRows;
 use kalam_state::concurrency::run_blocking;
 use kalam_state::disk_reserve::DiskPermit;
+use kalam_state::usage_cache::retained::is_large_quota;
 use kalam_state::usage_cache::{Reservation, UsageCache, UserUsage, added_bytes, old_version};
 use kalam_store::{Store, idempotent_requests, storage_usage};
 
 use super::Engine;
+use retained_data::CreditPermit;
 
 /// The size of the response that an idempotent request may store at the reserve, plus as much for each row it deletes.
 const RESPONSE_ALLOWANCE_BYTES: usize = 4 << 10;
@@ -30,6 +35,7 @@ const REWRITE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) struct Admission<'a> {
     _quotas: Vec<Reservation>,
     _disk: DiskPermit<'a>,
+    _credits: Vec<CreditPermit>,
 }
 
 /// The number of row writes that were rejected since startup, by cause.
@@ -121,6 +127,11 @@ impl Engine {
         &self.state.usage
     }
 
+    #[must_use]
+    pub const fn ledgers(&self) -> &Ledgers {
+        &self.ledgers
+    }
+
     /// Returns the storage quota of an account, or `None` if it has none.
     #[must_use]
     pub fn quota_bytes(&self, user: &UserRecord) -> Option<u64> {
@@ -164,10 +175,7 @@ impl Engine {
         bytes: usize,
         response_bytes: usize,
     ) -> Result<Admission<'_>, Error> {
-        if !adds_data(command, response_bytes) {
-            return Ok(Admission::default());
-        }
-        match self.reserve_space(command, bytes + response_bytes).await {
+        match self.reserve_space(command, bytes, response_bytes).await {
             // The retry of a request that was applied writes nothing, and must get its stored response.
             Err(_) if self.is_retry(command)? => Ok(Admission::default()),
             admitted => admitted,
@@ -187,7 +195,17 @@ impl Engine {
         &self,
         command: &WriteCommand,
         bytes: usize,
+        response_bytes: usize,
     ) -> Result<Admission<'_>, Error> {
+        let credits = self
+            .admit_retained(command, bytes as u64, response_bytes as u64)
+            .await?;
+        if !adds_data(command, response_bytes) {
+            return Ok(Admission {
+                _credits: credits,
+                ..Admission::default()
+            });
+        }
         let mut users = self.added_by_users_with_quota(command)?;
         if !users.is_empty() && self.cluster().is_some() {
             // Another node may have just acknowledged a write, a delete or a new quota for these users.
@@ -211,12 +229,15 @@ impl Engine {
         }
         let disk = &self.state.disk;
         Ok(Admission {
-            _disk: disk.admit(&self.store, self.cluster(), bytes).await?,
+            _disk: disk
+                .admit(&self.store, self.cluster(), bytes + response_bytes)
+                .await?,
             _quotas: quotas,
+            _credits: credits,
         })
     }
 
-    /// Returns the quota for a write to `scope`, or `None` if the user has no account or no quota.
+    /// Returns the quota for a write to `scope`, or `None` if the user has no account or no quota to check.
     pub(super) fn quota_of(
         &self,
         user: &UserId,
@@ -224,7 +245,7 @@ impl Engine {
     ) -> Result<Option<UserQuota>, Error> {
         let is_remote = self.store.remote_group_of(user).is_some();
         let is_partial = is_remote && *scope == Scope::Shared;
-        Ok(self.quota_bytes_of(user)?.map(|bytes| UserQuota {
+        Ok(self.checked_quota_bytes_of(user)?.map(|bytes| UserQuota {
             user: user.clone(),
             bytes,
             usage: match scope {
@@ -240,6 +261,15 @@ impl Engine {
             },
             store: self.store.clone(),
             cache: Arc::clone(&self.state.usage),
+        }))
+    }
+
+    /// Returns the quota against which each write is checked. Far below a large quota, the account's credit is enough, which
+    /// saves a measurement at its first write, and in a cluster a round trip for each write.
+    fn checked_quota_bytes_of(&self, user: &UserId) -> Result<Option<u64>, Error> {
+        let retained = &self.state.usage.retained;
+        Ok(self.quota_bytes_of(user)?.filter(|&bytes| {
+            !is_large_quota(bytes) || retained.credit_of(user, bytes).has_used_half_of_quota()
         }))
     }
 
@@ -262,7 +292,7 @@ impl Engine {
         }
         for write in &command.writes {
             if let Scope::User(user) = &write.scope
-                && self.quota_bytes_of(user)?.is_none()
+                && self.checked_quota_bytes_of(user)?.is_none()
             {
                 continue;
             }

@@ -60,6 +60,11 @@ impl Engine {
             return Err(Error::UploadTooLarge { bytes_max });
         }
         let (user, mut space) = (uploads::charged_user(new.scope, new.uploader), None);
+        let possible_bytes = match announced_bytes {
+            0 => bytes_max,
+            bytes => bytes,
+        };
+        self.admit_retained_upload(user, possible_bytes).await?;
         if let Some(quota) = self.quota_of(user, new.scope)? {
             self.catch_up_with(UserRows::of(user), Duration::ZERO)
                 .await?;

@@ -16,7 +16,7 @@ impl Applier {
         batch: &mut Batch,
         command: UploadCommand,
     ) -> Result<ApplyResult, ApplyError> {
-        let mut tasks = Vec::new();
+        let (mut tasks, mut usage) = (Vec::new(), Vec::new());
         match command {
             UploadCommand::Begin {
                 place,
@@ -49,10 +49,11 @@ impl Applier {
             }
             UploadCommand::Release { places } => {
                 for place in places {
-                    tasks.extend(self.release_unless_attached(batch, place)?);
+                    tasks.extend(self.release_unless_attached(batch, place, &mut usage)?);
                 }
             }
         }
+        self.effects.usage_changes.extend(usage);
         for task in tasks {
             self.request_file_work(batch, task);
         }
@@ -68,18 +69,20 @@ impl Applier {
         user: &UserId,
     ) -> Result<Vec<FileTask>, ApplyError> {
         let (scope, mut tasks) = (Scope::User(user.clone()), Vec::new());
+        // A purged account has no limit left to count its files towards.
+        let usage = &mut Vec::new();
         for &table in self.schemas.keys() {
             if self.layout.group_of(&scope) == self.group {
                 let (selection, mut cursor) = (Selection::Slice(table, &scope), Vec::new());
                 while let Some(page) = uploads::next_page(batch, selection, &mut cursor)? {
                     for upload in page {
-                        tasks.push(release(batch, upload)?);
+                        tasks.push(release(batch, upload, usage)?);
                     }
                 }
                 uploads::clear_attachments(batch, selection)?;
             }
             for place in uploads::unattached_of(batch, &Slice::new(table, &Scope::Shared), user)? {
-                tasks.extend(self.release_unless_attached(batch, place)?);
+                tasks.extend(self.release_unless_attached(batch, place, usage)?);
             }
         }
         Ok(tasks)
@@ -120,11 +123,12 @@ impl Applier {
         &self,
         batch: &mut Batch,
         place: UploadPlace,
+        usage: &mut Vec<UsageChange>,
     ) -> Result<Option<FileTask>, ApplyError> {
         let table = self.schema_of(place.directory.table);
         Ok(match uploads::get_at(batch, &place)? {
             Some(upload) if uploads::row_of(batch, table, &upload)?.is_some() => None,
-            Some(upload) => Some(release(batch, upload)?),
+            Some(upload) => Some(release(batch, upload, usage)?),
             // The file may have been stored after a purge or a DROP TABLE had released it.
             None => Some(FileTask::Upload(place)),
         })
@@ -152,6 +156,7 @@ pub(super) struct AttachmentWriter<'a> {
     slice: &'a Slice,
     /// The work on the released files, which is requested if the command succeeds.
     pub tasks: Vec<FileTask>,
+    pub usage: Vec<UsageChange>,
 }
 
 impl<'a> AttachmentWriter<'a> {
@@ -162,6 +167,7 @@ impl<'a> AttachmentWriter<'a> {
             scope,
             slice,
             tasks: Vec::new(),
+            usage: Vec::new(),
         })
     }
 
@@ -182,7 +188,7 @@ impl<'a> AttachmentWriter<'a> {
                 }
                 uploads::set_attachment(batch, self.slice, key, column, None);
                 if let Some(upload) = uploads::get(batch, self.slice, old)? {
-                    self.tasks.push(release(batch, upload)?);
+                    self.tasks.push(release(batch, upload, &mut self.usage)?);
                 }
             }
             if let Some(value) = value
@@ -231,13 +237,22 @@ impl<'a> AttachmentWriter<'a> {
 }
 
 /// Deletes an upload's records, and returns the task that deletes its file.
-fn release(batch: &mut Batch, upload: Upload) -> Result<FileTask, ApplyError> {
+fn release(
+    batch: &mut Batch,
+    upload: Upload,
+    usage: &mut Vec<UsageChange>,
+) -> Result<FileTask, ApplyError> {
     uploads::delete(batch, &upload)?;
-    if upload.place.directory.scope == Scope::Shared {
-        uploads::delete_uploader(batch, upload.place.id)?;
-    }
+    let user = match &upload.place.directory.scope {
+        Scope::Shared => uploads::delete_uploader(batch, upload.place.id)?,
+        Scope::User(user) => Some(user.clone()),
+    };
     Ok(match upload.state {
         UploadState::Unattached { .. } => FileTask::AbandonedUpload(upload.place),
-        UploadState::Attached { .. } => FileTask::Upload(upload.place),
+        UploadState::Attached { .. } => {
+            let charged = user.zip(upload.info);
+            usage.extend(charged.map(|(user, info)| UsageChange::DeletedFile(user, info.size)));
+            FileTask::Upload(upload.place)
+        }
     })
 }

@@ -340,6 +340,7 @@ impl PendingEffects {
         self.file_tasks.extend(directories.map(FileTask::Folder));
         if let Some(attachments) = target.attachments {
             self.file_tasks.extend(attachments.tasks);
+            self.usage.extend(attachments.usage);
         }
         self.truncated
             .extend(target.is_truncated.then(|| (table, scope.clone())));

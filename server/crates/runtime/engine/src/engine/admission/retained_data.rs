@@ -1,0 +1,194 @@
+//! Checks writes and uploads against the limit on each account's retained data. [`kalam_state::usage_cache::retained`] has the
+//! state and the terms.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use kalam_model::{Mutation, Scope, Timestamp, UserId, UserRecord, WriteCommand};
+use kalam_state::Error;
+use kalam_state::concurrency::run_blocking;
+use kalam_state::usage_cache::added_bytes;
+use kalam_state::usage_cache::retained::{Credit, Measurement, is_large_quota, retained_bytes_max};
+use kalam_store::Snapshot;
+use kalam_store::storage_usage::{RetainedUsage, StorageUsage};
+use kalam_store::system_records::TABLES;
+use tokio::sync::OwnedMutexGuard;
+
+use crate::engine::Engine;
+
+/// The lock of an account whose write exceeds its credit. Keep it until the write is applied.
+pub(super) type CreditPermit = OwnedMutexGuard<Option<Measurement>>;
+
+/// The part of an account in a write, from the strictest to the most lenient.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Part {
+    /// The write stores a response, topic messages or a file of the account.
+    Retains,
+    /// The write only deletes rows, and stores the account's response. It may use twice the limit, so that an account at the
+    /// limit can still delete.
+    Deletes,
+    /// The write is never rejected for this account, but brings its next measurement closer.
+    Owns,
+}
+
+impl Engine {
+    /// Returns the limit on an account's retained data.
+    #[must_use]
+    pub fn retained_bytes_max(&self, user: &UserRecord) -> Option<u64> {
+        self.quota_bytes(user).map(retained_bytes_max)
+    }
+
+    /// Measures an account's retained data. Blocks.
+    pub fn retained_usage(
+        &self,
+        snapshot: &Snapshot,
+        user: &UserId,
+    ) -> Result<RetainedUsage, Error> {
+        let deleted_file_bytes = self.state.usage.retained.deleted_file_bytes(user);
+        Ok(RetainedUsage::measure(snapshot, user, deleted_file_bytes)?)
+    }
+
+    /// Admits a write whose encoded size is `bytes`, and whose stored response has `response_bytes`.
+    #[inline]
+    pub(super) async fn admit_retained(
+        &self,
+        command: &WriteCommand,
+        bytes: u64,
+        response_bytes: u64,
+    ) -> Result<Vec<CreditPermit>, Error> {
+        let (mut permits, bytes) = (Vec::new(), bytes + response_bytes);
+        // The accounts are in order, so two writes never wait for each other's permits.
+        for (user, part) in self.parts(command) {
+            let Some(quota_bytes) = self.quota_bytes_of(&user)? else {
+                continue;
+            };
+            let credit = self.state.usage.retained.credit_of(&user, quota_bytes);
+            if !credit.spend(bytes) {
+                let is_requester = command.request.as_ref().is_some_and(|own| own.user == user);
+                let sizes = (bytes, if is_requester { response_bytes } else { 0 });
+                let renewing = self.renew_credit(&user, part, (credit, quota_bytes), sizes);
+                permits.extend(Box::pin(renewing).await?);
+            }
+        }
+        Ok(permits)
+    }
+
+    /// Admits an upload of up to `bytes`, which is retained once it is deleted.
+    pub(in crate::engine) async fn admit_retained_upload(
+        &self,
+        user: &UserId,
+        bytes: u64,
+    ) -> Result<(), Error> {
+        if let Some(quota_bytes) = self.quota_bytes_of(user)? {
+            let credit = self.state.usage.retained.credit_of(user, quota_bytes);
+            if !credit.spend(bytes) {
+                self.renew_credit(user, Part::Retains, (credit, quota_bytes), (bytes, 0))
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn parts(&self, command: &WriteCommand) -> BTreeMap<UserId, Part> {
+        let mut parts = BTreeMap::new();
+        // One user's limit must not block a source or a schedule for all users.
+        if command.source_step.is_some() {
+            return parts;
+        }
+        let mut add = |user: &UserId, part: Part| {
+            let known = parts.entry(user.clone()).or_insert(part);
+            *known = part.min(*known);
+        };
+        let mutations = || command.writes.iter().flat_map(|write| &write.mutations);
+        let adds_rows = mutations().any(Mutation::adds_rows);
+        if let Some(request) = &command.request {
+            let deletes = !adds_rows && mutations().next().is_some();
+            add(
+                &request.user,
+                if deletes {
+                    Part::Deletes
+                } else {
+                    Part::Retains
+                },
+            );
+        }
+        for write in &command.writes {
+            // Only a write to a table with a topic source has authors.
+            for user in write.authors.iter().filter_map(|own| own.user.as_ref()) {
+                add(user, if adds_rows { Part::Retains } else { Part::Owns });
+            }
+            if let Scope::User(user) = &write.scope {
+                add(user, Part::Owns);
+            } else if let Some(table) = self.catalog().table_by_number(write.table)
+                && table.def.options.on_purge.is_some()
+            {
+                for user in added_bytes(&table.layouts, write).keys() {
+                    add(user, Part::Owns);
+                }
+            }
+        }
+        parts
+    }
+
+    /// Decides on a write of `bytes` that exceeds the account's credit, and that is known to retain `added_bytes`.
+    async fn renew_credit(
+        &self,
+        user: &UserId,
+        part: Part,
+        (credit, quota_bytes): (Arc<Credit>, u64),
+        (bytes, added_bytes): (u64, u64),
+    ) -> Result<Option<CreditPermit>, Error> {
+        let mut permit = Arc::clone(&credit.measurement).lock_owned().await;
+        if credit.spend(bytes) {
+            return Ok(None);
+        }
+        let bytes_max = retained_bytes_max(quota_bytes);
+        // Reusing the measurement bounds the work that an account at its limit causes by retrying.
+        let is_reusable = |last: &Measurement| {
+            last.bytes + added_bytes >= bytes_max && Instant::now() < last.valid_until
+        };
+        let last = match permit.filter(is_reusable) {
+            Some(last) => last,
+            None => self.measure(user, Arc::clone(&credit), quota_bytes).await?,
+        };
+        let last = permit.insert(last);
+        let allowed_bytes = match part {
+            Part::Retains => bytes_max,
+            Part::Deletes => bytes_max.saturating_mul(2),
+            Part::Owns => u64::MAX,
+        };
+        if last.bytes + added_bytes >= allowed_bytes {
+            return Err(Error::QuotaExceeded {
+                user: user.clone(),
+                bytes: added_bytes,
+                used_bytes: last.bytes,
+                quota_bytes: bytes_max,
+            });
+        }
+        last.bytes += added_bytes;
+        Ok((!credit.spend(bytes)).then_some(permit))
+    }
+
+    async fn measure(
+        &self,
+        user: &UserId,
+        credit: Arc<Credit>,
+        quota_bytes: u64,
+    ) -> Result<Measurement, Error> {
+        let (store, lost, user) = (self.store.clone(), self.lost_groups(), user.clone());
+        let deleted_file_bytes = self.state.usage.retained.deleted_file_bytes(&user);
+        run_blocking(move || {
+            let started = Instant::now();
+            let snapshot = store.cluster_snapshot().without_remote(&lost);
+            let retained = RetainedUsage::measure(&snapshot, &user, deleted_file_bytes)?;
+            let mut used = StorageUsage::default();
+            if is_large_quota(quota_bytes) {
+                let tables = TABLES.all(&snapshot)?;
+                used = StorageUsage::measure(&snapshot, &tables, &user, Timestamp::now())?;
+            }
+            Ok(credit.renew(retained.total_bytes(), used.total_bytes(), started))
+        })
+        .await
+    }
+}
