@@ -156,6 +156,10 @@ impl LiveFixture {
         let settings = [
             ("KALAMDB_SERVER_CONNECTIONS_MAX", CONNECTIONS_MAX),
             ("KALAMDB_WEBSOCKET_SUBSCRIPTIONS_MAX", SUBSCRIPTIONS_MAX),
+            // A few accounts stand for all users.
+            ("KALAMDB_LIMITS_CONNECTIONS_PER_USER", "0"),
+            ("KALAMDB_LIMITS_LIVE_MEMORY_PER_USER_BYTES", "0"),
+            ("KALAMDB_LIMITS_LIVE_TIME_PER_USER_MS", "0"),
         ];
         let server =
             ServerProcess::start_with(&plan.server, directory.path(), &plan.durability, &settings)

@@ -3,6 +3,8 @@
 //!
 //! A connection that is upgraded to a WebSocket still counts as the same connection for limits, metrics and shutdown.
 
+mod spare_connections;
+
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -33,6 +35,7 @@ use crate::http::Dispatcher;
 use crate::http::repoll::repoll;
 use crate::open_file_limit::connections_max;
 use crate::ws::{PendingSocket, serve_relayed};
+use spare_connections::SpareConnections;
 
 /// How long connections accepted during shutdown get to read their 503.
 const LATE_GRACE: Duration = Duration::from_secs(1);
@@ -81,8 +84,11 @@ impl Server {
         metrics: Arc<Metrics>,
     ) -> Self {
         let connections = Connections::default();
+        let connections_max = connections_max(config.connections_max);
+        (dispatcher.sql.engine.ledgers()).set_connections_max(connections_max);
+        let spare = SpareConnections::new(connections_max);
         let admission = Admission {
-            permits: Arc::new(Semaphore::new(connections_max(config.connections_max))),
+            permits: Arc::new(Semaphore::new(connections_max - spare.capacity())),
             metrics,
             tasks: connections.early.clone(),
         };
@@ -97,7 +103,7 @@ impl Server {
         Self {
             lifecycle,
             drain_timeout: Duration::from_millis(config.drain_timeout_ms),
-            accepting: tokio::spawn(acceptor.run()),
+            accepting: tokio::spawn(acceptor.run(spare)),
             admission,
             connections,
         }
@@ -151,7 +157,7 @@ struct Acceptor {
 }
 
 impl Acceptor {
-    async fn run(self) {
+    async fn run(self, mut spare: SpareConnections) {
         let admission = self.admission.clone();
         let admit = move || admission.try_admit();
         serve_relayed(
@@ -160,12 +166,21 @@ impl Acceptor {
             admit,
         );
         loop {
-            let permit = Arc::clone(&self.admission.permits)
-                .acquire_owned()
-                .await
-                .expect("the semaphore is never closed");
+            let permits = || Arc::clone(&self.admission.permits);
+            let permit = tokio::select! {
+                biased;
+                permit = permits().acquire_owned() => permit.ok(),
+                () = spare.available() => None,
+            };
             match self.listener.tcp.accept().await {
-                Ok((stream, peer)) => self.serve(stream, peer, permit),
+                Ok((stream, peer)) => {
+                    let permit = permit.or_else(|| permits().try_acquire_owned().ok());
+                    let is_spare = permit.is_none();
+                    let task = self.serve(stream, peer, permit);
+                    if is_spare {
+                        spare.add(task.abort_handle());
+                    }
+                }
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -174,7 +189,12 @@ impl Acceptor {
         }
     }
 
-    fn serve(&self, stream: TcpStream, peer: SocketAddr, permit: OwnedSemaphorePermit) {
+    fn serve(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> JoinHandle<()> {
         set_tcp_options(&stream);
         let connection = Connection {
             dispatcher: Arc::clone(&self.dispatcher),
@@ -188,15 +208,21 @@ impl Acceptor {
         } else {
             &self.connections.early
         };
+        let is_spare = permit.is_none();
         let open = ConnectionGuard::new(Arc::clone(&self.admission.metrics), permit);
         let sockets = tracker.clone();
         tracker.spawn(async move {
-            if let Some(upgraded) = connection.run(stream, peer, late).await {
-                // Spawn a new task, because the socket is long-lived and this task's future is large enough for a whole
-                // HTTP connection.
-                sockets.spawn(upgraded.run(open));
+            let Some(upgraded) = connection.run(stream, peer, late).await else {
+                return;
+            };
+            if is_spare {
+                // Aborting this task must close the socket too.
+                return Box::pin(upgraded.run(open)).await;
             }
-        });
+            // Spawn a new task, because the socket is long-lived and this task's future is large enough for a whole
+            // HTTP connection.
+            sockets.spawn(upgraded.run(open));
+        })
     }
 }
 

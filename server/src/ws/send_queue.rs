@@ -19,6 +19,8 @@ pub(super) struct SendQueue {
     sent: usize,
     /// The total number of unsent bytes.
     bytes: usize,
+    /// The size of the frames that have memory guards.
+    guarded_bytes: usize,
 }
 
 /// A queued frame.
@@ -57,6 +59,9 @@ impl SendQueue {
     /// send queue would not work, because later frames may keep it from ever being empty.
     pub(super) fn attach_guards(&mut self, unsent: Vec<ResponseReservation>) {
         if let Some(last) = self.frames.back_mut() {
+            if last.unsent.is_empty() && !unsent.is_empty() {
+                self.guarded_bytes += last.len();
+            }
             last.unsent.extend(unsent);
         }
     }
@@ -68,6 +73,11 @@ impl SendQueue {
     /// Returns the number of unsent bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Returns the number of unsent bytes that no memory guard counts.
+    pub(super) fn unguarded_bytes(&self) -> usize {
+        self.bytes.saturating_sub(self.guarded_bytes)
     }
 
     /// Fills `slices` for the next vectored write, and returns how many it filled.
@@ -98,6 +108,9 @@ impl SendQueue {
             && self.sent >= first.len()
         {
             self.sent -= first.len();
+            if !first.unsent.is_empty() {
+                self.guarded_bytes -= first.len();
+            }
             self.frames.pop_front();
         }
         if self.frames.is_empty() {

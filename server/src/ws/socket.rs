@@ -4,6 +4,7 @@
 //! This module does not interpret messages. The task waits in a single place ([`Socket::poll`]) with only a few words
 //! of state, because a server has many idle sockets.
 
+mod admit_account;
 mod authenticate;
 mod read_messages;
 pub(super) mod relay;
@@ -437,6 +438,7 @@ impl Socket {
         {
             self.end_reason = Some(SocketEnd::Gone);
         }
+        self.conn.record_unsent(self.send_queue.unguarded_bytes());
         was_congested && !self.is_congested()
     }
 
@@ -493,6 +495,8 @@ impl Socket {
             Output::Send(frame) => self.send(frame, self.conn.compression()),
             Output::SendPlain(frame) => self.send(frame, Compression::None),
             Output::Authenticate(credentials) => self.authenticate(credentials),
+            // This is the first output of an authenticated connection.
+            Output::Recheck(user) if !self.admit_account(&user) => {}
             Output::Recheck(user) => self.recheck(&user),
             Output::Load(job) => self.admit_load(job),
             Output::Query(query) => self.query(query),

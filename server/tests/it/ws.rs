@@ -1,5 +1,6 @@
 //! WebSocket tests: framing, the protocol, old clients, misbehaving clients and isolation between users.
 
+mod account_totals;
 mod arrays;
 mod chaos;
 pub mod client_rows;

@@ -29,18 +29,21 @@ pub struct Admission {
 impl Admission {
     pub fn try_admit(&self) -> Option<ConnectionGuard> {
         let permit = Arc::clone(&self.permits).try_acquire_owned().ok()?;
-        Some(ConnectionGuard::new(Arc::clone(&self.metrics), permit))
+        Some(ConnectionGuard::new(
+            Arc::clone(&self.metrics),
+            Some(permit),
+        ))
     }
 }
 
-/// A guard that counts an open connection in the metrics and against the connection limit.
+/// A guard that counts an open connection in the metrics and against the connection limit. A spare connection has no permit.
 pub struct ConnectionGuard {
     metrics: Arc<Metrics>,
-    _permit: OwnedSemaphorePermit,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl ConnectionGuard {
-    pub fn new(metrics: Arc<Metrics>, permit: OwnedSemaphorePermit) -> Self {
+    pub fn new(metrics: Arc<Metrics>, permit: Option<OwnedSemaphorePermit>) -> Self {
         metrics.connection_opened();
         Self {
             metrics,

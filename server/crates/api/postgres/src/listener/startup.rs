@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BufMut;
+use kalam_engine::live::ConnectionCharge;
 use kalam_engine::users::is_api_key;
 use kalam_model::ErrorCode;
 use kalam_serving::auth::ConnectionAuth;
@@ -57,13 +58,14 @@ pub(super) async fn accept(
         .await
         .ok()??;
     match async { log_in(&context, &mut transport, startup?, address, deadline).await }.await {
-        Ok((auth, settings, key)) => {
+        Ok((auth, settings, key, charge)) => {
             transport.output.send(&Authentication::Ok);
             transport
                 .output
                 .send(&BackendKeyData::new(key.pid, SecretKey::I32(key.secret)));
             let caller = auth.identity.caller.clone();
             let client = Client::new(&context, transport, address, auth, key);
+            client.access.entry.queue().charge_to(charge);
             Some(Box::new(Connection::new(
                 context, client, caller, address, settings,
             )))
@@ -133,7 +135,7 @@ async fn log_in(
     startup: Startup,
     address: IpAddr,
     deadline: Instant,
-) -> Result<(ConnectionAuth, Settings, CancelKey), Error> {
+) -> Result<(ConnectionAuth, Settings, CancelKey, ConnectionCharge), Error> {
     let (extensions, mut parameters): (BTreeMap<_, _>, _) = startup
         .parameters
         .into_iter()
@@ -167,12 +169,14 @@ async fn log_in(
         .map_err(|_| Error::protocol("authentication timeout"))??;
     let auth = authenticate(context, &user, &password, address).await?;
     let account = context.engine.users().get(&auth.identity.caller.user);
-    if let Some(account) = account.map_err(super::internal_error)?
-        && let Some(name) = &account.default_table_type
-    {
+    let account = (account.map_err(super::internal_error)?)
+        .ok_or_else(|| Error::new(sqlstate::INVALID_PASSWORD, "the account no longer exists"))?;
+    if let Some(name) = &account.default_table_type {
         settings.inherit_table_type(name);
     }
-    Ok((auth, settings, context.cancel_keys.register()?))
+    let charge = (context.engine.ledgers().admit(&account))
+        .map_err(|limit| Error::new(sqlstate::TOO_MANY_CONNECTIONS, limit.to_string()))?;
+    Ok((auth, settings, context.cancel_keys.register()?, charge))
 }
 
 async fn ask_for_password(transport: &mut Transport) -> Result<String, Error> {
