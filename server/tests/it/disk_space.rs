@@ -1,7 +1,7 @@
 //! The disk reserve, and recovery from a disk that is completely full. Each test uses a real, small file system.
 
 mod cluster;
-mod small_disk;
+pub mod small_disk;
 
 use serde_json::{Value, json};
 

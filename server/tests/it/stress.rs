@@ -9,6 +9,7 @@ mod coverage;
 mod database;
 mod disk;
 mod faults;
+mod greedy_accounts;
 mod histories;
 mod machine;
 mod maintenance;
