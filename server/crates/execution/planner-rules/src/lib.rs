@@ -63,6 +63,7 @@ pub use semantics::type_resolution::resolve_types;
 pub use semantics::untyped_casts::without_untyped_cast;
 pub use semantics::uuid_embedding_literals::{CHOICE_FUNCTIONS, normalize_literals};
 pub use workarounds::align_recursive_cte_metadata::align_recursive_cte_metadata;
+pub use workarounds::defer_join_keys::extract_deferred_keys;
 pub use workarounds::except_intersect_all::number_duplicates;
 pub use workarounds::failed_limits::evaluate_limits;
 pub use workarounds::functional_dependencies::DependencyPlanner;

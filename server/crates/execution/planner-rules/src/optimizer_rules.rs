@@ -11,6 +11,7 @@ use datafusion::optimizer::decorrelate_predicate_subquery::DecorrelatePredicateS
 use datafusion::optimizer::eliminate_cross_join::EliminateCrossJoin;
 use datafusion::optimizer::eliminate_duplicated_expr::EliminateDuplicatedExpr;
 use datafusion::optimizer::eliminate_join::EliminateJoin;
+use datafusion::optimizer::extract_equijoin_predicate::ExtractEquijoinPredicate;
 use datafusion::optimizer::optimize_projections::OptimizeProjections;
 use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::replace_distinct_aggregate::ReplaceDistinctWithAggregate;
@@ -27,6 +28,7 @@ use crate::limits::deep_expressions::allows_physical_merging;
 use crate::limits::filter_growth::allows_physical_pushdown;
 use crate::limits::join_size::reorder_joins;
 use crate::limits::plan_size::bound_plan;
+use crate::workarounds::defer_join_keys::extract_plain_keys;
 use crate::workarounds::functional_dependencies::with_correct_dependencies;
 use crate::workarounds::hide_outer_join_constants::hide_outer_join_constants;
 use crate::workarounds::keep_sort_above_offset::keep_sort_above_offset;
@@ -70,6 +72,11 @@ pub fn optimizer_rules() -> Vec<Rule> {
         &mut rules,
         DecorrelateLateralJoin::new(),
         lateral_joins::decorrelate,
+    );
+    wrap_rule(
+        &mut rules,
+        ExtractEquijoinPredicate::new(),
+        extract_plain_keys,
     );
     wrap_rule(&mut rules, EliminateCrossJoin::new(), reorder_joins);
     wrap_rule(&mut rules, EliminateJoin::new(), with_correct_dependencies);

@@ -9,6 +9,7 @@
 
 pub(crate) mod align_recursive_cte_metadata;
 mod barrier;
+pub(crate) mod defer_join_keys;
 pub(crate) mod except_intersect_all;
 pub(crate) mod failed_limits;
 pub(crate) mod functional_dependencies;

@@ -131,6 +131,11 @@ pub(super) fn session_template(pool: Arc<dyn MemoryPool>) -> SessionState {
     // every cast as nullable.
     let execution = &mut config.options_mut().execution;
     execution.skip_physical_aggregate_schema_check = true;
+    // These optimizations confuse columns that have the same name. The first loses the matches of a join on the keys of
+    // `GROUP BY t.id, u.id`. The second sorts `SELECT 10 - a AS a FROM (SELECT DISTINCT a FROM t) s ORDER BY a LIMIT 1` by the inner `a`.
+    let optimizer = &mut config.options_mut().optimizer;
+    optimizer.top_down_join_key_reordering = false;
+    optimizer.enable_topk_aggregation = false;
     let runtime = RuntimeEnvBuilder::new()
         .with_memory_pool(pool)
         .with_disk_manager_builder(

@@ -230,7 +230,8 @@ fn physical(
     plan: &LogicalPlan,
     state: &SessionState,
 ) -> PlanResult<(Arc<dyn ExecutionPlan>, TaskContext)> {
-    let plan = limit_sort_orders(state.optimize(plan)?)?;
+    let plan = kalam_planner_rules::extract_deferred_keys(state.optimize(plan)?, state)?;
+    let plan = limit_sort_orders(plan)?;
     let plan = short_circuit_plan(plan, state.execution_props())?;
     let planned = |state: &SessionState| {
         let planner = state.query_planner();

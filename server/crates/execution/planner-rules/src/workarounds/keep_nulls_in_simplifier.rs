@@ -11,6 +11,8 @@
 //! Upstream: <https://github.com/apache/datafusion/pull/24258>
 //!
 //! The simplifier also cancels equal operands of exclusive or, so `SELECT a # a FROM t` returns 0 where `a` is NULL.
+//!
+//! It also turns a regular expression into a LIKE pattern without escaping backslashes, so `path ~ '\\temp'` matches `attempt`.
 
 use std::mem::{swap, take};
 
@@ -48,8 +50,11 @@ fn simplify_with_barriers(
     plan: LogicalPlan,
     config: &dyn OptimizerConfig,
 ) -> Result<Transformed<LogicalPlan>> {
-    let needs_barriers =
-        |expr: &Expr| combines_conditions(expr) || operator(expr) == Some(Operator::BitwiseXor);
+    let needs_barriers = |expr: &Expr| {
+        combines_conditions(expr)
+            || is_regex_match(expr)
+            || operator(expr) == Some(Operator::BitwiseXor)
+    };
     let simplified = if any_expr(&plan, needs_barriers)? {
         rewrite_expressions(plan, |expr| expr.transform_down(add_barriers))?
             .transform_data(|plan| rule.rewrite(plan, config))?
@@ -72,9 +77,37 @@ fn operator(expr: &Expr) -> Option<Operator> {
     }
 }
 
-/// Wraps the direct operands of `expr` that could become IN lists, or cancel each other.
+fn is_regex_match(expr: &Expr) -> bool {
+    use Operator::{RegexIMatch, RegexMatch, RegexNotIMatch, RegexNotMatch};
+    matches!(expr, Expr::ScalarFunction(call) if call.name() == "regexp_like")
+        || matches!(
+            operator(expr),
+            Some(RegexMatch | RegexIMatch | RegexNotMatch | RegexNotIMatch)
+        )
+}
+
+/// Hides the pattern of a regular expression match, unless it is a literal that the simplifier rewrites correctly. `.*` would
+/// become IS NOT NULL, which is never NULL.
+fn hide_pattern(mut expr: Expr) -> Transformed<Expr> {
+    let pattern = match &mut expr {
+        Expr::BinaryExpr(binary) => &mut *binary.right,
+        Expr::ScalarFunction(call) => &mut call.args[1],
+        _ => return Transformed::no(expr),
+    };
+    let text = pattern.as_literal().and_then(|value| value.try_as_str());
+    if text.is_some_and(|text| text.is_none_or(|text| !text.contains('\\') && text != ".*")) {
+        return Transformed::no(expr);
+    }
+    *pattern = Barrier::around_constant(take(pattern));
+    Transformed::yes(expr)
+}
+
+/// Wraps the direct operands of `expr` that could become IN lists or wrong LIKE patterns, or cancel each other.
 fn add_barriers(mut expr: Expr) -> Result<Transformed<Expr>> {
     use Operator::{And, BitwiseXor, Eq, NotEq, Or};
+    if is_regex_match(&expr) {
+        return Ok(hide_pattern(expr));
+    }
     if let Expr::BinaryExpr(BinaryExpr {
         left,
         op: BitwiseXor,
@@ -135,19 +168,8 @@ fn may_become_list(expr: &Expr) -> Result<bool> {
     expr.exists(|part| {
         Ok(match part {
             Expr::InList(_) => true,
-            Expr::ScalarFunction(call) => matches!(call.name(), "array_has" | "regexp_like"),
-            _ => {
-                combines_conditions(part)
-                    || matches!(
-                        operator(part),
-                        Some(
-                            Operator::RegexMatch
-                                | Operator::RegexIMatch
-                                | Operator::RegexNotMatch
-                                | Operator::RegexNotIMatch
-                        )
-                    )
-            }
+            Expr::ScalarFunction(call) if call.name() == "array_has" => true,
+            _ => combines_conditions(part) || is_regex_match(part),
         })
     })
 }
@@ -199,6 +221,11 @@ impl Barrier {
     fn around(expr: Expr) -> Expr {
         ScalarUDF::new_from_impl(Self(Signature::any(1, Volatility::Immutable))).call(vec![expr])
     }
+
+    /// Returns a barrier that also stays around a constant.
+    fn around_constant(expr: Expr) -> Expr {
+        ScalarUDF::new_from_impl(Self(Signature::any(1, Volatility::Volatile))).call(vec![expr])
+    }
 }
 
 impl ScalarUDFImpl for Barrier {
@@ -221,7 +248,9 @@ impl ScalarUDFImpl for Barrier {
     /// Removes the barrier around a constant, which needs none and may decide the enclosing condition.
     fn simplify(&self, mut args: Vec<Expr>, _: &SimplifyContext) -> Result<ExprSimplifyResult> {
         Ok(match args[0] {
-            Expr::Literal(..) => ExprSimplifyResult::Simplified(args.swap_remove(0)),
+            Expr::Literal(..) if self.0.volatility == Volatility::Immutable => {
+                ExprSimplifyResult::Simplified(args.swap_remove(0))
+            }
             _ => ExprSimplifyResult::Original(args),
         })
     }

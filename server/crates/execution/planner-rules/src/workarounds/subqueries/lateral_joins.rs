@@ -7,12 +7,13 @@
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, JoinType, Result};
+use datafusion::logical_expr::utils::conjunction;
 use datafusion::logical_expr::{Aggregate, Expr, ExprSchemable as _, Join, LogicalPlan, Operator};
 use datafusion::optimizer::decorrelate_lateral_join::DecorrelateLateralJoin;
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
 
 use super::pull_up_correlated_filters::{
-    AFTER_FROM, conditions, is_correlated, keeps_columns, unsupported_step,
+    AFTER_FROM, conditions, is_correlated, keeps_columns, repeats_filtered_input, unsupported_step,
 };
 
 /// Runs DataFusion's rule, and fails if that has changed the meaning of a subquery.
@@ -21,15 +22,24 @@ pub(crate) fn decorrelate(
     plan: LogicalPlan,
     config: &dyn OptimizerConfig,
 ) -> Result<Transformed<LogicalPlan>> {
-    let obstacle = match &plan {
-        LogicalPlan::Join(join) => obstacle(&join.right, join.join_type),
-        _ => None,
+    let LogicalPlan::Join(join) = &plan else {
+        return Ok(Transformed::no(plan));
     };
-    let rewritten = rule.rewrite(plan, config)?;
-    match obstacle {
-        Some(step) if rewritten.transformed => Err(unsupported_step(step)),
-        _ => Ok(rewritten),
+    let rewritten = rule.rewrite(with_keys_in_filter(join.clone()), config)?;
+    if !rewritten.transformed {
+        return Ok(Transformed::no(plan));
     }
+    match obstacle(&join.right, join.join_type) {
+        Some(step) => Err(unsupported_step(step)),
+        None => Ok(rewritten),
+    }
+}
+
+/// Moves the keys of a join into its filter, because the rule discards them. `JOIN LATERAL (…) s USING (id)` has such a key.
+fn with_keys_in_filter(mut join: Join) -> LogicalPlan {
+    let keys = join.on.drain(..).map(|(left, right)| left.eq(right));
+    join.filter = conjunction(keys.chain(join.filter.take()));
+    LogicalPlan::Join(join)
 }
 
 /// Returns the part of a join's right input that must run once for each outer row, if that input is lateral.
@@ -38,6 +48,9 @@ fn obstacle(right: &LogicalPlan, join_type: JoinType) -> Option<&'static str> {
         LogicalPlan::SubqueryAlias(alias) => obstacle(&alias.input, join_type),
         LogicalPlan::Subquery(lateral) if has_ambiguous_key(&lateral.subquery) => {
             Some("a repeated column name")
+        }
+        LogicalPlan::Subquery(lateral) if repeats_filtered_input(&lateral.subquery) => {
+            Some("a repeated table alias")
         }
         LogicalPlan::Subquery(lateral) => {
             blocking_operation(&lateral.subquery, join_type, EmptyGroup::Restored)

@@ -237,7 +237,7 @@ fn with_keys(plan: LogicalPlan) -> Result<LogicalPlan> {
     let columns = columns.collect::<BTreeSet<_>>();
     let names = columns.iter().map(|column| column.name.as_str());
     let are_names_unique = names.collect::<BTreeSet<_>>().len() == columns.len();
-    if are_names_unique && !splits_groups(&plan)? {
+    if are_names_unique && !splits_groups(&plan)? && !repeats_filtered_input(&plan) {
         return Ok(plan);
     }
     let is_behind_alias = plan.exists(|node| {
@@ -257,6 +257,21 @@ fn with_keys(plan: LogicalPlan) -> Result<LogicalPlan> {
         node => Ok(Transformed::no(node)),
     })?;
     Ok(plan.data)
+}
+
+/// Returns whether the input of a correlated filter occurs twice. DataFusion remembers the compared columns per distinct plan,
+/// so it forgets them in `EXISTS (SELECT 1 FROM (SELECT * FROM u WHERE u.t_id = t.id) x, u)`.
+pub(super) fn repeats_filtered_input(plan: &LogicalPlan) -> bool {
+    let mut nodes = vec![plan];
+    let mut visited = 0;
+    while let Some(&node) = nodes.get(visited) {
+        nodes.extend(node.inputs());
+        visited += 1;
+    }
+    nodes.iter().any(|node| {
+        matches!(node, LogicalPlan::Filter(filter) if filter.predicate.contains_outer()
+            && nodes.iter().filter(|other| ***other == *filter.input).count() > 1)
+    })
 }
 
 /// Returns whether an aggregate would split the rows of one outer row into several groups. DataFusion groups by the
