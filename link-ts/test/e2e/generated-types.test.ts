@@ -16,7 +16,7 @@ import { type Database, keys } from "./schema";
 
 const client = createClient<Database>({ url: "" });
 const untyped: KalamClient = client;
-const [row] = await client.insert("app.tasks", { list: "home", title: "Paint", due: new Date() });
+const [row] = await client.insert("app.tasks", { list: "home", title: "Paint", due: new Date("2026-01-31") });
 const read: [string, string] = [row!.id, row!.created_at];
 await client.update("tasks", { list: "home", id: 1n }, { due: null });
 await client.transaction((tx) => tx.delete("app.tasks", { list: "home" }));

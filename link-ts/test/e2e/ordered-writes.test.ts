@@ -150,7 +150,7 @@ test("a row from a live query can be written back, with a Date in a DATE column"
   await live.ready();
   await client.insert(
     "notes",
-    { id: 40, day: new Date("2024-02-29T23:59:59Z") },
+    { id: 40, day: new Date("2024-02-29") },
     { sync: true },
   );
   const [row] = live.rows;
@@ -160,7 +160,7 @@ test("a row from a live query can be written back, with a Date in a DATE column"
     await client.update(
       "notes",
       { id: 40, _seq: row?._seq },
-      { ...row, day: new Date("1969-12-31T12:00:00Z") },
+      { ...row, day: new Date("1969-12-31") },
     ),
   ).toBe(1);
   expect(

@@ -208,7 +208,7 @@ pub(crate) fn check_unit(
     target: DataType,
 ) -> Result<Option<Value>, Error> {
     let json = at(params, index)?;
-    match time_units::day_of_timestamp(json, target) {
+    match time_units::day_of_timestamp(json, target).map_err(|error| in_parameter(error, index))? {
         Some(days) => Ok(Some(Value::Date(days))),
         None => time_units::check(json, target)
             .map(|()| None)
@@ -274,7 +274,7 @@ pub fn typed_param(json: &Json, data_type: DataType) -> Result<Value, Error> {
     {
         return time_from_text(text, data_type);
     }
-    if let Some(days) = time_units::day_of_timestamp(json, data_type) {
+    if let Some(days) = time_units::day_of_timestamp(json, data_type)? {
         return Ok(Value::Date(days));
     }
     time_units::check(json, data_type)?;

@@ -186,8 +186,15 @@ fn a_time_in_the_wrong_unit_is_rejected_and_the_unit_is_named() {
 }
 
 #[test]
-fn a_timestamp_in_microseconds_is_its_utc_day_as_a_date() {
-    for (micros, days) in [(1_717_236_000_000_000_i64, 19_875), (-43_200_000_000, -1)] {
+fn only_a_timestamp_at_midnight_in_utc_is_a_date() {
+    for (micros, days) in [(1_717_200_000_000_000_i64, 19_875), (-86_400_000_000, -1)] {
         assert_eq!(bound(&json!(micros), D::Date), Ok(format!("Date({days})")));
+        let midnight_in_berlin = json!(micros - 3_600_000_000);
+        assert!(
+            bound(&midnight_in_berlin, D::Date)
+                .unwrap_err()
+                .to_string()
+                .contains("depends on the time zone")
+        );
     }
 }

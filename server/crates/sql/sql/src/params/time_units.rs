@@ -27,6 +27,7 @@ const DATE_DIGITS: Range<f64> = 19_000_101.0..21_000_000.0;
 const CLOCK_DIGITS: Range<f64> = 100.0..235_960.0;
 
 const MICROSECONDS: &str = "microseconds since 1970";
+const DAYS: &str = "days since 1970";
 
 /// Rejects a number that appears to be in a different unit than `data_type` uses.
 pub(super) fn check(json: &Json, data_type: DataType) -> Result<(), Error> {
@@ -39,7 +40,7 @@ pub(super) fn check(json: &Json, data_type: DataType) -> Result<(), Error> {
             let digits = DATE_DIGITS
                 .contains(&number)
                 .then_some("a date as YYYYMMDD");
-            ("days since 1970", digits.or_else(|| likely_unit(number)))
+            (DAYS, digits.or_else(|| likely_unit(number)))
         }
         DataType::Time => (
             "microseconds since midnight",
@@ -60,15 +61,25 @@ pub(super) fn check(json: &Json, data_type: DataType) -> Result<(), Error> {
     }
 }
 
-/// Returns the UTC day of a TIMESTAMP that is used as a DATE. That is how clients encode a JavaScript `Date`, and its number
-/// is too large to count days.
-pub(super) fn day_of_timestamp(json: &Json, data_type: DataType) -> Option<i32> {
+/// Returns the day of a TIMESTAMP that is used as a DATE. That is how clients encode a JavaScript `Date`, and its number is too
+/// large to count days. Any time but midnight in UTC fails, because it may be another day in the client's time zone.
+pub(super) fn day_of_timestamp(json: &Json, data_type: DataType) -> Result<Option<i32>, Error> {
     const DAY_MICROS: i64 = 86_400_000_000;
-    let micros = json.as_i64().filter(|_| data_type == DataType::Date)?;
+    let Some(micros) = json.as_i64().filter(|_| data_type == DataType::Date) else {
+        return Ok(None);
+    };
     if i32::try_from(micros).is_ok() || check(json, DataType::Timestamp).is_err() {
-        return None;
+        return Ok(None);
     }
-    i32::try_from(micros.div_euclid(DAY_MICROS)).ok()
+    if micros % DAY_MICROS != 0 {
+        return Err(Error::TimeUnit {
+            shown: json.to_string(),
+            likely: "a timestamp whose day depends on the time zone",
+            data_type,
+            unit: DAYS,
+        });
+    }
+    Ok(i32::try_from(micros / DAY_MICROS).ok())
 }
 
 fn likely_unit(number: f64) -> Option<&'static str> {
