@@ -75,6 +75,62 @@ async fn only_read_committed_loses_an_update_after_a_plain_select() {
 }
 
 #[tokio::test]
+async fn an_assertion_holds_at_the_commit_of_every_level() {
+    let node = start(SETUP).await;
+    let writes = [
+        "INSERT INTO t VALUES (3, 1, 3)",
+        "INSERT INTO t VALUES (4, 1, 4)",
+    ];
+    for level in [READ_COMMITTED, REPEATABLE_READ, SERIALIZABLE] {
+        let query = "SELECT assert_true(count(*) < 3) FROM t WHERE team = 1";
+        let expected = ("CONFLICT".to_owned(), json!([[10], [10], [3]]));
+        assert_eq!(race(&node, level, query, writes).await, expected, "{level}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn concurrent_statements_with_an_assertion_do_not_overbook() {
+    let node = start(SETUP).await;
+    for team in 0..15 {
+        let bookings = Vec::from_iter((0..6).map(|seat| {
+            let (id, guard) = (
+                team * 10 + seat,
+                format!("SELECT assert_true(count(*) < 1) FROM t WHERE team = {team}"),
+            );
+            match seat % 2 {
+                0 => format!("BEGIN; {guard}; INSERT INTO t VALUES ({id}, {team}, 0); COMMIT"),
+                _ => format!("INSERT INTO t SELECT {id}, {team}, 0 WHERE ({guard})"),
+            }
+        }));
+        futures::future::join_all(bookings.iter().map(|sql| node.sql("root", sql))).await;
+    }
+    let counts = "SELECT count(*)::INT, count(DISTINCT team)::INT FROM t";
+    assert_eq!(committed(&node, counts).await, json!([[15, 15]]));
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn truncate_never_deletes_a_later_insert() {
+    let node = start(SETUP).await;
+    for protocol in Protocol::ALL {
+        for level in [READ_COMMITTED, REPEATABLE_READ, SERIALIZABLE] {
+            let (mut truncating, mut inserting) =
+                two_transactions(&node, protocol, level, "root").await;
+            truncating.ok("TRUNCATE t").await;
+            inserting.ok("INSERT INTO t VALUES (3, 1, 3)").await;
+            inserting.ok("COMMIT").await;
+            assert_eq!(truncating.code("COMMIT").await, "CONFLICT", "{level}");
+            assert_eq!(
+                committed(&node, "SELECT id FROM t ORDER BY id").await,
+                json!([[1], [2], [3]])
+            );
+        }
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn serializable_and_for_share_prevent_write_skew() {
     let node = start(SETUP).await;
     let writes = [

@@ -2,6 +2,7 @@
 
 pub mod all_users;
 pub mod api_key;
+mod assertions;
 pub mod backup;
 pub mod call;
 pub mod cluster;
@@ -73,6 +74,8 @@ pub struct Parsed {
     /// Whether the statement is a query with FOR UPDATE or FOR SHARE. Its syntax tree no longer has the clause.
     pub has_locking_clause: bool,
     pub has_for_update: bool,
+    /// Whether the statement may call `assert_true`, whose reads the commit must validate.
+    pub has_assertion: bool,
     /// The statement's text with the real name in place of the alias `public`, if it uses the alias.
     pub resolved_text: Option<Arc<str>>,
     /// The notices about the text of a DDL statement.
@@ -183,6 +186,7 @@ fn parse_piece(
         parameters: if is_definition { 0 } else { tokens.parameters },
         has_locking_clause: input.locking_clause.is_some(),
         has_for_update: input.locking_clause == Some(sqlparser::ast::LockType::Update),
+        has_assertion: input.summary.has_assertion,
         resolved_text: input.alias.resolved_text(text).map(Arc::from),
         notices: input.notices,
     })
@@ -312,6 +316,7 @@ fn select(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     {
         return Ok(call);
     }
+    assertions::check_statement(input, &*query)?;
     if input.summary.has_for {
         input.locking_clause = transaction::take_locking_clauses(&mut query)?;
     }

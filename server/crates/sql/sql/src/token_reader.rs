@@ -16,6 +16,8 @@ use crate::parser_dialect::{KalamDialect, NESTING_MAX};
 use crate::statement::{IfExists, TableRef};
 use crate::tokenize::lower_first;
 
+pub(crate) const ASSERT_TRUE: &str = "assert_true";
+
 /// A cursor over the tokens of one statement. It wraps sqlparser's parser for the hand-written parts of the grammar.
 pub(crate) struct TokenReader<'a> {
     pub parser: Parser<'a>,
@@ -38,6 +40,8 @@ pub(crate) struct TokenReader<'a> {
 pub(crate) struct TokenSummary {
     pub has_parenthesis: bool,
     pub has_for: bool,
+    /// Whether there is the word [`ASSERT_TRUE`].
+    pub has_assertion: bool,
     /// Whether there is the word `public`, or a string argument, which can name a table.
     may_name_public: bool,
 }
@@ -51,6 +55,7 @@ impl TokenSummary {
                 Token::SingleQuotedString(_) => found.may_name_public |= found.has_parenthesis,
                 Token::Word(word) => {
                     found.has_for |= word.keyword == Keyword::FOR;
+                    found.has_assertion |= word.value.eq_ignore_ascii_case(ASSERT_TRUE);
                     found.may_name_public |= word.value.eq_ignore_ascii_case(PUBLIC_SCHEMA);
                 }
                 _ => {}

@@ -160,6 +160,11 @@ impl ReadLog {
         }
     }
 
+    /// Like [`add_slice`](Self::add_slice), even if the log tracks no other rows.
+    pub fn require_unchanged(&self, slice: &Slice) {
+        *self.lock().ranges_of(slice) = None;
+    }
+
     /// Records the lookup of a primary key.
     pub(crate) fn add_key(&self, slice: &Slice, key: &RowKey) {
         self.add_range(slice, || LoggedRange {

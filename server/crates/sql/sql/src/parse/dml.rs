@@ -48,6 +48,7 @@ pub(crate) fn write<'a>(
     {
         return Ok(call);
     }
+    super::assertions::check_statement(input, &write)?;
     convert(None, write)
 }
 
@@ -63,12 +64,14 @@ pub(crate) fn with(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         if let Some(call) = super::call::of_query(&query, &input.overriding) {
             return Ok(call);
         }
+        super::assertions::check_statement(input, &*query)?;
         input.locking_clause = super::transaction::take_locking_clauses(&mut query)?;
         return convert_query(query);
     }
     if let Some(call) = super::call::of_write(&mut *query, &input.overriding) {
         return Ok(call);
     }
+    super::assertions::check_statement(input, &*query)?;
     if has_cte_writes(&query)
         && let Some(with) = query.with.take()
     {

@@ -118,6 +118,9 @@ fn add_failure(counts: &mut Counts, position: usize, error: &Error) {
 
 /// Returns the writes and the row count of a step, or `None` if it needs a transaction.
 async fn evaluate(step: &Step<'_>, view: &ReadView) -> Result<Option<(WriteSet, u64)>, Error> {
+    if step.prepared.parsed.has_assertion {
+        return Ok(None);
+    }
     let budget = WriteBudget::new(step.env.state.limits.command_bytes_max.min(BYTES_MAX));
     let mut write_set = WriteSet::new(Some(view.clone()), budget);
     let env = StatementEnv {

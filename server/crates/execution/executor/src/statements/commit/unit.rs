@@ -254,7 +254,8 @@ impl<'a> CommitUnit<'a> {
 /// when it applies the command.
 #[inline]
 async fn evaluate_statement(step: &Step<'_>, preview: Option<ReadView>) -> Result<Attempt, Error> {
-    if let Statement::Call(_) = step.statement {
+    // Only a transaction validates the reads of an assertion.
+    if matches!(step.statement, Statement::Call(_)) || step.prepared.parsed.has_assertion {
         return Box::pin(evaluate_with_routines(step, preview)).await;
     }
     let state = step.env.state;

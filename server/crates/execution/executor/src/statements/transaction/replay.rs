@@ -88,6 +88,10 @@ pub(crate) async fn replay(
             let own_error = result.err().filter(|error| !is_caused_by_rows(error));
             return Err(own_error.unwrap_or(Error::ResultChanged));
         }
+        // The same TRUNCATE would now delete rows that were written after the client had seen its result.
+        if transaction.has_truncated {
+            return Err(Error::ResultChanged);
+        }
     }
     Ok(transaction)
 }

@@ -4,7 +4,7 @@ use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
 use crate::parse::dml::check_distinct;
-use crate::parse::{call, check_query_round_trip, session};
+use crate::parse::{assertions, call, check_query_round_trip, session};
 use crate::query_allowlist::{check_query, check_stored};
 use crate::statement::{CreateView, Statement};
 use crate::token_reader::TokenReader;
@@ -30,6 +30,7 @@ pub(crate) fn create_view(input: &mut TokenReader<'_>, replace: bool) -> Result<
     check_stored(&query)?;
     // The executor checks a query with calls after it has replaced them.
     if call::of_query(&query, &input.overriding).is_none() {
+        assertions::check_source(&query)?;
         check_query(&mut query)?;
         check_query_round_trip(&query)?;
     }
