@@ -236,6 +236,26 @@ async fn rejected_rows_are_reported_and_the_others_are_imported() {
 }
 
 #[tokio::test]
+async fn an_export_that_would_miss_other_users_rows_fails() {
+    let node = Node::start();
+    node.rows(
+        "CREATE USER TABLE notes (id INT PRIMARY KEY); CREATE USER 'ann' WITH INTERNAL;
+        EXECUTE AS USER 'ann' (INSERT INTO notes VALUES (1))",
+    )
+    .await;
+    let ran = node.run(&["export", "notes", "--to", "notes.csv"]);
+    assert_eq!(ran.code, Some(1), "{ran:?}");
+    assert!(ran.stderr.contains("all_users('default.notes')"), "{ran:?}");
+    assert!(!node.path("notes.csv").exists());
+    let query = "SELECT _user, id FROM all_users('notes')";
+    let exported = node.run(&["export", "--query", query]).ok();
+    assert_eq!(
+        Vec::from_iter(exported.stdout.lines()),
+        ["_user,id", "ann,1"]
+    );
+}
+
+#[tokio::test]
 async fn rejected_row_cannot_control_the_terminal() {
     let node = Node::start();
     node.rows("CREATE NAMESPACE io; CREATE SHARED TABLE io.t (id INT PRIMARY KEY, b BOOLEAN)")

@@ -8,7 +8,7 @@ use std::ops::Range;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
-use crate::harness::{Session, SqlSocket, TestNode};
+use crate::harness::{Protocol, Session, SqlSocket, TestNode};
 
 /// Runs statements that must succeed, and returns the rows of the last one.
 async fn rows(session: &Session, sql: &str) -> Value {
@@ -89,39 +89,17 @@ async fn an_administrator_who_misses_other_users_rows_gets_a_notice() {
             "SUBSCRIBE TO SELECT count(*) FROM s",
             Some("the subscription receives only"),
         ),
-        ("DELETE FROM s", Some("ALL USERS (DELETE")),
+        ("EXECUTE AS USER 'root' (DELETE FROM s)", None),
         ("SELECT count(*) FROM s", Some("all_users('default.s')")),
-        ("INSERT INTO own SELECT id FROM t", read),
-        ("UPDATE t SET n = 1", Some("Updated 0 row(s). Notice: ")),
-        ("BEGIN; DELETE FROM t; COMMIT", Some("ALL USERS (DELETE")),
-        ("TRUNCATE t", Some("truncated. Notice: ")),
         ("SELECT * FROM own WHERE id = 2", None),
         ("SELECT * FROM all_users('t') WHERE id = 2", None),
         ("EXECUTE AS USER 'carol' (SELECT * FROM t)", None),
         ("INSERT INTO t (id) VALUES (5)", None),
         ("SELECT count(*) FROM t", None),
-        ("UPDATE t SET n = 2", Some("Updated 1 row(s). Notice: ")),
         ("UPDATE t SET n = 3 WHERE id = 5", None),
-        (
-            "INSERT INTO own SELECT id FROM v",
-            Some("EXECUTE FOR ALL USERS"),
-        ),
-        (
-            "CREATE TABLE copied AS SELECT * FROM t",
-            Some("EXECUTE FOR ALL USERS"),
-        ),
         (
             "CREATE TABLE unfilled AS SELECT * FROM t WITH NO DATA",
             None,
-        ),
-        (
-            "UPDATE copied SET n = t.n FROM t WHERE t.id = copied.id",
-            read,
-        ),
-        ("DELETE FROM own WHERE id NOT IN (SELECT id FROM t)", read),
-        (
-            "WITH changed AS (UPDATE t SET n = 4 RETURNING id) SELECT * FROM changed",
-            read,
         ),
         ("SELECT * FROM t WHERE id = 1", read),
     ] {
@@ -134,6 +112,26 @@ async fn an_administrator_who_misses_other_users_rows_gets_a_notice() {
     check("dora", "SELECT * FROM t", read).await;
     node.sql_ok("root", "STORAGE FLUSH TABLE t").await;
     check("root", "SELECT * FROM t WHERE id = 1", read).await;
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_connection_chooses_its_own_rows() {
+    let node = node_with_rows().await;
+    for protocol in Protocol::ALL {
+        let mut socket = SqlSocket::open_with(protocol, &node, "root").await;
+        socket.ok("BEGIN").await;
+        assert_eq!(socket.code("DELETE FROM t").await, "INVALID_SQL");
+        socket.ok("ROLLBACK").await;
+        if protocol != Protocol::Native {
+            socket.ok("SET kalam.user_rows = own").await;
+            socket.ok("DELETE FROM t").await;
+            socket.ok("RESET kalam.user_rows").await;
+        }
+        assert_eq!(socket.code("DELETE FROM t").await, "INVALID_SQL");
+    }
+    let total = "SELECT count(*)::INT FROM all_users('t')";
+    assert_eq!(root_rows(&node, total).await, json!([[2]]));
     node.stop().await;
 }
 

@@ -9,14 +9,30 @@ const TABLES: &str = "CREATE USER TABLE u (id INT PRIMARY KEY, a TEXT, n INT, un
 fn start() -> Project {
     let project = Project::start();
     project.sql(&format!("CREATE USER 'ann' WITH INTERNAL; {TABLES}"));
+    project.sql("ALTER USER root SET kalam.user_rows = 'own'");
     project
+}
+
+#[test]
+fn by_default_the_copy_itself_fails() {
+    let project = start();
+    project.sql("ALTER USER root RESET kalam.user_rows");
+    project.write(
+        "1.sql",
+        "UPDATE u SET n = a::int; ALTER TABLE u DROP COLUMN a",
+    );
+    project.check("up", 1, "EXECUTE FOR ALL USERS");
+    assert_eq!(
+        project.sql("SELECT a FROM all_users('u') ORDER BY a"),
+        "1\n2"
+    );
 }
 
 #[test]
 fn a_later_run_stops_until_the_copy_is_repeated_for_all_users() {
     let project = start();
     project.write("1.sql", "UPDATE u SET n = a::int");
-    project.check("up", 0, "Updated 1 row(s). Notice: ");
+    project.check("up", 0, "Applied 1 migration.");
     project.sql("STORAGE FLUSH TABLE u");
     project.write("2.sql", "ALTER TABLE public.u DROP COLUMN a");
     project.check("up", 1, STOPPED);

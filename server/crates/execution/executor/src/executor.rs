@@ -500,6 +500,10 @@ impl Executor {
             ..env
         };
         prepared.check_params(env.params)?;
+        // A streamed result is an export, and cannot carry a notice. The listener also streams ordinary queries.
+        if !env.meta.settings.is_postgres_listener {
+            all_users::own_rows::check(&env, prepared, statement)?;
+        }
         let selection = match statement {
             Statement::Select(query) => read::batches(&env, prepared, query).await?,
             Statement::Explain { .. } => read::explain::run(&env, prepared, statement).await?,

@@ -248,6 +248,10 @@ pub enum Error {
     ResultChanged,
     #[error("a concurrent write has changed `{table}`, all of whose rows the transaction has read")]
     ScanConflict { table: String },
+    #[error(
+        "other accounts have rows in the per-user table `{table}`, and this statement would use only yours"
+    )]
+    OtherUsersRows { table: String },
 
     // Planning and limits.
     #[error("{what} is not supported")]
@@ -491,6 +495,7 @@ impl Error {
             | Self::UnfinishedTransaction
             | Self::NoTransaction { .. }
             | Self::NestedTransaction
+            | Self::OtherUsersRows { .. }
             | Self::Plan { .. } => ErrorCode::InvalidSql,
             Self::PrimaryKey { .. }
             | Self::Constraint(_)
@@ -611,6 +616,10 @@ impl Error {
             }
             Self::Conflict => Some("try again".to_owned()),
             Self::ResultChanged => Some("run the whole transaction again".to_owned()),
+            Self::OtherUsersRows { table } => Some(format!(
+                "write for everyone with EXECUTE FOR ALL USERS (…), and read all rows from all_users('{table}'); for your own rows, \
+                 use EXECUTE AS USER, or ALTER USER … SET kalam.user_rows = 'own'"
+            )),
             Self::ScanConflict { table } => Some(format!(
                 "run the whole transaction again; an index on the filtered columns of `{table}` avoids conflicts with writes to other rows"
             )),

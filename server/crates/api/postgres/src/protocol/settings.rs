@@ -383,6 +383,10 @@ impl Settings {
             .filter(|scale| *scale != "10")
     }
 
+    pub(crate) fn uses_own_rows(&self) -> bool {
+        self.value("kalam.user_rows") == Some("own")
+    }
+
     pub(crate) fn table_type(&self) -> Option<&str> {
         self.value("kalam.table_type")
     }

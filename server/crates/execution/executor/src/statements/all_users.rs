@@ -3,6 +3,7 @@
 //! The job is part of the replicated state, so any node can start, await and cancel it. [`runner`] runs it.
 
 pub(crate) mod notice;
+pub(crate) mod own_rows;
 pub(crate) mod runner;
 mod stored_statement;
 

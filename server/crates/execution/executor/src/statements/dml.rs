@@ -75,6 +75,7 @@ pub(crate) async fn evaluate_step(
     step: &Step<'_>,
     write_set: &mut WriteSet,
 ) -> Result<PendingResult, Error> {
+    super::all_users::own_rows::check(&step.env, step.prepared, step.statement)?;
     if let Statement::CteWrites(_) = step.statement {
         return Box::pin(cte_writes::evaluate(step, write_set)).await;
     }

@@ -101,6 +101,7 @@ row: None,
     host.reports_missed_rows = env.caller.role.is_admin()
         && env.caller.actor.is_none()
         && (compiled.access.per_user_tables(&env.catalog()).next()).is_some();
+    host.may_write = !compiled.access.writes.is_empty();
     host.client_write = (call.form == CallForm::Write).then_some(ClientWrite {
         bytes: env.meta.settings.bytes,
         result: None,
@@ -152,7 +153,7 @@ pub(crate) async fn run_with_ddl(
     users::require_admin(env, "run a DO block")?;
     let program = kalam_routines::compile::do_block(&env.catalog(), &env.namespace, body)?;
     let mut host = Host::new(Writes::Autocommit(run));
-    host.reports_missed_rows = true;
+    host.may_write = true;
     let mut result = encode(env, &run_program(env, &program, &mut host).await?)?;
     for notice in host.notices {
         result.notify(notice.severity, notice.message);

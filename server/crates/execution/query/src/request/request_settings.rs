@@ -23,6 +23,8 @@ pub struct RequestSettings {
     pub is_postgres_listener: bool,
     /// Whether the statement timeout is lifted, as it is for the DDL of a large dump.
     pub is_untimed: bool,
+    /// Whether the connection has set `kalam.user_rows` to `own`.
+    pub uses_own_rows: bool,
 }
 
 impl RequestSettings {

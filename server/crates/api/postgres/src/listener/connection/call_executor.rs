@@ -288,6 +288,7 @@ impl Connection {
             client_ip: Some(self.address),
             settings: RequestSettings {
                 is_postgres_listener: true,
+                uses_own_rows: self.settings.uses_own_rows(),
                 bytes: BytesEncoding::Base64,
                 array_bytes: match self.settings.result_style() {
                     ResultStyle::Http => BytesEncoding::Array,

@@ -108,6 +108,7 @@ pub(super) const DEFINITIONS: &[Definition] = &[
         "user",
         Accepts::OneOf(&["user", "shared"]),
     ),
+    ("kalam.user_rows", "", Accepts::OneOf(&["", "own"])),
     ("lock_timeout", "0", Accepts::Duration),
     ("max_identifier_length", "63", Accepts::Nothing),
     ("max_index_keys", "32", Accepts::Nothing),

@@ -16,7 +16,7 @@ use kalam_sql::statement::Statement;
 use super::BatchRun;
 use crate::statements::commit::{self, CommitUnit};
 use crate::statements::dml::{Step, target};
-use crate::statements::{all_users, read_barrier, users};
+use crate::statements::{read_barrier, users};
 
 /// A parsed write that may share a commit.
 struct Candidate<'a> {
@@ -107,8 +107,7 @@ impl BatchRun<'_> {
         let committed = long_polls::write(bytes, Box::pin(running)).await;
         let mut results = committed.inspect_err(|error| timer.fail(error.code()))?;
         timer.succeed(results.iter().map(|result| result.row_count).sum());
-        for (Candidate { script, env, .. }, result) in candidates.iter().zip(&mut results) {
-            all_users::notice::add(env, &script.statements, std::slice::from_mut(result));
+        for result in &mut results {
             result::reserve_unsent(result, &env.state.unsent);
         }
         Ok(results)

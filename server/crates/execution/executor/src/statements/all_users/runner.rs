@@ -19,8 +19,8 @@ use kalam_query_runtime::Error;
 use kalam_sql::statement::Statement;
 use kalam_store::all_users_jobs::{self, JOBS, STATEMENTS};
 
-use super::propose;
 use super::stored_statement::StoredStatement;
+use super::{own_rows, propose};
 use crate::statements::commit::{self, CommitUnit};
 use crate::statements::dml::Step;
 
@@ -192,7 +192,8 @@ impl<'a> Page<'a> {
 
     /// Returns the users for whom the statement has failed. An error concerns the server, and the page must be repeated.
     async fn run(&self, accounts: &[UserRecord]) -> Result<Vec<(UserId, JobError)>, Error> {
-        let (owners, mut failures) = (self.owners(accounts).await?, Vec::new());
+        let mut failures = Vec::new();
+        let owners = self.owners(accounts, &mut failures).await?;
         for chunk in owners.chunks(CONCURRENT_USERS) {
             // Build a list, because a chain of closures would prevent the future from being `Send`.
             let mut writes = Vec::new();
@@ -226,25 +227,56 @@ impl<'a> Page<'a> {
     }
 
     /// Returns a caller for each account that the statement may affect. Dropped accounts are included until they are
-    /// purged.
-    async fn owners(&self, accounts: &[UserRecord]) -> Result<Vec<Caller>, Error> {
-        let engine = &self.state.engine;
-        let (view, mut owners) = (ReadView::now(engine), Vec::new());
+    /// purged. An account that has rows, and that the administrator may not impersonate, is added to `failures`.
+    async fn owners(
+        &self,
+        accounts: &[UserRecord],
+        failures: &mut Vec<(UserId, JobError)>,
+    ) -> Result<Vec<Caller>, Error> {
+        let (view, mut owners) = (ReadView::now(&self.state.engine), Vec::new());
         for account in accounts {
-            if account.purged_at.is_some() || !self.admin.may_impersonate(account) {
+            if account.purged_at.is_some() {
                 continue;
             }
             let owner = self.admin.acting_as(account.id.clone(), account.role);
-            if !matches!(self.write, Statement::Insert(_)) {
-                let permissions = view.permissions(engine.policy_cache(), &owner);
-                let reader = permissions.reader(&self.table, self.stored.now).await?;
-                if reader.count_rows_up_to(0)? == Some(0) {
-                    continue;
+            if !self.admin.may_impersonate(account) {
+                if self.would_use_rows(&view, &owner).await? {
+                    let action = "this account has rows, so only the role `system` can run the statement for all users";
+                    let error = job_error(&Error::permission_denied(action));
+                    failures.push((owner.user, error));
                 }
+            } else if matches!(self.write, Statement::Insert(_))
+                || self.has_rows(&view, &owner, &self.table).await?
+            {
+                owners.push(owner);
             }
-            owners.push(owner);
         }
         Ok(owners)
+    }
+
+    /// Returns whether an account has rows in a table that the statement reads or writes.
+    async fn would_use_rows(&self, view: &ReadView, owner: &Caller) -> Result<bool, Error> {
+        let mut ids = own_rows::per_user_tables(&view.catalog, &self.stored.namespace, self.write);
+        ids.insert(self.table.def.id.clone());
+        for id in &ids {
+            if let Some(table) = view.catalog.table(id)
+                && self.has_rows(view, owner, table).await?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn has_rows(
+        &self,
+        view: &ReadView,
+        owner: &Caller,
+        table: &Arc<Table>,
+    ) -> Result<bool, Error> {
+        let permissions = view.permissions(self.state.engine.policy_cache(), owner);
+        let reader = permissions.reader(table, self.stored.now).await?;
+        Ok(reader.count_rows_up_to(0)? != Some(0))
     }
 
     /// Runs the statement for one user, as EXECUTE AS USER would, unless the job no longer needs that.

@@ -56,6 +56,8 @@ pub(super) struct Host<'t> {
     pub redacts_errors: bool,
     /// Whether the next statement that misses other users' rows adds the notice about them.
     pub reports_missed_rows: bool,
+    /// Whether the program can store what its queries read, so that they must not miss other users' rows.
+    pub may_write: bool,
     /// Set if the program is a client's write, whose result is returned as it is.
     pub client_write: Option<ClientWrite>,
     last_yield: Instant,
@@ -74,6 +76,7 @@ impl<'t> Host<'t> {
             notices: Vec::new(),
             redacts_errors: false,
             reports_missed_rows: false,
+            may_write: false,
             client_write: None,
             last_yield: Instant::now(),
         }
@@ -105,6 +108,9 @@ impl<'t> Host<'t> {
         prepared: &Prepared,
         wanted: Wanted,
     ) -> Result<Rows, Error> {
+        if let (true, query @ Statement::Select(_)) = (self.may_write, &prepared.parsed.statement) {
+            all_users::own_rows::check(&env, prepared, query)?;
+        }
         let notice_env = self.reports_missed_rows.then(|| Box::new(env.clone()));
         let rows = self.run_statement(env, prepared, wanted).await?;
         if let Some(env) = notice_env

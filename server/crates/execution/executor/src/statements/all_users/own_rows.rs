@@ -1,0 +1,182 @@
+//! Rejects an administrator's statement that would silently skip the other accounts' rows of a per-user table.
+//!
+//! Every statement is scoped to its caller, but an administrator's backfill, cleanup or export is usually meant for everyone.
+//! `notice` covers the queries whose results can carry a notice.
+
+use std::collections::BTreeSet;
+
+use kalam_engine::{Catalog, ReadView};
+use kalam_model::{Namespace, Scope, TableId, TableKind, UserRecord};
+use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::request::statement_env::StatementEnv;
+use kalam_query_runtime::Error;
+use kalam_query_runtime::names::{table_lookup, visibility};
+use kalam_sql::statement::{Cell, InsertSource, Statement, TableRef, Write, WriteSources};
+use kalam_sql::{ast, primary_key_lookup};
+use kalam_store::list_slices::{SliceLister, SlicesWith};
+use kalam_store::stream_table;
+use kalam_store::system_records::USERS;
+
+/// Fails if the caller is an administrator who has not chosen whose rows `statement` uses, and the choice matters.
+pub(crate) fn check(
+    env: &StatementEnv<'_>,
+    prepared: &Prepared,
+    statement: &Statement,
+) -> Result<(), Error> {
+    for id in unchosen_tables(env, prepared, statement)? {
+        if has_other_owner(env, &id, |_| true)? {
+            return Err(Error::OtherUsersRows {
+                table: id.to_string(),
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Returns the per-user tables of a statement, unless the caller can only mean their own rows.
+pub(super) fn unchosen_tables(
+    env: &StatementEnv<'_>,
+    prepared: &Prepared,
+    statement: &Statement,
+) -> Result<BTreeSet<TableId>, Error> {
+    let caller = env.caller;
+    // A trigger works on the rows of the user who fires it, and an agent on those of its user.
+    let has_chosen = !caller.role.is_admin()
+        || caller.actor.is_some()
+        || caller.agent.is_some()
+        || env.routines.is_in_trigger
+        || env.meta.settings.uses_own_rows;
+    if has_chosen {
+        return Ok(BTreeSet::new());
+    }
+    let catalog = env.catalog();
+    let tables = || per_user_tables(&catalog, &env.namespace, statement);
+    if !prepared.uses_private_rows(&catalog, || !tables().is_empty())
+        || (env.state.engine.users().get(&caller.user)?).is_some_and(|own| own.uses_own_rows)
+    {
+        return Ok(BTreeSet::new());
+    }
+    Ok(tables())
+}
+
+/// Returns the per-user tables that a statement reads, or changes other than by primary key.
+pub(super) fn per_user_tables(
+    catalog: &Catalog,
+    namespace: &Namespace,
+    statement: &Statement,
+) -> BTreeSet<TableId> {
+    let mut accessed = AccessedTables {
+        catalog,
+        namespace,
+        ids: BTreeSet::new(),
+    };
+    accessed.add(statement);
+    let mut ids = accessed.ids;
+    ids.retain(|id| {
+        catalog
+            .table(id)
+            .is_some_and(|table| !table.def.has_one_scope())
+    });
+    ids
+}
+
+/// Returns whether an account other than the caller's, for which `counts` is true, has rows in a per-user table.
+pub(super) fn has_other_owner(
+    env: &StatementEnv<'_>,
+    id: &TableId,
+    counts: impl Fn(&UserRecord) -> bool,
+) -> Result<bool, Error> {
+    let ReadView { snapshot, catalog } = ReadView::now(&env.state.engine);
+    let Some((table, own)) = table_lookup::readable(&catalog, env.caller, id) else {
+        return Ok(false);
+    };
+    let is_other = |scope: &Scope| -> Result<bool, kalam_store::Error> {
+        let account = match scope {
+            Scope::User(owner) if *scope != own => USERS.get(&snapshot, owner)?,
+            _ => None,
+        };
+        Ok(account.is_some_and(|one| one.purged_at.is_none() && counts(&one)))
+    };
+    let number = table.def.number;
+    if table.def.kind == TableKind::Stream {
+        let floor = stream_table::floor_of(&table.def.options, env.now);
+        return Ok(stream_table::any_scope(&snapshot, number, floor, is_other)?);
+    }
+    let mut slices = SliceLister::new(number, SlicesWith::Keys);
+    while let Some(scope) = slices.next_scope(&snapshot)? {
+        if is_other(&scope)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The tables in which a statement may be meant to reach the rows of all users.
+struct AccessedTables<'a> {
+    catalog: &'a Catalog,
+    namespace: &'a Namespace,
+    ids: BTreeSet<TableId>,
+}
+
+impl AccessedTables<'_> {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn add(&mut self, statement: &Statement) {
+        if let Statement::Select(query) = statement {
+            self.add_reads(query);
+        }
+        if let Statement::Subscribe(select) = statement {
+            self.add_reads(&select.query);
+        }
+        match statement.as_write() {
+            Some(Write::Insert(insert)) => {
+                if let InsertSource::Query(query) = &insert.source {
+                    self.add_reads(query);
+                }
+            }
+            Some(Write::Update(update)) => {
+                let (alias, filter) = (update.alias.as_deref(), update.filter.as_ref());
+                self.add_write(&update.table, alias, &update.sources, filter);
+                for assignment in &update.assignments {
+                    if let Cell::Expr(value) = &assignment.value {
+                        self.add_reads(value);
+                    }
+                }
+            }
+            Some(Write::Delete(delete)) => {
+                let (alias, filter) = (delete.alias.as_deref(), delete.filter.as_ref());
+                self.add_write(&delete.table, alias, &delete.sources, filter);
+            }
+            Some(Write::Truncate(table)) => {
+                (self.ids).extend(table_lookup::table_id(self.namespace, table));
+            }
+            Some(Write::Ctes(writes)) => writes.parts.iter().for_each(|part| self.add(part)),
+            Some(Write::Call(_)) | None => {}
+        }
+    }
+
+    /// Adds an UPDATE or DELETE. Keys are per user, so a write by primary key is meant for the caller's own rows.
+    fn add_write(
+        &mut self,
+        table: &TableRef,
+        alias: Option<&str>,
+        sources: &WriteSources,
+        filter: Option<&ast::Expr>,
+    ) {
+        self.add_reads(&sources.with);
+        self.add_reads(&sources.from);
+        if let Some(filter) = filter {
+            self.add_reads(filter);
+        }
+        if let Some(id) = table_lookup::table_id(self.namespace, table)
+            && let Some(table) = self.catalog.table(&id)
+            && filter.is_none_or(|filter| primary_key_lookup(filter, &table.def, alias).is_none())
+        {
+            self.ids.insert(id);
+        }
+    }
+
+    fn add_reads(&mut self, tree: &impl ast::Visit) {
+        let sources = visibility::sources(self.catalog, tree, self.namespace);
+        self.ids.extend(sources.unwrap_or_default());
+    }
+}
