@@ -49,7 +49,8 @@ struct ConsumeRequest {
     topic_id: String,
     /// The consumer group. Without one, messages are read without being leased or tracked.
     group_id: Option<String>,
-    /// The start position; `Latest` by default. For a consumer group, it applies only to the first request.
+    /// The start position; `Earliest` by default for a consumer group, and `Latest` without one. For a consumer group, it
+    /// applies only to the first request.
     start: Option<Start>,
     limit: Option<usize>,
     partition_id: Option<u16>,
@@ -262,14 +263,16 @@ impl ConsumeRequest {
                 ),
             ));
         }
+        let group = self.group_id.map(group).transpose()?;
         Ok(Consume {
-            group: self.group_id.map(group).transpose()?,
             partition: Some(self.partition_id.unwrap_or(0)),
             start: match self.start {
-                None | Some(Start::Latest) => topic::StartPosition::Latest,
+                None => topic::StartPosition::default_for(group.as_ref()),
+                Some(Start::Latest) => topic::StartPosition::Latest,
                 Some(Start::Earliest) => topic::StartPosition::Earliest,
                 Some(Start::Offset(offset)) => topic::StartPosition::Offset(offset),
             },
+            group,
             limit,
             is_one_per_user: false,
             wait: poll_wait(wait_seconds),

@@ -98,7 +98,7 @@ async fn a_metric_keeps_its_largest_series_and_escapes_their_labels() {
     let node = TestNode::start().await;
     work(&node).await;
     for batch in 0..5 {
-        let join = |number: u32| format!("CONSUME FROM news GROUP 'a{batch}-{number}'");
+        let join = |number: u32| format!("CONSUME FROM news GROUP 'a{batch}-{number}' FROM LATEST");
         let sql = Vec::from_iter((0..50).map(join)).join(";");
         node.sql_ok("root", &sql).await;
     }

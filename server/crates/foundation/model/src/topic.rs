@@ -321,6 +321,17 @@ pub enum StartPosition {
     Offset(u64),
 }
 
+impl StartPosition {
+    /// Returns the position for a consumer that names none. A new group must not miss the messages that precede its first request.
+    #[must_use]
+    pub const fn default_for(group: Option<&GroupName>) -> Self {
+        match group {
+            Some(_) => Self::Earliest,
+            None => Self::Latest,
+        }
+    }
+}
+
 /// The messages of a partition that an acknowledgement covers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AckedOffsets {

@@ -325,10 +325,14 @@ fn condition(input: &mut TokenReader<'_>) -> Result<String, Error> {
 }
 
 fn consume(input: &mut TokenReader<'_>) -> Result<Consume, Error> {
+    let group = input.after("GROUP", group)?;
     let consume = Consume {
-        group: input.after("GROUP", group)?,
         partition: partition(input)?,
-        start: start(input)?,
+        start: match input.is("FROM") {
+            true => start(input)?,
+            false => StartPosition::default_for(group.as_ref()),
+        },
+        group,
         limit: clause(input, "LIMIT", 1..=LIMIT_MAX)?.unwrap_or(LIMIT_DEFAULT),
         is_one_per_user: input.eat("ONE PER USER"),
         wait: Duration::from_secs(
