@@ -138,16 +138,12 @@ async fn an_idle_topic_writes_nothing() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
-async fn a_message_stays_for_its_retention_and_no_longer() {
-    let node = start().await;
-    let setup = "ALTER TOPIC ai.news SET RETENTION_HOURS 2; CONSUME FROM ai.news GROUP 'g'";
-    node.sql_ok("root", setup).await;
+/// Restarts the server with one message for each age in hours.
+async fn with_old_messages(node: TestNode, ages: &[u64]) -> TestNode {
     let node = node.restart_after(|data| {
         let store = open(data);
         let (mut applier, mut batch) = (Applier::load(&store).unwrap(), store.batch());
-        for (id, hours) in [(0, 4), (1, 3), (2, 1)] {
+        for (id, hours) in (0..).zip(ages) {
             let time = Timestamp::now().minus_ms(hours * HOUR_MS);
             let command = insert(&applier, "notes", id, time);
             applier.apply(&mut batch, command).unwrap();
@@ -155,7 +151,38 @@ async fn a_message_stays_for_its_retention_and_no_longer() {
         applier.finish(&mut batch);
         batch.commit(Sync::Yes).unwrap();
     });
-    let node = node.await;
+    node.await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i17_by_default_a_message_stays_until_it_is_acknowledged() {
+    let node = start().await;
+    node.sql_ok("root", "CONSUME FROM ai.news GROUP 'g'").await;
+    let node = with_old_messages(node, &[400, 300, 200]).await;
+    let worker = connect(&node).await;
+    assert_eq!(consume_offsets(&worker, "").await, [0, 1, 2]);
+    report(&worker, "ACK", "OFFSETS (0)").await;
+    report(&worker, "ACK", "OFFSETS (1) FAILED 'late'").await;
+    worker.close().await;
+    // A start checks for expired messages immediately.
+    let node = node.restart().await;
+    until_group_has(&node, "messages", 2).await;
+    let state = group_columns(&node, "lag, failed, missed").await;
+    assert_eq!(state, json!(["1", "1", "0"]));
+
+    node.sql_ok("root", "ALTER TOPIC ai.news SET RETENTION_HOURS 168")
+        .await;
+    assert_eq!(consume_offsets(&connect(&node).await, "").await, NONE);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_message_stays_for_its_retention_and_no_longer() {
+    let node = start().await;
+    let setup = "ALTER TOPIC ai.news SET RETENTION_HOURS 2; CONSUME FROM ai.news GROUP 'g'";
+    node.sql_ok("root", setup).await;
+    let node = with_old_messages(node, &[4, 3, 1]).await;
     let worker = connect(&node).await;
     assert_eq!(consume_offsets(&worker, "").await, [2]);
     report(&worker, "ACK", "OFFSETS (2)").await;

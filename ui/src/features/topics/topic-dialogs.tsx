@@ -15,7 +15,7 @@ type Props = Closable & { topic: Topic };
 
 const RETENTION = {
   label: "Retention (hours)",
-  hint: "Older messages are removed, even if no group has acknowledged them.",
+  hint: "Older messages are removed, even if no group has acknowledged them. Leave it empty to keep messages for a week, or until they are acknowledged.",
 };
 
 const PAYLOADS = {
@@ -39,7 +39,7 @@ export function CreateTopicDialog({ onClose }: Closable): ReactNode {
     name: "",
     namespace: "default",
     partitions: "1",
-    hours: "168",
+    hours: "",
   });
   const namespaces = (useCatalog().data ?? [])
     .filter(({ isBuiltIn }) => !isBuiltIn)
@@ -49,7 +49,7 @@ export function CreateTopicDialog({ onClose }: Closable): ReactNode {
     namespaces[0] ??
     "default";
   const sql = () =>
-    `CREATE TOPIC ${tableName(namespace, required(values.name, "a name"))} PARTITIONS ${integer(values.partitions, "the number of partitions")} RETENTION_HOURS ${integer(values.hours, "the retention")}`;
+    `CREATE TOPIC ${tableName(namespace, required(values.name, "a name"))} PARTITIONS ${integer(values.partitions, "the number of partitions")}${values.hours.trim() && ` RETENTION_HOURS ${integer(values.hours, "the retention")}`}`;
   return (
     <StatementDialog
       title="New topic"
@@ -142,13 +142,13 @@ export function SourceDialog({ topic, onClose }: Props): ReactNode {
 }
 
 export function RetentionDialog({ topic, onClose }: Props): ReactNode {
-  const [hours, setHours] = useState(topic.retentionHours);
+  const [hours, setHours] = useState(topic.retentionHours ?? "");
   return (
     <StatementDialog
       title={`Retention of ${topic.name}`}
       action="Alter topic"
       sql={() =>
-        `ALTER TOPIC ${topic.id} SET RETENTION_HOURS ${integer(hours, "the retention")}`
+        `ALTER TOPIC ${topic.id} SET RETENTION_HOURS ${hours.trim() ? integer(hours, "the retention") : "DEFAULT"}`
       }
       onClose={onClose}
     >

@@ -13,7 +13,13 @@ import { quoted, quotedName } from "~/lib/sql-text";
 import { FailedMessages } from "./failed-messages";
 import { Peek, peekAtBacklog, peekFrom } from "./peek";
 import { RemoveDialog, RetentionDialog, SourceDialog } from "./topic-dialogs";
-import { attemptLimit, type Group, type Source, type Topic } from "./topics";
+import {
+  attemptLimit,
+  describeRetention,
+  type Group,
+  type Source,
+  type Topic,
+} from "./topics";
 
 export function TopicView({
   topic,
@@ -29,7 +35,7 @@ export function TopicView({
   const facts = [
     plural(Number(topic.messages), "message"),
     plural(topic.partitions, "partition"),
-    `kept for ${plural(Number(topic.retentionHours), "hour")}`,
+    `kept for ${describeRetention(topic)}`,
   ];
   return (
     <>

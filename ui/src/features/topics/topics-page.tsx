@@ -8,12 +8,17 @@ import { PageHeader } from "~/components/page-elements";
 import { Empty, QueryContent } from "~/components/placeholders";
 import { useDialog } from "~/components/use-dialog";
 import { useCommands } from "~/lib/commands";
-import { count, matches, plural } from "~/lib/format";
+import { count, matches } from "~/lib/format";
 import { useDraft } from "~/lib/input-drafts";
 import { useConnection } from "~/lib/session-context";
 import { CreateTopicDialog, RemoveDialog } from "./topic-dialogs";
 import { TopicView } from "./topic-view";
-import { type Topic, topicsOf, useTopicRows } from "./topics";
+import {
+  describeRetention,
+  type Topic,
+  topicsOf,
+  useTopicRows,
+} from "./topics";
 
 export function Page(): ReactNode {
   const [path, navigate] = useLocation();
@@ -98,8 +103,7 @@ function TopicList({ topics }: { topics: Topic[] }): ReactNode {
                 groups.length > 0
                   ? count(Math.max(...groups.map(({ lag }) => Number(lag))))
                   : "–",
-              retention: ({ retentionHours }) =>
-                plural(Number(retentionHours), "hour"),
+              retention: describeRetention,
             }}
           />
         </div>

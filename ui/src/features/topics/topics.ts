@@ -1,19 +1,16 @@
 // Loads the topics, with their sources and consumer groups.
 import type { UseQueryResult } from "@tanstack/react-query";
+import { plural } from "~/lib/format";
 import { useRows } from "~/lib/query-hooks";
 import { quotedName } from "~/lib/sql-text";
 
 /** A row of `system.topics`: one consumer group of a topic. A topic without groups has one row, with no `group_id`. */
 export type TopicRow = Record<
-  | "topic_id"
-  | "partitions"
-  | "retention_hours"
-  | "sources"
-  | "messages"
-  | "max_attempts",
+  "topic_id" | "partitions" | "sources" | "messages" | "max_attempts",
   string
 > &
   Record<
+    | "retention_hours"
     | "group_id"
     | "lag"
     | "oldest_at"
@@ -26,6 +23,13 @@ export type TopicRow = Record<
   >;
 
 export type Group = TopicRow & { group_id: string };
+
+/** Describes how long a topic keeps its messages. */
+export function describeRetention({ retentionHours }: Topic): string {
+  return retentionHours === null
+    ? "a week, or until acknowledged"
+    : plural(Number(retentionHours), "hour");
+}
 
 /** Returns the attempt limit of a consumer group. */
 export function attemptLimit({
@@ -50,7 +54,7 @@ export interface Topic {
   /** The qualified name, quoted for use in SQL. */
   id: string;
   partitions: number;
-  retentionHours: string;
+  retentionHours: string | null;
   messages: string;
   sources: Source[];
   groups: Group[];

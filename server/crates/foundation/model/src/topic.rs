@@ -26,6 +26,9 @@ pub struct TopicDef {
     /// The number of partitions, at least 1. It never changes.
     pub partitions: u16,
     pub retention_hours: u32,
+    /// Whether a statement has chosen `retention_hours`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_explicit_retention: bool,
     /// The sources, at most one for each combination of table and operation.
     pub sources: Vec<TopicSource>,
     /// Starts at 1 and increases with every change, so that concurrent changes cannot overwrite each other.
@@ -76,7 +79,15 @@ impl TopicDef {
         u64::from(self.retention_hours) * 3_600_000
     }
 
-    /// Returns the retention cutoff. Messages older than it have expired.
+    /// Returns the period of the RETENTION_HOURS clause. Without one, a message stays beyond the default period until it is
+    /// consumed. Before storage format 24, only the value shows that the clause was given.
+    #[must_use]
+    pub fn retention_limit_hours(&self) -> Option<u32> {
+        let hours = self.retention_hours;
+        (self.has_explicit_retention || hours != Self::RETENTION_HOURS_DEFAULT).then_some(hours)
+    }
+
+    /// Returns the start of the retention period.
     #[must_use]
     pub fn retention_cutoff(&self, now: Timestamp) -> Timestamp {
         now.minus_ms(self.retention_ms())

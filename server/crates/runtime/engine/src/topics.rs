@@ -103,7 +103,7 @@ impl Engine {
 
     /// Removes the messages that have expired under this definition, without waiting for the retention job.
     pub async fn expire_messages(&self, def: &TopicDef) -> Result<(), Error> {
-        let before = def.retention_cutoff(self.state.expiry_clock.now());
+        let before = topic::expiry::cutoff(&self.snapshot(), def, self.state.expiry_clock.now())?;
         let command = Command::Topic {
             topic: def.number,
             command: TopicCommand::Expire { before },

@@ -4,6 +4,7 @@
 pub mod consumer_progress;
 pub mod dropped_group_fence;
 pub mod encoded_messages;
+pub mod expiry;
 pub mod failed_messages;
 
 use std::ops::{ControlFlow, Range};

@@ -70,7 +70,8 @@ pub(crate) async fn run(
                 number: TopicNumber(0),
                 id: table_lookup::new_table_id(&env.catalog(), &env.namespace, topic)?,
                 partitions: *partitions,
-                retention_hours: *retention_hours,
+                retention_hours: retention_hours.unwrap_or(TopicDef::RETENTION_HOURS_DEFAULT),
+                has_explicit_retention: retention_hours.is_some(),
                 sources: Vec::new(),
                 revision: 1,
                 created_at: env.now,
@@ -202,7 +203,10 @@ async fn try_to_alter(
                     name: source_name(table, *operation),
                 })?);
         }
-        AlterTopic::SetRetention { hours } => next.retention_hours = *hours,
+        AlterTopic::SetRetention { hours } => {
+            next.retention_hours = hours.unwrap_or(TopicDef::RETENTION_HOURS_DEFAULT);
+            next.has_explicit_retention = hours.is_some();
+        }
         AlterTopic::SetAttemptsMax { group, attempts } => {
             engine.require(VersionedFeature::TopicWorkers)?;
             next.attempts_max.remove(group);
@@ -214,7 +218,8 @@ async fn try_to_alter(
         }
         AlterTopic::DropGroup { group } => return Ok(engine.drop_group(def, group).await?),
     }
-    let keeps_longer = next.retention_hours > def.retention_hours;
+    let keeps_longer = (def.retention_limit_hours())
+        .is_some_and(|old| next.retention_limit_hours().is_none_or(|new| new > old));
     engine.put_topic(next).await?;
     if keeps_longer {
         // Remove the expired messages, so that a longer retention does not bring back messages that consumer groups

@@ -115,7 +115,7 @@ fn topic_values(catalog: &Catalog, def: &TopicDef, messages: u64) -> Vec<Value> 
     vec![
         text(def.id.to_string()),
         number(def.partitions),
-        number(def.retention_hours),
+        def.retention_limit_hours().map_or(Value::Null, number),
         sources(catalog, def),
         unsigned(messages),
         time(def.created_at),

@@ -66,7 +66,8 @@ struct PollAttempt<'a> {
     consume: &'a Consume,
     access: ConsumerPermissions<'a>,
     snapshot: Snapshot,
-    /// The retention cutoff. Older messages have expired, even if they have not been removed yet.
+    /// The retention cutoff. Older messages have expired, even if they have not been removed yet. It is zero
+    /// without RETENTION_HOURS.
     retention_cutoff: Timestamp,
     now: Instant,
     consumed: ConsumeResult,
@@ -206,7 +207,10 @@ impl Engine {
             consume,
             access: ConsumerPermissions::of(self, caller)?,
             snapshot: self.snapshot(),
-            retention_cutoff: current.retention_cutoff(self.state.expiry_clock.now()),
+            retention_cutoff: match current.retention_limit_hours() {
+                Some(_) => current.retention_cutoff(self.state.expiry_clock.now()),
+                None => Timestamp::default(),
+            },
             now: Instant::now(),
             consumed: ConsumeResult::default(),
             bytes: 0,

@@ -98,6 +98,7 @@ fn writes_to_a_topic() -> (Fixture, [WriteCommand; 2]) {
         id: table.def.id.clone(),
         partitions: 1,
         retention_hours: 1,
+        has_explicit_retention: false,
         sources: vec![source],
         revision: 1,
         created_at: at(0),

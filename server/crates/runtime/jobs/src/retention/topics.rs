@@ -28,7 +28,8 @@ impl Expiry {
             let key = (def.number, def.retention_hours);
             let mut due_at = known.get(&key).copied().unwrap_or(now);
             if due_at <= now {
-                let (oldest, before) = (oldest(store, def, now)?, def.retention_cutoff(now));
+                let oldest = oldest(store, def, now)?;
+                let before = topic::expiry::cutoff(&store.snapshot(), def, now)?;
                 if oldest < before {
                     commands.push(Command::Topic {
                         topic: def.number,

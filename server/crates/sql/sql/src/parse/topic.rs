@@ -42,7 +42,7 @@ pub enum TopicStatement {
         topic: TableRef,
         if_exists: IfExists,
         partitions: u16,
-        retention_hours: u32,
+        retention_hours: Option<u32>,
     },
     Alter {
         topic: TableRef,
@@ -89,7 +89,8 @@ pub enum AlterTopic {
         operation: Operation,
     },
     SetRetention {
-        hours: u32,
+        /// `None` for DEFAULT.
+        hours: Option<u32>,
     },
     DropGroup {
         group: GroupName,
@@ -235,8 +236,7 @@ fn create(input: &mut TokenReader<'_>) -> Result<TopicStatement, Error> {
         if_exists: input.if_not_exists(),
         topic: input.new_object("the name of a topic")?,
         partitions: clause(input, "PARTITIONS", 1..=TopicDef::PARTITIONS_MAX)?.unwrap_or(1),
-        retention_hours: clause(input, "RETENTION_HOURS", 1..=HOURS_MAX)?
-            .unwrap_or(TopicDef::RETENTION_HOURS_DEFAULT),
+        retention_hours: clause(input, "RETENTION_HOURS", 1..=HOURS_MAX)?,
     })
 }
 
@@ -262,7 +262,10 @@ fn change(input: &mut TokenReader<'_>) -> Result<AlterTopic, Error> {
             operation: operation(input)?,
         })
     } else if input.eat("SET RETENTION_HOURS") {
-        let hours = number(input, "RETENTION_HOURS", 1..=HOURS_MAX)?;
+        let hours = match input.eat("DEFAULT") {
+            true => None,
+            false => Some(number(input, "RETENTION_HOURS", 1..=HOURS_MAX)?),
+        };
         Ok(AlterTopic::SetRetention { hours })
     } else if input.eat("DROP GROUP") {
         Ok(AlterTopic::DropGroup {

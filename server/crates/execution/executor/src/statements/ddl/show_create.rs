@@ -394,8 +394,12 @@ fn topic_statements(catalog: &Catalog, topic: &TopicDef) -> Vec<String> {
     };
     let mut statements = Vec::from_iter(topic.sources.iter().filter_map(add_source));
     statements.sort();
-    let (partitions, hours) = (topic.partitions, topic.retention_hours);
-    let create = format!("CREATE TOPIC {name} PARTITIONS {partitions} RETENTION_HOURS {hours}");
+    let retention = (topic.retention_limit_hours())
+        .map_or_else(String::new, |hours| format!(" RETENTION_HOURS {hours}"));
+    let create = format!(
+        "CREATE TOPIC {name} PARTITIONS {}{retention}",
+        topic.partitions
+    );
     statements.insert(0, create);
     statements
 }

@@ -33,6 +33,7 @@ impl LogGenerator {
             id,
             partitions: 2,
             retention_hours: 1,
+            has_explicit_retention: false,
             sources: Vec::new(),
             revision: 0,
             created_at: at(0),

@@ -136,6 +136,7 @@ fn corrected_topic(table: TableNumber) -> TopicDef {
         id: table_def("corrected_news", TableKind::User).id,
         partitions: 1,
         retention_hours: 1,
+        has_explicit_retention: false,
         sources: vec![source],
         revision: 1,
         created_at: at(0),

@@ -202,6 +202,7 @@ fn journal_topic() -> TopicDef {
         id: TableId::new(Namespace::default_namespace(), "inserts").unwrap(),
         partitions: 1,
         retention_hours: 1,
+        has_explicit_retention: false,
         sources: vec![TopicSource {
             table: JOURNAL,
             operation: Operation::Insert,
