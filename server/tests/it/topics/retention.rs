@@ -18,7 +18,7 @@ use serde_json::json;
 use super::{
     NONE, connect, consume_offsets, events, group_columns, report, start, until_group_has, write,
 };
-use crate::harness::TestNode;
+use crate::harness::{TestNode, eventually};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -236,4 +236,39 @@ async fn a_dropped_topic_leaves_nothing_behind() {
         assert_eq!(left, Entries::new());
     });
     node.await.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_messages_of_a_purge_omit_the_erased_values() {
+    let node = start().await;
+    let setup = "CREATE SHARED TABLE ai.posts (id INT PRIMARY KEY, author TEXT, body TEXT) WITH (OWNER_COLUMN = 'author', ON_PURGE = 'DELETE');
+        CREATE SHARED TABLE ai.quotes (id INT PRIMARY KEY REFERENCES ai.posts ON DELETE CASCADE, body TEXT);
+        CREATE SHARED TABLE ai.votes (id INT PRIMARY KEY, voter TEXT) WITH (OWNER_COLUMN = 'voter', ON_PURGE = 'SET NULL');
+        CREATE SHARED TABLE ai.seen (id INT PRIMARY KEY, body TEXT);
+        INSERT INTO ai.posts VALUES (1, 'ann', 'secret'), (2, 'bob', 'kept'); INSERT INTO ai.quotes VALUES (1, 'secret');
+        INSERT INTO ai.votes VALUES (1, 'ann');
+        ALTER TOPIC ai.news ADD SOURCE ai.posts ON DELETE; ALTER TOPIC ai.news ADD SOURCE ai.quotes ON DELETE;
+        ALTER TOPIC ai.news ADD SOURCE ai.votes ON UPDATE WITH (payload = 'diff');
+        CREATE TOPIC ai.deleted; ALTER TOPIC ai.deleted ADD SOURCE ai.posts ON DELETE;
+        CREATE SCHEDULE ai.copy FROM TOPIC ai.deleted AS INSERT INTO ai.seen SELECT id, body FROM batch;
+        DELETE FROM ai.posts WHERE id = 2; DROP USER 'ann' PURGE";
+    node.sql_ok("root", setup).await;
+    let rows = async |sql: &str, count: usize| {
+        eventually(sql, async || {
+            let rows = node.sql_ok("root", sql).await["results"][0]["rows"].take();
+            (rows.as_array()?.len() == count).then_some(rows)
+        })
+        .await
+    };
+    let messages = rows("CONSUME FROM ai.news FROM EARLIEST", 4)
+        .await
+        .to_string();
+    assert!(messages.contains("kept"), "{messages}");
+    assert!(
+        !messages.contains("secret") && !messages.contains("ann"),
+        "{messages}"
+    );
+    let seen = rows("SELECT * FROM ai.seen ORDER BY id", 2).await;
+    assert_eq!(seen, json!([[1, null], [2, "kept"]]));
+    node.stop().await;
 }

@@ -305,13 +305,20 @@ pub struct Author {
     /// `None` when the server discards the rows of a corrupt segment. Those rows cannot be read, so they produce no
     /// messages.
     pub user: Option<UserId>,
+    /// Whether the mutations belong to a purge. The messages of their command omit the values that it erases.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_purge: bool,
 }
 
 impl Author {
     /// Returns the author list for a write with a single author.
     #[must_use]
     pub fn only(user: Option<UserId>) -> Vec<Self> {
-        vec![Self { from: 0, user }]
+        vec![Self {
+            from: 0,
+            user,
+            is_purge: false,
+        }]
     }
 
     /// Returns the user who made the mutation at this index.

@@ -48,7 +48,10 @@ const FAILURES_MAX: usize = 256;
 
 const SWEEP_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-const FIRST_PASS: RoutineContext = RoutineContext::WITHOUT_TRIGGERS;
+const FIRST_PASS: RoutineContext = RoutineContext {
+    is_purge: true,
+    ..RoutineContext::WITHOUT_TRIGGERS
+};
 const SECOND_PASS: RoutineContext = RoutineContext {
     deletes_purged_children: true,
     ..FIRST_PASS

@@ -12,6 +12,8 @@ pub struct RoutineContext {
     /// Whether one of them is a trigger, whose calls need no grant.
     pub is_in_trigger: bool,
     pub skips_triggers: bool,
+    /// Whether the write applies ON_PURGE.
+    pub is_purge: bool,
     /// Whether a DELETE also deletes the referencing rows that a pending purge would delete, whatever the actions of their foreign keys.
     pub deletes_purged_children: bool,
     /// Whether the write belongs to UNDO RUN, which changes only the rows of its journal: it does not cascade, and triggers cannot write.
@@ -28,6 +30,7 @@ impl RoutineContext {
         depth: 0,
         is_in_trigger: false,
         skips_triggers: true,
+        is_purge: false,
         deletes_purged_children: false,
         is_undo: false,
         clears_journal_values: false,

@@ -15,6 +15,7 @@ pub struct Authors {
     pub needs_old_rows: bool,
     /// Whether a foreign key references unique columns of the table.
     pub has_unique_references: bool,
+    is_purge: bool,
     /// The user of the statement that is being evaluated.
     current: Option<UserId>,
     /// The user who last wrote each entry.
@@ -25,6 +26,7 @@ impl Authors {
     /// Sets the current author. Call it before a statement writes to the slice.
     pub fn begin(&mut self, env: &StatementEnv<'_>, table: &Table) {
         let catalog = env.catalog();
+        self.is_purge = env.routines.is_purge;
         // A row that is deleted on disconnect needs its author at that time, and the table may have become a topic
         // source by then. A delete needs its author for the cascades that `apply` completes.
         if catalog.topics().has_source(table.def.number)
@@ -56,9 +58,14 @@ impl Authors {
 
     /// Returns the authors in the format of a write command. `offsets` is `Some` for each entry that became a mutation.
     pub fn seal(self, offsets: &[Option<u64>]) -> Vec<Author> {
+        let is_purge = self.is_purge;
         let entries = self.by_entry.into_iter().zip(offsets);
         let written = entries.filter(|(_, offset)| offset.is_some()).enumerate();
-        let mut authors = Vec::from_iter(written.map(|(from, (user, _))| Author { from, user }));
+        let mut authors = Vec::from_iter(written.map(|(from, (user, _))| Author {
+            from,
+            user,
+            is_purge,
+        }));
         authors.dedup_by(|later, earlier| later.user == earlier.user);
         authors
     }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use kalam_engine::{Engine, Table};
 use kalam_link_core::cell::value_from_cell;
-use kalam_model::topic::{Message, Payload};
+use kalam_model::topic::{Message, Operation, Payload};
 use kalam_model::{
-    DataType, DeclaredType, ErrorCode, Field, ServerError, TableDef, TableId, Value,
+    ColumnDef, DataType, DeclaredType, ErrorCode, Field, ServerError, TableDef, TableId, Value,
 };
 use kalam_store::widen;
 use serde_json::Value as Json;
@@ -87,7 +87,10 @@ fn row(table: &Table, message: &Message) -> Option<Vec<Value>> {
     for column in &table.def.columns {
         row.push(
             match written.columns.iter().find(|old| old.id == column.id) {
-                Some(old) => value_from_cell(&cells[old.name.as_str()], column.data_type).ok()?,
+                Some(old) => match cells.get(old.name.as_str()) {
+                    Some(cell) => value_from_cell(cell, column.data_type).ok()?,
+                    None => Value::Null,
+                },
                 None => widen(column.initial.clone(), column.data_type)?,
             },
         );
@@ -109,13 +112,18 @@ fn schema_version<'a>(
     cells: &BTreeMap<&str, Json>,
 ) -> Option<&'a Arc<TableDef>> {
     let name = message.table.split_once('.')?;
+    let are_cells = |columns: Vec<&ColumnDef>| {
+        columns.len() == cells.len()
+            && (columns.iter()).all(|column| cells.contains_key(column.name.as_str()))
+    };
+    // The delete of a purge has only the key.
+    let is_key = |def: &TableDef| {
+        message.operation == Operation::Delete
+            && are_cells(def.key_indexes().map(|index| &def.columns[index]).collect())
+    };
     let mut matching = table.history.iter().filter(|def| {
         (def.id.namespace.as_str(), &*def.id.name) == name
-            && def.columns.len() == cells.len()
-            && def
-                .columns
-                .iter()
-                .all(|column| cells.contains_key(column.name.as_str()))
+            && (are_cells(def.columns.iter().collect()) || is_key(def))
     });
     let newest = matching.clone().rfind(|def| def.updated_at <= message.at);
     newest.or_else(|| matching.next())

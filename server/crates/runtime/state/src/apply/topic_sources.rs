@@ -10,7 +10,7 @@ use kalam_model::topic::{
 };
 use kalam_model::{
     ChangeKind, ColumnDef, Row, SeqId, TableDef, TableNumber, Timestamp, UserId, Value,
-    VersionedFeature,
+    VersionedFeature, WriteCommand,
 };
 use kalam_sql::Predicate;
 use kalam_sql::parse::topic::bind_condition;
@@ -150,6 +150,7 @@ pub(super) struct CapturedChange<'a> {
 #[derive(Default)]
 pub(super) struct MessageWriter {
     at: Timestamp,
+    is_purge: bool,
     bytes: usize,
     /// Whether any message is from a per-user table.
     has_private: bool,
@@ -160,9 +161,11 @@ pub(super) struct MessageWriter {
 }
 
 impl MessageWriter {
-    pub(super) fn new(at: Timestamp, deferred: Option<DeferredMessages>) -> Self {
+    pub(super) fn new(command: &WriteCommand, deferred: Option<DeferredMessages>) -> Self {
+        let mut authors = command.writes.iter().flat_map(|write| &write.authors);
         Self {
-            at,
+            at: command.time,
+            is_purge: authors.any(|author| author.is_purge),
             deferred,
             ..Self::default()
         }
@@ -193,7 +196,7 @@ impl MessageWriter {
                 table: table.id.to_string(),
                 operation,
                 key: has_key.then(|| JsonObject::of(table, row, table.key_indexes()).finish()),
-                payload: payload(bound_source.payload, change, row),
+                payload: self.payload(bound_source.payload, change, row),
                 is_shared: Some(table.has_one_scope()),
                 ordering_key: bound_source.ordering_key(table, row),
                 retried_for: None,
@@ -219,6 +222,35 @@ impl MessageWriter {
         }
         Ok(())
     }
+
+    /// Builds the JSON payload of a message. `row` is the new row, or the old row of a delete. A purge omits the old values.
+    fn payload(&self, payload: Payload, change: &CapturedChange<'_>, row: &Row) -> String {
+        let table = change.table;
+        let all = 0..table.columns.len();
+        let mut object = match (payload, change.kind) {
+            (Payload::Full, ChangeKind::Delete { .. }) if self.is_purge => {
+                JsonObject::of(table, row, table.key_indexes())
+            }
+            (Payload::Full, _) | (Payload::Diff, ChangeKind::Insert { .. }) => {
+                JsonObject::of(table, row, all)
+            }
+            (Payload::Key, _) | (Payload::Diff, ChangeKind::Delete { .. }) => {
+                JsonObject::of(table, row, table.key_indexes())
+            }
+            (Payload::Diff, ChangeKind::Update { old, .. }) => {
+                let changed =
+                    Vec::from_iter(all.filter(|&index| differs(&old.0[index], &row.0[index])));
+                let columns = table.key_indexes().chain(changed.iter().copied());
+                let mut object = JsonObject::of(table, row, columns);
+                let shown = changed.into_iter().filter(|_| !self.is_purge);
+                let before = JsonObject::of(table, old, shown).finish();
+                object.field("_old").extend_from_slice(before.as_bytes());
+                object
+            }
+        };
+        append_text(&change.seq.to_string(), object.field("_seq"));
+        object.finish()
+    }
 }
 
 /// Converts an ordering key so that equal values have the same JSON. The result is part of the storage format.
@@ -239,31 +271,6 @@ fn normalize(value: &Value, column: &ColumnDef) -> Value {
         Value::Text(text) if column.is_citext() => Value::Text(text.to_lowercase()),
         other => other.clone(),
     }
-}
-
-/// Builds the JSON payload of a message. `row` is the new row, or the old row of a delete.
-fn payload(payload: Payload, change: &CapturedChange<'_>, row: &Row) -> String {
-    let table = change.table;
-    let all = 0..table.columns.len();
-    let mut object = match (payload, change.kind) {
-        (Payload::Full, _) | (Payload::Diff, ChangeKind::Insert { .. }) => {
-            JsonObject::of(table, row, all)
-        }
-        (Payload::Key, _) | (Payload::Diff, ChangeKind::Delete { .. }) => {
-            JsonObject::of(table, row, table.key_indexes())
-        }
-        (Payload::Diff, ChangeKind::Update { old, .. }) => {
-            let changed =
-                Vec::from_iter(all.filter(|&index| differs(&old.0[index], &row.0[index])));
-            let columns = table.key_indexes().chain(changed.iter().copied());
-            let mut object = JsonObject::of(table, row, columns);
-            let before = JsonObject::of(table, old, changed.into_iter()).finish();
-            object.field("_old").extend_from_slice(before.as_bytes());
-            object
-        }
-    };
-    append_text(&change.seq.to_string(), object.field("_seq"));
-    object.finish()
 }
 
 /// Compares two values as consumers see them, so a NaN that stays NaN is unchanged.

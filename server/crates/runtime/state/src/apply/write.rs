@@ -150,7 +150,7 @@ impl Applier {
         let relayed_messages = (!self.group.is_main()).then(DeferredMessages::new);
         PendingEffects {
             messages: MessageWriter::new(
-                command.time,
+                command,
                 self.deferred_messages.take().or(relayed_messages),
             ),
             packs_rows: command.packs_rows,
