@@ -43,6 +43,17 @@ pub enum Error {
         used_bytes: u64,
         quota_bytes: u64,
     },
+    #[error(
+        "storage quota exceeded: user '{user}' has {used_bytes} of {bytes_max} bytes of retained data (stored responses, \
+         topic messages and deleted files), and the write adds at least {bytes}; wait until older data expires, or have an \
+         administrator raise the quota"
+    )]
+    RetainedLimitExceeded {
+        user: UserId,
+        bytes: u64,
+        used_bytes: u64,
+        bytes_max: u64,
+    },
     /// The writer need not be the owner, so the message shows neither the owner nor the usage (I16).
     #[error(
         "storage quota exceeded: the write does not fit in the quota of a row's owner; \
@@ -289,7 +300,9 @@ impl Error {
             | Self::OutOfSpace
             | Self::ReserveReached
             | Self::ReserveReachedOn(_) => ErrorCode::DiskFull,
-            Self::QuotaExceeded { .. } | Self::OwnerQuotaExceeded => ErrorCode::QuotaExceeded,
+            Self::QuotaExceeded { .. }
+            | Self::OwnerQuotaExceeded
+            | Self::RetainedLimitExceeded { .. } => ErrorCode::QuotaExceeded,
             Self::WriteForPurgedUser(_) => ErrorCode::ConstraintViolation,
             Self::UploadTooLarge { .. } => ErrorCode::FileTooLarge,
             Self::TooManyUploads => ErrorCode::TooManyFiles,

@@ -48,7 +48,9 @@ pub struct RejectedWrites {
 impl RejectedWrites {
     pub(super) fn count(&self, error: &Error) {
         let counter = match error {
-            Error::QuotaExceeded { .. } | Error::OwnerQuotaExceeded => &self.quota,
+            Error::QuotaExceeded { .. }
+            | Error::OwnerQuotaExceeded
+            | Error::RetainedLimitExceeded { .. } => &self.quota,
             _ if error.code() == kalam_model::ErrorCode::DiskFull => &self.disk,
             _ => return,
         };

@@ -159,11 +159,11 @@ impl Engine {
             Part::Owns => u64::MAX,
         };
         if last.bytes + added_bytes >= allowed_bytes {
-            return Err(Error::QuotaExceeded {
+            return Err(Error::RetainedLimitExceeded {
                 user: user.clone(),
                 bytes: added_bytes,
                 used_bytes: last.bytes,
-                quota_bytes: bytes_max,
+                bytes_max,
             });
         }
         last.bytes += added_bytes;
