@@ -187,6 +187,7 @@ impl Node {
         // A node without the listener can still be the leader, which keeps the advisory locks.
         let context = postgres_context(&parts, postgres_rate, config);
         let socket_monitor = SocketMonitor::start(&engine);
+        engine.ledgers().set_limits(config.account_limits());
         let disk_monitor = DiskMonitor::start(&engine);
         let job_runners = [
             executor.spawn_all_users_runner(),
