@@ -85,7 +85,7 @@ impl Server {
     ) -> Self {
         let connections = Connections::default();
         let connections_max = connections_max(config.connections_max);
-        (dispatcher.sql.engine.ledgers()).set_connections_max(connections_max);
+        (dispatcher.routes.sql.engine.ledgers()).set_connections_max(connections_max);
         let spare = SpareConnections::new(connections_max);
         let admission = Admission {
             permits: Arc::new(Semaphore::new(connections_max - spare.capacity())),
