@@ -16,7 +16,7 @@ use kalam_link_core::codec::Frame;
 use kalam_link_core::diagnostics::{ErrorFields, Position};
 use kalam_link_core::message::{LiveErrorCode, Protocol, ResyncReason, SubscribeOptions};
 use kalam_link_core::{BytesEncoding, ErrorCode, SubscriptionId};
-use kalam_model::{Caller, SeqId, Timestamp, UserId};
+use kalam_model::{Caller, SeqId, ServerError, Timestamp, UserId};
 use kalam_state::{Error, Permissions};
 use kalam_store::Snapshot;
 use serde::Serialize;
@@ -213,7 +213,7 @@ impl SubscriptionFailure {
     pub(crate) fn new(code: LiveErrorCode, message: impl Into<String>) -> Self {
         Self {
             code,
-            message: message.into(),
+            message: ServerError::abridge(message.into()),
             hint: None,
             position: None,
             needs_re_execution: false,
