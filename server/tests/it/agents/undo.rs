@@ -441,8 +441,11 @@ async fn an_undo_revives_no_row_after_its_retention() {
     let token = token_for_all(&node, &["notes"]).await;
     run_ok(&node, &token, "DELETE FROM notes").await;
     node.sql_ok("ann", "INSERT INTO notes VALUES (2)").await;
-    node.sql_ok("root", "ALTER TABLE notes SET (RETENTION_SECONDS = 1)")
-        .await;
+    node.sql_ok(
+        "root",
+        "ALTER TABLE notes SET TBLPROPERTIES (RETENTION_SECONDS = 1)",
+    )
+    .await;
     eventually("a newer row to expire", async || {
         (rows(&node, "SELECT id FROM notes").await == json!([])).then_some(())
     })

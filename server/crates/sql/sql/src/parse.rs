@@ -48,7 +48,7 @@ use crate::expr::literal;
 use crate::namespace_alias::PublicSchema;
 use crate::parser_dialect::KalamDialect;
 use crate::query_allowlist::check_query;
-use crate::statement::{ImpersonatedUser, RunId, Statement, TableRef};
+use crate::statement::{ImpersonatedUser, RunId, Statement, TableRef, UndoMode};
 use crate::subscribe;
 use crate::token_reader::TokenReader;
 use crate::tokenize::Tokens;
@@ -583,10 +583,18 @@ fn execute_as(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
 
 fn undo_run(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     input.expect("UNDO RUN")?;
-    Ok(Statement::UndoRun(match parameter(input)? {
+    let run = match parameter(input)? {
         Some(index) => RunId::Parameter(index),
         None => RunId::Literal(input.string("the id of a run")?),
-    }))
+    };
+    let mode = if input.eat("SKIP CONFLICTS") {
+        UndoMode::SkipConflicts
+    } else if input.eat("RESTART") {
+        UndoMode::Restart
+    } else {
+        UndoMode::Whole
+    };
+    Ok(Statement::UndoRun(run, mode))
 }
 
 /// Reads a parameter if one follows, and returns its 0-based index.

@@ -85,7 +85,7 @@ pub enum Statement {
     },
     /// An INSERT, UPDATE or DELETE without RETURNING, which runs once for each user.
     ExecuteForAllUsers(Box<Statement>),
-    UndoRun(RunId),
+    UndoRun(RunId, UndoMode),
 
     // Namespaces.
     CreateNamespace {
@@ -224,6 +224,16 @@ pub enum RunId {
     Literal(String),
     /// A 0-based parameter index.
     Parameter(usize),
+}
+
+/// The last clause of UNDO RUN, which decides what a conflict does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UndoMode {
+    /// A conflict fails the statement.
+    Whole,
+    SkipConflicts,
+    /// Skips conflicts, and deletes the journal rows of the undone changes.
+    Restart,
 }
 
 /// A parsed INSERT statement.

@@ -122,8 +122,8 @@ fn check_journal_write(step: &Step<'_>) -> Result<(), Error> {
 /// Evaluates one attempt of an agent's statement, or of UNDO RUN.
 pub(crate) async fn evaluate(step: &Step<'_>) -> Result<Attempt, Error> {
     let env = &step.env;
-    if let Statement::UndoRun(run) = step.statement {
-        return undo::evaluate(env, run, undo::UndoMode::Whole).await;
+    if let Statement::UndoRun(run, mode) = step.statement {
+        return undo::evaluate(env, run, *mode).await;
     }
     let grant = (env.caller.agent.as_deref()).ok_or(Error::internal("a run has no grant"))?;
     let mut transaction = Transaction::serializable(env, ConstraintChecks::AsDeclared);

@@ -132,6 +132,7 @@ fn fixed_columns(statement: &Statement) -> &'static [(&'static str, DataType)] {
         C::StorageJobs => cold_tier::JOB_COLUMNS,
         C::Membership => cluster::membership::COLUMNS,
         C::ClusterCheck => cluster::check::COLUMNS,
+        C::Undo => super::agent::undo::COLUMNS,
         C::Violations => super::check_database::COLUMNS,
         C::GroupActions => cluster::group_actions::COLUMNS,
     }

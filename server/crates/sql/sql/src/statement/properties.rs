@@ -10,7 +10,9 @@
 
 use sqlparser::ast;
 
-use super::{CteWrites, Delete, ImpersonatedUser, Insert, Statement, TableRef, Update, WriteLimit};
+use super::{
+    CteWrites, Delete, ImpersonatedUser, Insert, Statement, TableRef, UndoMode, Update, WriteLimit,
+};
 use crate::parse::api_key::ApiKeyStatement;
 use crate::parse::backup::BackupStatement;
 use crate::parse::call::Call;
@@ -90,6 +92,7 @@ pub enum ResultColumns {
     ClusterCheck,
     GroupActions,
     Violations,
+    Undo,
 }
 
 /// The node of a cluster that must run a statement.
@@ -139,7 +142,8 @@ impl Statement {
             },
             Self::ExecuteForAllUsers(_) => COMMAND.top_level(),
             Self::Subscribe(_) => returns(C::Subscription).top_level(),
-            Self::UndoRun(_)
+            Self::UndoRun(_, UndoMode::SkipConflicts | UndoMode::Restart) => returns(C::Undo),
+            Self::UndoRun(_, UndoMode::Whole)
             | Self::CreateNamespace { .. }
             | Self::AlterNamespace { .. }
             | Self::DropNamespace { .. }

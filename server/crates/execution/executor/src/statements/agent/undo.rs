@@ -10,7 +10,7 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::error::agent::{AgentError, UndoConflict};
 use kalam_query_runtime::output::result::StatementResult;
-use kalam_sql::statement::RunId;
+use kalam_sql::statement::{RunId, UndoMode};
 
 use super::journal::{self, Change, Entry};
 use super::reversal::Reversal;
@@ -169,13 +169,4 @@ fn conflict_error(open: &[&Entry], skipped: &Skipped<'_>) -> Error {
     let mut conflicts = Vec::from_iter(rows.into_values());
     conflicts.sort_by_key(|conflict| conflict.positions[0]);
     AgentError::Conflicts(conflicts).into()
-}
-
-/// The effect of a conflict.
-#[allow(dead_code, reason = "the parser does not read the clauses yet")]
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum UndoMode {
-    Whole,
-    SkipConflicts,
-    Restart,
 }
