@@ -171,6 +171,7 @@ export class KalamClient<D = any> extends Queries<D> {
             .then(recover, fail);
         },
         sync: ({ signal }) => this.#syncQueries(signal),
+        settled: ({ signal }) => unlessAborted(queues.settled(), signal),
       },
       wasReached: http.wasReached,
       batches: platform.cancelsIo

@@ -73,6 +73,8 @@ export interface QueryContext {
     isDefault: boolean;
     sendAs(user: string | undefined): Send;
     sync(options: QueryOptions): Promise<void>;
+    /** Waits until the queued writes have their outcomes. */
+    settled(options: QueryOptions): Promise<unknown>;
   };
   /** Returns whether any HTTP request has had a response. */
   wasReached: () => boolean;
@@ -148,6 +150,9 @@ export class Queries<D = any> {
     const total = params?.length ?? 0;
     // All calls wait for the same promise, so they reach the queue in their order.
     await loadCore(this.#context.platform.loadModule);
+    // An undo cannot be queued, and would destroy the edits that it overtakes.
+    if (/^\s*undo\b/i.test(sql))
+      await this.#context.queues?.settled(options ?? {});
     return this.#call(
       ...this.#forUser(sql, encoded, total, options),
       isOrdered(sql),

@@ -1,6 +1,6 @@
 """The KalamDB client: `Client` for threads, and `AsyncClient` for asyncio."""
 
-from .agent import AsyncRun, Run, SqlToolResult, UndoResult
+from .agent import AsyncRun, Run, SkippedChange, SqlToolResult, UndoResult
 from .async_client import AsyncClient, AsyncConsumer, AsyncLiveQuery
 from .client import Client, Consumer, LiveQuery
 from .errors import KalamError, PermanentError, RetryError
@@ -24,6 +24,7 @@ __all__ = [
     "RetryError",
     "Row",
     "Run",
+    "SkippedChange",
     "SqlToolResult",
     "UndoResult",
     "typed_array",

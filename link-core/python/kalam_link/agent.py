@@ -6,7 +6,7 @@ import hashlib
 import json
 import secrets
 from collections.abc import Generator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal, TypedDict, TypeVar
 
 from ._native import AgentRun, Call, Connection
@@ -32,20 +32,37 @@ class SqlToolResult(TypedDict, total=False):
 
 
 @dataclass(frozen=True)
+class SkippedChange:
+    """A change that an undo has not reverted. It stays in `agent.changes`, and the run's next undo tries it again."""
+
+    position: int
+    table: str
+    key: dict[str, Any]
+    reason: str
+    """The rest of a sentence about the row, such as "was changed later"."""
+
+
+@dataclass(frozen=True)
 class UndoResult:
     """The result of `undo_run`."""
 
-    changes: int
+    status: Literal["undone", "partial", "conflict", "not_found"]
+    """`not_found` means that the run has changed nothing, or that its journal rows have expired."""
+    changes: int = 0
     """The number of undone changes."""
-    conflicts: list[int]
-    """The positions of the conflicting rows in `agent.changes`. If there are any, nothing has changed."""
+    conflicts: list[int] = field(default_factory=list)
+    """For `conflict`, the positions of the conflicting changes in `agent.changes`. Nothing has changed."""
+    skipped: list[SkippedChange] = field(default_factory=list)
+    """For `partial`, the changes that `keep_edits` has skipped."""
 
 
 class BaseRun:
     """The run of an agent."""
 
-    def __init__(self, token: AgentRun, scope: str) -> None:
+    def __init__(self, token: AgentRun, scope: str, skipped: list[SkippedChange]) -> None:
         self._token, self._scope = token, scope
+        self.skipped = skipped
+        """The earlier changes that `restart` could not undo."""
         self.description = token.description
         """The tool's description. It has the definitions of the tables, and no row values."""
 
@@ -94,42 +111,37 @@ def _result_of(result: dict[str, Any]) -> SqlToolResult:
 
 def start(
     service: Connection, user: str, id: str, tables: Tables, max_rows: int | None, seconds: int | None, restart: bool
-) -> Steps[tuple[AgentRun, str]]:
-    """Returns the token, and the scope within which calls are idempotent."""
+) -> Steps[tuple[AgentRun, str, list[SkippedChange]]]:
+    """Returns the token, the scope within which calls are idempotent, and the changes that a restart has skipped."""
     limits = {"max_rows": max_rows, "seconds": seconds, "namespace_id": service.namespace}
     token = yield service.start_run(json.dumps({"user": user, "run": id, "tables": dict(tables), **limits}))
     if not restart:
-        return token, ""
-    db = service.as_user(user)
-    yield from undo(db, id, keep_edits=True)
-    yield from _write(db, "DELETE FROM agent.changes WHERE run = $1", id)
+        return token, "", []
+    result = yield from _undo(service.as_user(user), id, "RESTART")
     # After a restart, a repeated call must be executed again.
-    return token, secrets.token_hex()
+    return token, secrets.token_hex(), result.skipped
 
 
 def undo(db: Connection, id: str, keep_edits: bool) -> Steps[UndoResult]:
-    # A kept row can make its parent conflict in the next round.
-    while True:
-        try:
-            return UndoResult((yield from _write(db, "UNDO RUN $1", id)), [])
-        except KalamError as error:
-            # The run has changed nothing, or its journal has expired.
-            if error.details == "UNKNOWN_RUN":
-                return UndoResult(0, [])
-            reason, _, positions = (error.details or "").partition(" ")
-            if reason != "UNDO_CONFLICT":
-                raise
-        conflicts = [int(position) for position in positions.split(",")]
-        if not keep_edits:
-            return UndoResult(0, conflicts)
-        applied = f"run = $1 AND status = 'applied' AND position IN ({positions})"
-        # If no row changes, either a concurrent call has marked the rows, or a trigger prevents that.
-        keep_edits = bool((yield from _write(db, f"UPDATE agent.changes SET status = 'kept' WHERE {applied}", id)))
+    try:
+        return (yield from _undo(db, id, "SKIP CONFLICTS" if keep_edits else ""))
+    except KalamError as error:
+        reason, _, positions = (error.details or "").partition(" ")
+        if reason == "UNKNOWN_RUN":
+            return UndoResult("not_found")
+        if reason != "UNDO_CONFLICT":
+            raise
+        return UndoResult("conflict", conflicts=[int(position) for position in positions.split(",")])
 
 
-def _write(db: Connection, sql: str, id: str) -> Steps[int]:
-    count: int = json.loads((yield db.query(sql, json.dumps([id]), None)))["row_count"]
-    return count
+def _undo(db: Connection, id: str, clause: str) -> Steps[UndoResult]:
+    result = json.loads((yield db.query(f"UNDO RUN $1 {clause}", json.dumps([id]), None)))
+    skipped = [
+        SkippedChange(position, table, json.loads(key), reason)
+        for position, table, key, status, reason in result.get("rows") or []
+        if status == "kept"
+    ]
+    return UndoResult("partial" if skipped else "undone", result["row_count"] - len(skipped), skipped=skipped)
 
 
 def finish(steps: Steps[_T]) -> _T:

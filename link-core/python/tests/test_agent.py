@@ -50,9 +50,13 @@ def test_repeated_calls_restarts_and_conflicts(service, server):
                 assert [await run.sql(INSERT, "call") for _ in range(2)] == [{"changed": 2}] * 2
                 assert titles(service) == ["a", "b"]
             await ada.query("UPDATE app.tasks SET title = 'mine' WHERE title = 'b'")
-            assert await ada.undo_run("one") == UndoResult(0, [2])
-            assert await ada.undo_run("one", keep_edits=True) == UndoResult(1, [])
-            assert await ada.undo_run("unknown") == UndoResult(0, [])
+            assert await ada.undo_run("one") == UndoResult("conflict", conflicts=[2])
+            result = await ada.undo_run("one", keep_edits=True)
+            assert (result.status, result.changes) == ("partial", 1)
+            assert [(change.position, change.reason) for change in result.skipped] == [(2, "was changed later")]
+            assert await ada.undo_run("unknown") == UndoResult("not_found")
+            run = await client.start_run("ada", "one", TABLES, restart=True)
+            assert [change.key for change in run.skipped] == [result.skipped[0].key]
             assert titles(service) == ["mine"]
 
     asyncio.run(main())

@@ -2,7 +2,7 @@
 import type { KalamClient } from "kalam-link";
 import { newRequestId } from "../request-id.js";
 import { type SqlTool, sqlTool } from "./tool.js";
-import { undoRun } from "./undo.js";
+import { type SkippedChange, skipConflicts } from "./undo.js";
 
 /**
  * Options for {@link startRun}.
@@ -43,6 +43,8 @@ export interface RunOptions {
 export interface Run {
   /** The `tools` option of the AI SDK. */
   tools: { sql: SqlTool };
+  /** The earlier changes that `restart` could not undo. */
+  skipped: SkippedChange[];
 }
 
 /**
@@ -69,11 +71,10 @@ export async function startRun(
     },
     signal,
   );
-  if (restart) {
-    const [db, options] = [service.as(user), signal && { signal }];
-    await undoRun(db, id, { ...options, keepEdits: true });
-    await db.query("DELETE FROM agent.changes WHERE run = $1", [id], options);
-  }
+  const { skipped } = restart
+    ? await skipConflicts(service.as(user), id, "RESTART", signal && { signal })
+    : { skipped: [] };
   // After a restart, a repeated call must be executed again.
-  return { tools: { sql: sqlTool(token, restart ? newRequestId() : "") } };
+  const sql = sqlTool(token, restart ? newRequestId() : "");
+  return { tools: { sql }, skipped };
 }

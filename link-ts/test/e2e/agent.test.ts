@@ -159,6 +159,43 @@ test("a restart undoes the run, keeps edits, and renews the budget", async () =>
   expect(await titles()).toEqual(["mine"]);
 });
 
+test("a restart reports a row that it cannot restore, and a later undo restores it", async () => {
+  const { service, user, db, start, titles } = await newUser();
+  await db.insert("tasks", { id: 1, title: "old" });
+  const tables = { tasks: ["delete"], steps: [] } as const;
+  await (await start({ tables })).sql("DELETE FROM tasks");
+  await db.insert("tasks", { id: 1, title: "new" });
+  const run = await startRun(service, {
+    user,
+    id: "one",
+    tables,
+    restart: true,
+  });
+  expect(run.skipped).toMatchObject([
+    { position: 1, table: "app.tasks", reason: "was inserted again" },
+  ]);
+  await db.query("DELETE FROM tasks");
+  expect(await undoRun(db, "one")).toEqual({ status: "undone", changes: 1 });
+  expect(await titles()).toEqual(["old"]);
+});
+
+test("an undo waits for the client's earlier writes", async () => {
+  const { db, start, titles } = await newUser();
+  await (await start()).sql("INSERT INTO tasks (id, title) VALUES (1, 'a')");
+  // The edit waits in the queue until the first write has its response.
+  const first = db.query(
+    "DELETE FROM steps WHERE id IN (SELECT max(n) FROM generate_series(1, 1000000) AS numbers(n))",
+  );
+  await db.query("SELECT 1");
+  const edit = db.update("tasks", { id: 1 }, { title: "mine" });
+  expect(await undoRun(db, "one")).toEqual({
+    status: "conflict",
+    positions: [1],
+  });
+  await Promise.all([first, edit]);
+  expect(await titles()).toEqual(["mine"]);
+});
+
 test("an undo reports conflicts, and keeping a row keeps its parent", async () => {
   const { service, user, db, start, titles } = await newUser();
   const { sql } = await start();
@@ -167,13 +204,21 @@ test("an undo reports conflicts, and keeping a row keeps its parent", async () =
   await db.query("UPDATE steps SET note = 'mine'");
   expect(await undoRun(db, "one")).toMatchObject({ status: "conflict" });
   expect(await titles()).toEqual(["other", "parent"]);
-  expect(await undoRun(service.as(user), "one", { keepEdits: true })).toEqual({
-    status: "undone",
+  expect(
+    await undoRun(service.as(user), "one", { keepEdits: true }),
+  ).toMatchObject({
+    status: "partial",
     changes: 1,
+    skipped: [
+      { table: "app.tasks", reason: "is referenced by a row that remains" },
+      { table: "app.steps", key: { id: 1 }, reason: "was changed later" },
+    ],
   });
   expect(await titles()).toEqual(["parent"]);
-  for (const id of ["one", "unknown"])
-    expect(await undoRun(db, id)).toEqual({ status: "undone", changes: 0 });
+  await db.query("DELETE FROM steps");
+  for (const changes of [2, 0])
+    expect(await undoRun(db, "one")).toEqual({ status: "undone", changes });
+  expect(await undoRun(db, "unknown")).toEqual({ status: "not_found" });
   await expect(undoRun(service.as("nobody"), "one")).rejects.toThrow(/nobody/);
 });
 
