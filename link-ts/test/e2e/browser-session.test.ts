@@ -107,7 +107,11 @@ test("a reload during a refresh keeps the session in all tabs", async () => {
         .join("; ");
       const request = {
         method: "POST",
-        headers: { ...route.request().headers(), cookie },
+        headers: {
+          cookie,
+          "content-type": "application/json",
+          "x-cookie-key": String(route.request().headers()["x-cookie-key"]),
+        },
         body: route.request().postData(),
       };
       status = (await fetch(`${server.url}/v1/api/auth/refresh`, request))
