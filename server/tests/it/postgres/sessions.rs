@@ -18,9 +18,11 @@ async fn set_role_has_exactly_the_permissions_of_the_user() {
         "UPDATE plans SET plan = 'pro'",
         "INSERT INTO credits VALUES (1)",
     ];
-    for sql in protected.into_iter().chain(["COPY credits FROM STDIN"]) {
+    for sql in protected {
         assert_eq!(root.code(sql).await, "42501", "{sql}");
     }
+    let copied = root.copy_in("COPY credits FROM STDIN", "1\n", 8).await;
+    assert_eq!(copied["error"]["sqlstate"], "42501");
     root.ok("SET kalam.service_writes = on").await;
     for sql in protected {
         root.ok(sql).await;
