@@ -15,7 +15,7 @@ const TABLES: &str =
 
 /// Statements whose records storage format 4 can hold.
 const BASIC: &str = "CREATE POLICY a ON docs USING (id < 5 OR id > 7) EDITION 2 WITH CHECK (author = CURRENT_USER()) EDITION 2;
-    CREATE POLICY b ON docs FOR SELECT USING (id IN (SELECT org FROM members WHERE user_id = CURRENT_USER() AND note <> '')) EDITION 2;
+    CREATE POLICY b ON docs FOR SELECT USING (id <> 6) EDITION 2;
     ALTER POLICY a ON docs USING (id < 4) EDITION 2; ALTER POLICY b ON docs RENAME TO c; GRANT UPDATE ON docs TO user";
 
 const NEW: [&str; 8] = [
@@ -46,7 +46,9 @@ async fn i11_only_a_new_form_raises_the_format() {
         let db = with_tables(BASIC).await;
         assert_eq!(format_version(&db), 4);
         db.run(&root(), sql).await;
-        assert_eq!(format_version(&db), 9, "{sql}");
+        // A subquery gets `security_invoker = auto`.
+        let version = if sql.contains("(SELECT") { 18 } else { 9 };
+        assert_eq!(format_version(&db), version, "{sql}");
     }
 }
 
