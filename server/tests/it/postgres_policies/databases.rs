@@ -47,10 +47,13 @@ impl Statement {
     }
 
     /// Creates a statement that needs other clauses in PostgreSQL.
-    pub fn translated(sql: String, postgres_sql: &str) -> Self {
+    pub fn translated(mut sql: String, postgres_sql: &str) -> Self {
         let mut postgres_sql = postgres_sql.replace("CURRENT_USER()", "CURRENT_USER");
         if sql.contains(" POLICY ") {
-            // The subqueries of KalamDB's policies bypass row-level security. In PostgreSQL, a superuser's view does.
+            // The subqueries bypass row-level security, because they may recurse. In PostgreSQL, a superuser's view does.
+            if sql.contains("(SELECT ") && !sql.contains(';') {
+                sql += " WITH (security_invoker = false)";
+            }
             for table in TABLES {
                 let view = format!("FROM unfiltered_{}", table.name);
                 postgres_sql = postgres_sql.replace(&format!("FROM {}", table.name), &view);
