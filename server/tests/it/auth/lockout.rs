@@ -133,15 +133,16 @@ async fn a_lockout_does_not_affect_other_addresses() {
     node.stop().await;
 }
 
+/// A local proxy may pass on the header of its client.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn x_forwarded_for_is_ignored_without_a_trusted_proxy() {
+async fn forged_addresses_do_not_escape_the_limit_of_the_account() {
     let node = TestNode::start().await;
     node.create_user("alice", "user").await;
-    for number in 0..FAILURES_MAX {
+    for number in 0..100 {
         let response =
             log_in_through(&node, &format!("203.0.113.{number}"), "wrong-password").await;
         assert_eq!(response.status, 401, "{}", response.text());
     }
-    check_locked(&log_in_through(&node, "203.0.113.99", USER_PASSWORD).await);
+    check_locked(&log_in_through(&node, "203.0.113.200", USER_PASSWORD).await);
     node.stop().await;
 }
