@@ -135,14 +135,14 @@ settings! {
     }
     /// The HTTP listener.
     server: ServerConfig {
-        /// IP address or host name to listen on. On a non-loopback address, rate limits apply, cookies are `Secure` and
-        /// `/metrics` requires a token.
+        /// IP address or host name to listen on. On a non-loopback address, every request is
+        /// [external](../operations/security.md#network).
         host: String = "127.0.0.1".to_owned(),
-        /// Whether a reverse proxy on this machine forwards external requests to the server. If so, a loopback address
-        /// is treated like any other address.
+        /// Whether a reverse proxy on this machine forwards external requests to the server. If so, every request is
+        /// external, even without a forwarding header.
         behind_proxy: bool = false,
-        /// IP addresses or networks (such as `10.0.0.0/8`) of proxies whose `X-Forwarded-For` header is trusted. A
-        /// client behind any other proxy appears with that proxy's address.
+        /// IP addresses or networks (such as `10.0.0.0/8`) of proxies whose `X-Forwarded-For` header is trusted, besides
+        /// those on loopback addresses. A client behind any other proxy appears with that proxy's address.
         trusted_proxies: Proxies = Proxies::default(),
         /// Port to listen on; 0 picks a free port.
         port: u16 = 8080,
@@ -322,7 +322,7 @@ settings! {
     /// The `root` account, which is created at the first start.
     root: RootConfig {
         /// Initial password of `root`, read only at the first start. If unset, a random password is generated, printed
-        /// once and stored in `root-credential` in the data directory.
+        /// once on a terminal and stored in `root-credential` in the data directory.
         password: Option<Secret> = None,
     }
     /// The access and refresh tokens that the server issues.
