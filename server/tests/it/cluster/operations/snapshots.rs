@@ -77,5 +77,5 @@ async fn i12_a_node_returns_through_a_snapshot_although_it_is_killed_while_insta
         .get(Family::Meta, &[1])
         .unwrap()
         .unwrap();
-    assert_eq!(versioned_msgpack::decode::<u32>(&format).unwrap(), 23);
+    assert_eq!(versioned_msgpack::decode::<u32>(&format).unwrap(), 24);
 }
