@@ -287,6 +287,7 @@ impl<'a> History<'a> {
             format!("UNDO RUN '{run}'"),
             "UPDATE agent.changes SET status =",
         );
+        let mut marked = String::new();
         loop {
             let response = self.as_user(&undo).await;
             self.note(&undo, &response);
@@ -295,6 +296,10 @@ impl<'a> History<'a> {
                 is_success(&response)?;
                 break;
             };
+            // The changes that a restart has skipped are marked already.
+            if std::mem::replace(&mut marked, positions.to_owned()) == positions {
+                return self.expect_success(&format!("{undo} SKIP CONFLICTS")).await;
+            }
             // One statement for each row stays within the limit on a commit.
             for position in positions.split(',') {
                 self.expect_success(&format!(

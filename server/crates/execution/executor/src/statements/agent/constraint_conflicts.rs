@@ -1,5 +1,7 @@
 //! Checks the unique indexes and foreign keys of an undo row by row. The commit would name no row that the user could keep.
 
+use std::collections::BTreeMap;
+
 use kalam_engine::{ReadView, Table};
 use kalam_model::{Row, Scope};
 use kalam_query::request::statement_env::StatementEnv;
@@ -9,6 +11,7 @@ use kalam_store::{Lookup, Slice};
 
 use super::reversal::RowHistory;
 
+const DUPLICATE: &str = "had a unique value that another row has now";
 const REFERENCED: &str = "is referenced by a row that remains";
 
 /// Returns the index and the reason of each written row that violates a constraint. `after` has all writes of the undo.
@@ -18,6 +21,7 @@ pub(super) async fn find(
     rows: &[RowHistory],
 ) -> Result<Vec<(usize, &'static str)>, Error> {
     let (scope, mut conflicts) = (Scope::User(env.caller.user.clone()), Vec::new());
+    let mut claimants = BTreeMap::<_, Vec<usize>>::new();
     for (index, row) in rows.iter().enumerate() {
         if row.earlier.is_empty() {
             continue;
@@ -29,8 +33,22 @@ pub(super) async fn find(
             written = env.read_with_deadline(stored.by_key(&row.key, &[])).await?;
         }
         let written = written.map(|(_, row)| row);
-        let reason = violation(after, (table, &scope), row, written.as_ref())?;
+        if let Some(written) = &written
+            && let Some(value) = duplicate_value(after, (table, &scope), row, written)?
+        {
+            claimants.entry(value).or_default().push(index);
+            continue;
+        }
+        let reason = broken_reference(after, (table, &scope), row, written.as_ref())?;
         conflicts.extend(reason.map(|reason| (index, reason)));
+    }
+    for mut claimants in claimants.into_values() {
+        // Among restored rows with the same value, the one that had it last can get it back.
+        if claimants.len() > 1 {
+            claimants.sort_by_key(|at| rows[*at].changes[rows[*at].earlier.len() - 1].index);
+            claimants.pop();
+        }
+        conflicts.extend(claimants.into_iter().map(|index| (index, DUPLICATE)));
     }
     // Keeping a parent can resolve the conflicts of its restored children.
     if conflicts.iter().any(|(_, reason)| *reason == REFERENCED) {
@@ -39,7 +57,30 @@ pub(super) async fn find(
     Ok(conflicts)
 }
 
-fn violation(
+/// Returns the number of a unique index and a value in it, if the undo has given the row that value and another row has it too.
+fn duplicate_value(
+    after: &ReadView,
+    (table, scope): (&Table, &Scope),
+    row: &RowHistory,
+    written: &Row,
+) -> Result<Option<(u32, Vec<u8>)>, Error> {
+    let own = Slice::new(table.def.number, scope);
+    for index in (table.indexes.iter()).filter(|index| index.is_unique) {
+        let values = values_of(index, &table.def, written);
+        let is_unchanged = (row.current.as_ref())
+            .is_some_and(|current| values_of(index, &table.def, current).bytes == values.bytes);
+        let entries = IndexEntries::new(&own, index.number);
+        if values.is_exclusive
+            && !is_unchanged
+            && (entries.find(&after.snapshot, &values, |other| other.key != row.key)?).is_some()
+        {
+            return Ok(Some((index.number.0, values.bytes)));
+        }
+    }
+    Ok(None)
+}
+
+fn broken_reference(
     after: &ReadView,
     (table, scope): (&Table, &Scope),
     row: &RowHistory,
@@ -48,15 +89,6 @@ fn violation(
     let (links, snapshot) = (after.catalog.foreign_keys(), &after.snapshot);
     let own = Slice::new(table.def.number, scope);
     if let Some(restored) = written {
-        for index in (table.indexes.iter()).filter(|index| index.is_unique) {
-            let values = values_of(index, &table.def, restored);
-            let entries = IndexEntries::new(&own, index.number);
-            if values.is_exclusive
-                && (entries.find(snapshot, &values, |other| other.key != row.key)?).is_some()
-            {
-                return Ok(Some("had a unique value that another row has now"));
-            }
-        }
         for link in links.of(table.def.number) {
             let parents = Slice::new(link.parent_number(), scope);
             if let Some(key) = link.to_parent.key_of(restored)
