@@ -63,9 +63,13 @@ fn a_backfill_reaches_other_users_only_with_execute_for_all_users() {
     let notice = "Notice: `default.t` is a USER table";
     let shown = project.server.run(&["-c", "SELECT * FROM t"], "");
     assert!(String::from_utf8(shown.stderr).unwrap().contains(notice));
-    let increment = "UPDATE t SET n = n + 1;";
-    project.write("0001_plain.sql", increment);
-    project.check("up", 0, notice);
+    project.write("0001_plain.sql", "UPDATE t SET n = n + 1;");
+    project.check("up", 1, "would use only yours");
+    project.write(
+        "0001_plain.sql",
+        "EXECUTE AS USER 'root' (UPDATE t SET n = n + 1);",
+    );
+    project.check("up", 0, "0001_plain");
     let increment = "EXECUTE FOR ALL USERS (UPDATE t SET n = n + 1);";
     project.write("0002_all.sql", increment);
     project.check("up", 0, "0002_all");
