@@ -89,7 +89,7 @@ export async function skipConflicts(
     .map(({ position, table_name, row_key, reason }) => ({
       position: Number(position),
       table: String(table_name),
-      key: row_key,
+      key: typeof row_key === "string" ? JSON.parse(row_key) : row_key,
       reason: String(reason),
     }));
   return { changes: rows.length - skipped.length, skipped };
