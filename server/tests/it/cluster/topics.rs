@@ -50,7 +50,7 @@ async fn consume(client: &mut Client, clauses: &str) -> Vec<(u64, u64)> {
 /// Starts the first CONSUME of a group over HTTP, and returns once it waits for new messages.
 async fn long_poll(node: &ClusterProcess, group: &str) -> JoinHandle<Value> {
     let session = node.session();
-    let sql = format!("CONSUME FROM news GROUP '{group}' WAIT 300");
+    let sql = format!("CONSUME FROM news GROUP '{group}' FROM LATEST WAIT 300");
     let poll = tokio::spawn(async move { session.try_sql(&sql, Value::Null).await.unwrap() });
     let joined = format!("SELECT 1::INT FROM system.topic_offsets WHERE group_id = '{group}'");
     eventually("the group", async || {
