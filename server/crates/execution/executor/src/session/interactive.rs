@@ -102,6 +102,7 @@ impl InteractiveTransaction {
         if is_journaled && let Some(outcome) = StatementOutcome::of(&result) {
             let parameters = prepared.parsed.parameters;
             self.journal.record(&env, parameters, outcome);
+            (self.journal.truncations).clone_from(&self.transaction.truncations);
         }
         result
     }

@@ -14,8 +14,9 @@ use std::time::Instant;
 use kalam_engine::cluster::BoxFuture;
 use kalam_engine::{Catalog, ConstraintChecks, Overlay, ReadView};
 use kalam_link_core::{Role, SeqId};
-use kalam_model::{Mutation, OnDelete, Policy, TableKind, TableWrite};
+use kalam_model::{OnDelete, Policy, TableWrite};
 use kalam_query::read;
+use kalam_query::request::journal::Truncation;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::OldRows;
 use kalam_query::write_set::{FoldedWrites, WriteBudget, WriteSet};
@@ -26,8 +27,8 @@ use kalam_sql::parse::transaction::{
     AccessMode, IsolationLevel, TransactionControl, TransactionModes,
 };
 use kalam_sql::statement::Statement;
+use kalam_store::LastSeqs;
 use kalam_store::read_log::LockKey;
-use kalam_store::{LastSeqs, Slice};
 
 use super::commit::{self, Attempt};
 use super::ddl;
@@ -54,8 +55,7 @@ pub(crate) struct Transaction {
     /// The number of statements that have run.
     steps: usize,
     has_run_query: bool,
-    /// Whether a statement has truncated a table, even if it was rolled back.
-    has_truncated: bool,
+    pub truncations: Vec<Truncation>,
     /// Whether the client sees results between the statements.
     is_interactive: bool,
     /// Whether the transaction is one statement, whose result the client sees only if it commits.
@@ -115,7 +115,7 @@ impl Transaction {
             savepoints: Vec::new(),
             steps: 0,
             has_run_query: false,
-            has_truncated: false,
+            truncations: Vec::new(),
             is_interactive: false,
             is_autocommit: false,
             routine_memory: None,
@@ -402,16 +402,7 @@ impl Transaction {
         if sealed.writes.is_empty() {
             return Ok(());
         }
-        // TRUNCATE checks no row versions, so it would also delete the rows that are written before the commit.
-        for write in sealed
-            .writes
-            .iter()
-            .filter(|write| is_validated_truncation(&view.catalog, write))
-        {
-            view.log
-                .require_unchanged(&Slice::new(write.table, &write.scope));
-            self.has_truncated = true;
-        }
+        view.record_truncations(&sealed.writes, &mut self.truncations)?;
         let checks = match self.checks {
             ConstraintChecks::Deferred | ConstraintChecks::AsDeclared
                 if env.caller.role == Role::User
@@ -496,13 +487,6 @@ impl Transaction {
             name: name.to_owned(),
         })
     }
-}
-
-/// Returns whether a write truncates a table whose reads a commit can validate, which excludes STREAM tables.
-fn is_validated_truncation(catalog: &Catalog, write: &TableWrite) -> bool {
-    (write.mutations.iter()).any(|mutation| matches!(mutation, Mutation::Truncate))
-        && (catalog.table_by_number(write.table))
-            .is_some_and(|table| table.def.kind != TableKind::Stream)
 }
 
 /// Returns whether a statement writes a membership table that has a unique index or a foreign key. These constraints

@@ -4,8 +4,8 @@ use std::hash::Hasher as _;
 use std::sync::Arc;
 
 use kalam_engine::DrawnIds;
-use kalam_link_core::{BytesEncoding, ErrorCode};
-use kalam_model::{Caller, Namespace, Timestamp};
+use kalam_link_core::{BytesEncoding, ErrorCode, SeqId};
+use kalam_model::{Caller, Namespace, Scope, TableNumber, Timestamp};
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_query_runtime::{Error, ResultBudget};
 use kalam_sql::RoundedParams;
@@ -29,6 +29,16 @@ pub struct Journal {
     /// `None` after the journal has outgrown its limit.
     entries: Option<Vec<JournalEntry>>,
     bytes: usize,
+    /// The slices that the statements have truncated, even if that was rolled back.
+    pub truncations: Vec<Truncation>,
+}
+
+/// A truncated slice. A replay fails if it has changed after `as_of`, because TRUNCATE would then delete later writes.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Truncation {
+    pub table: TableNumber,
+    pub scope: Scope,
+    pub as_of: SeqId,
 }
 
 /// One statement with its inputs and its outcome.
@@ -66,6 +76,7 @@ impl Journal {
             modes,
             entries: Some(Vec::new()),
             bytes: 0,
+            truncations: Vec::new(),
         }
     }
 

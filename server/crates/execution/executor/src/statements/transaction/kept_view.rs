@@ -5,8 +5,11 @@ use std::time::Instant;
 
 use kalam_engine::cluster::UserRows;
 use kalam_engine::{Catalog, Engine, Overlay, ReadView};
+use kalam_model::{Mutation, TableKind, TableWrite};
+use kalam_query::request::journal::Truncation;
 use kalam_query::request::statement_env::StatementEnv;
-use kalam_store::{ReadLog, ReadTracking, Snapshot};
+use kalam_query_runtime::Error;
+use kalam_store::{LastSeqs, ReadLog, ReadTracking, Slice, Snapshot};
 
 /// The state of the database that the statements of a transaction share.
 pub(super) struct KeptView {
@@ -50,6 +53,31 @@ impl KeptView {
     /// Makes the rest of the transaction serializable.
     pub fn validate_all_reads(&self) {
         self.log.track_everything();
+    }
+
+    /// Makes the commit depend on the slices that `writes` truncate, and adds them to `truncations`. TRUNCATE checks no row
+    /// versions, so it would otherwise delete later writes. Reads of STREAM tables cannot be validated.
+    pub fn record_truncations(
+        &self,
+        writes: &[TableWrite],
+        truncations: &mut Vec<Truncation>,
+    ) -> Result<(), Error> {
+        for write in writes {
+            let (table, scope) = (write.table, &write.scope);
+            if (write.mutations.iter()).any(|mutation| matches!(mutation, Mutation::Truncate))
+                && (self.catalog.table_by_number(table))
+                    .is_some_and(|own| own.def.kind != TableKind::Stream)
+                && !(truncations.iter()).any(|known| known.table == table && known.scope == *scope)
+            {
+                self.log.require_unchanged(&Slice::new(table, scope));
+                truncations.push(Truncation {
+                    table,
+                    scope: scope.clone(),
+                    as_of: LastSeqs::read_for(&self.snapshot, [scope])?.of(scope),
+                });
+            }
+        }
+        Ok(())
     }
 
     /// Returns the view for a statement, which includes the writes so far.

@@ -3,7 +3,7 @@
 //! A replay succeeds only if every statement has the outcome that the client saw, including every SELECT. Otherwise
 //! `UPDATE … SET n = n + 1; SELECT n` could hand out one number twice.
 
-use kalam_engine::InjectedBug;
+use kalam_engine::{InjectedBug, ReadView};
 use kalam_link_core::SeqId;
 use kalam_model::ErrorCode;
 use kalam_query::prepared::statement_cache::StatementCache;
@@ -15,6 +15,8 @@ use kalam_query_runtime::Error;
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::PublicSchema;
 use kalam_sql::statement::Statement;
+use kalam_store::Slice;
+use kalam_store::read_log::validation::has_changes_after;
 
 use super::{StepResult, Transaction};
 use crate::statements::dml::Step;
@@ -88,8 +90,13 @@ pub(crate) async fn replay(
             let own_error = result.err().filter(|error| !is_caused_by_rows(error));
             return Err(own_error.unwrap_or(Error::ResultChanged));
         }
-        // The same TRUNCATE would now delete rows that were written after the client had seen its result.
-        if transaction.has_truncated {
+    }
+    let ReadView { snapshot, catalog } = ReadView::now(&env.state.engine);
+    for truncated in &journal.truncations {
+        let slice = Slice::new(truncated.table, &truncated.scope);
+        if catalog.table_by_number(truncated.table).is_none()
+            || has_changes_after(&snapshot, &slice, truncated.as_of)?
+        {
             return Err(Error::ResultChanged);
         }
     }

@@ -57,6 +57,11 @@ async fn setup() -> Db {
         db.run(&root, &format!("CREATE USER '{name}' INTERNAL ROLE {role}"))
             .await;
     }
+    db.run(
+        &root,
+        "ALTER USER dora SET kalam.user_rows = own; ALTER USER sys SET kalam.user_rows = own",
+    )
+    .await;
     db
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kalam_engine::InjectedBug;
 use kalam_executor::{Autocommit, IsolationLevel, RequestMeta, Session};
 use kalam_link_core::http::SqlRequest;
-use kalam_link_core::{Role, SeqId, UserId};
+use kalam_link_core::{ErrorCode, Role, SeqId, UserId};
 use kalam_model::{Command, GroupId, Scope};
 
 use super::model::{Model, ModelTransaction, Reply};
@@ -52,6 +52,15 @@ struct OpenTransaction {
     statements: Vec<(Statement, Reply)>,
     /// The length of [`History::altered`] when the snapshot was taken.
     known_ddl: usize,
+    /// The same for [`History::tag_writers`].
+    known_tag_writers: usize,
+}
+
+impl OpenTransaction {
+    fn has_truncated(&self) -> bool {
+        let mut statements = self.statements.iter();
+        statements.any(|(statement, _)| matches!(statement, Statement::TruncateTags))
+    }
 }
 
 /// The state of a running history.
@@ -62,6 +71,8 @@ struct History {
     committed: Model,
     /// The table that each DDL statement has changed.
     altered: Vec<&'static str>,
+    /// The user of each committed statement that may have changed tags.
+    tag_writers: Vec<&'static str>,
     /// The tables that have an index on `grp`.
     indexed: BTreeSet<&'static str>,
     transcript: Transcript,
@@ -122,6 +133,7 @@ impl History {
             random: Random::new(seed),
             committed: Model::default(),
             altered: Vec::new(),
+            tag_writers: Vec::new(),
             indexed: BTreeSet::new(),
             transcript: Transcript::default(),
         }
@@ -160,6 +172,7 @@ impl History {
         let reply = self.send(client, &statement.sql()).await;
         require_equal(&reply, &model.run(statement))?;
         self.committed = model.state;
+        self.note_commit(client, statement);
         Ok(())
     }
 
@@ -170,6 +183,7 @@ impl History {
             model: ModelTransaction::new(&self.committed, client.user),
             statements: Vec::new(),
             known_ddl: self.altered.len(),
+            known_tag_writers: self.tag_writers.len(),
         };
         self.execute(client, open, first).await
     }
@@ -184,6 +198,7 @@ impl History {
     ) -> Result<(), String> {
         // After DDL on a table that the statement uses, the transaction is replayed on a new snapshot.
         let (sql, altered) = (statement.sql(), &self.altered[open.known_ddl..]);
+        let mut may_conflict = false;
         if altered.iter().any(|table| sql.contains(table)) {
             let (model, changed) = self.rerun(client, &open);
             if let Some(changed) = changed {
@@ -197,11 +212,16 @@ impl History {
                 return self.control(client, "ROLLBACK").await;
             }
             self.record("replay after DDL");
+            may_conflict = self.may_truncate_later_write(client, &open);
+            open.known_tag_writers = self.tag_writers.len();
             (open.snapshot, open.model) = (self.committed.clone(), model);
             open.known_ddl = self.altered.len();
         }
         loop {
             let reply = self.send(client, &statement.sql()).await;
+            if std::mem::take(&mut may_conflict) && reply == Err(ErrorCode::Conflict) {
+                return self.control(client, "ROLLBACK").await;
+            }
             require_equal(&reply, &open.model.run(statement))?;
             let has_failed = reply.is_err();
             open.statements.push((statement, reply));
@@ -237,6 +257,9 @@ impl History {
             (true, None) => {
                 let is_concurrent = self.committed != open.snapshot;
                 self.committed = serial.state;
+                for (statement, _) in &open.statements {
+                    self.note_commit(client, *statement);
+                }
                 if is_concurrent {
                     "commit after concurrent writes"
                 } else {
@@ -244,6 +267,7 @@ impl History {
                 }
             }
             (false, Some(_)) => "conflict",
+            (false, None) if self.may_truncate_later_write(client, &open) => "conflict",
             (false, None) => {
                 return Err("a commit failed although all results are the same now".to_owned());
             }
@@ -265,7 +289,27 @@ impl History {
         let mut model = ModelTransaction::new(&self.committed, client.user);
         let mut statements = open.statements.iter();
         let changed = statements.find(|(statement, reply)| model.run(*statement) != *reply);
-        (model, changed.map(|(statement, _)| *statement))
+        let loses_tag =
+            open.has_truncated() && self.committed.has_newer_tag(&open.snapshot, client.user);
+        let changed = changed.map(|(statement, _)| *statement);
+        (
+            model,
+            changed.or(loses_tag.then_some(Statement::TruncateTags)),
+        )
+    }
+
+    fn note_commit(&mut self, client: &Client, statement: Statement) {
+        let sql = statement.sql();
+        if !sql.starts_with("SELECT")
+            && (sql.contains("tags") || sql.starts_with("DELETE FROM notes"))
+        {
+            self.tag_writers.push(client.user);
+        }
+    }
+
+    /// Returns whether a TRUNCATE may conflict with a later write, even if that has left no new row.
+    fn may_truncate_later_write(&self, client: &Client, open: &OpenTransaction) -> bool {
+        open.has_truncated() && self.tag_writers[open.known_tag_writers..].contains(&client.user)
     }
 
     /// Changes how rows are stored or found, or changes the policies.

@@ -85,6 +85,13 @@ impl ModelTransaction {
 }
 
 impl Model {
+    /// Returns whether the user has a tag that `earlier` lacks.
+    pub fn has_newer_tag(&self, earlier: &Self, user: &str) -> bool {
+        self.rows.iter().any(|(id, row)| {
+            id.0 == Table::Tags && id.1 == user && earlier.rows.get(id) != Some(row)
+        })
+    }
+
     fn select(
         &self,
         user: &'static str,
