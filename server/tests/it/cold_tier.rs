@@ -95,7 +95,14 @@ async fn a_flush_policy_keeps_the_newest_tenth_hot_and_dead_rows_are_compacted()
     run(&node, &[&insert(101, 150), &insert(151, 190)]).await;
     until(&node, TIERS, json!([[10, 180, 0]])).await;
     assert_eq!(
-        run(&node, &["DELETE FROM t WHERE id <= 44", TIERS]).await,
+        run(
+            &node,
+            &[
+                "EXECUTE AS USER 'root' (DELETE FROM t WHERE id <= 44)",
+                TIERS
+            ]
+        )
+        .await,
         json!([[10, 136, 44]])
     );
     run(&node, &["DELETE FROM t WHERE id = 45"]).await;
@@ -427,7 +434,10 @@ async fn flushed_rows_are_recovered_from_the_segments_alone() {
             json!([]),
         ),
         (
-            &format!("UPDATE t SET n = 2; {}; {FLUSH}; {TOTALS}", insert(1, 1)),
+            &format!(
+                "EXECUTE AS USER 'root' (UPDATE t SET n = 2); {}; {FLUSH}; {TOTALS}",
+                insert(1, 1)
+            ),
             json!([[10, 19]]),
         ),
     ] {

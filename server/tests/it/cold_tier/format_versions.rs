@@ -351,7 +351,10 @@ async fn i11_bindings_accounts_and_messages_of_format_5_are_readable() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i11_the_first_truncate_or_quota_upgrades_to_format_7() {
-    for sql in ["TRUNCATE diary", "ALTER USER 'ann' SET QUOTA '1 MB'"] {
+    for sql in [
+        "EXECUTE AS USER 'root' (TRUNCATE diary)",
+        "ALTER USER 'ann' SET QUOTA '1 MB'",
+    ] {
         let node = TestNode::start()
             .await
             .restart_after(|data| unpack(5, data))

@@ -10,8 +10,10 @@ use kalam_model::{Namespace, Scope, TableId, TableKind, UserRecord};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
+use kalam_query_runtime::names::table_references::visit_table_references;
 use kalam_query_runtime::names::{table_lookup, visibility};
 use kalam_sql::statement::{Cell, InsertSource, Statement, TableRef, Write, WriteSources};
+use kalam_sql::text_search_call::searched_tables;
 use kalam_sql::{ast, primary_key_lookup};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::stream_table;
@@ -135,16 +137,20 @@ impl AccessedTables<'_> {
             }
             Some(Write::Update(update)) => {
                 let (alias, filter) = (update.alias.as_deref(), update.filter.as_ref());
-                self.add_write(&update.table, alias, &update.sources, filter);
-                for assignment in &update.assignments {
-                    if let Cell::Expr(value) = &assignment.value {
-                        self.add_reads(value);
-                    }
-                }
+                let values = update
+                    .assignments
+                    .iter()
+                    .filter_map(|one| match &one.value {
+                        Cell::Expr(value) => Some(value),
+                        Cell::Default => None,
+                    });
+                self.add_target(&update.table, alias, filter);
+                self.add_sources(&update.sources, values.chain(filter));
             }
             Some(Write::Delete(delete)) => {
                 let (alias, filter) = (delete.alias.as_deref(), delete.filter.as_ref());
-                self.add_write(&delete.table, alias, &delete.sources, filter);
+                self.add_target(&delete.table, alias, filter);
+                self.add_sources(&delete.sources, filter.into_iter());
             }
             Some(Write::Truncate(table)) => {
                 (self.ids).extend(table_lookup::table_id(self.namespace, table));
@@ -154,19 +160,8 @@ impl AccessedTables<'_> {
         }
     }
 
-    /// Adds an UPDATE or DELETE. Keys are per user, so a write by primary key is meant for the caller's own rows.
-    fn add_write(
-        &mut self,
-        table: &TableRef,
-        alias: Option<&str>,
-        sources: &WriteSources,
-        filter: Option<&ast::Expr>,
-    ) {
-        self.add_reads(&sources.with);
-        self.add_reads(&sources.from);
-        if let Some(filter) = filter {
-            self.add_reads(filter);
-        }
+    /// Adds the table of an UPDATE or DELETE. Keys are per user, so a write by primary key is meant for the caller's own rows.
+    fn add_target(&mut self, table: &TableRef, alias: Option<&str>, filter: Option<&ast::Expr>) {
         if let Some(id) = table_lookup::table_id(self.namespace, table)
             && let Some(table) = self.catalog.table(&id)
             && filter.is_none_or(|filter| primary_key_lookup(filter, &table.def, alias).is_none())
@@ -175,8 +170,36 @@ impl AccessedTables<'_> {
         }
     }
 
-    fn add_reads(&mut self, tree: &impl ast::Visit) {
-        let sources = visibility::sources(self.catalog, tree, self.namespace);
-        self.ids.extend(sources.unwrap_or_default());
+    /// Adds the tables that an UPDATE or DELETE reads. One query has all its parts, so that its CTEs are in scope.
+    fn add_sources<'e>(
+        &mut self,
+        sources: &WriteSources,
+        values: impl Iterator<Item = &'e ast::Expr>,
+    ) {
+        let mut query = kalam_sql::parse_query("SELECT 1").expect("the query is valid");
+        query.with.clone_from(&sources.with);
+        if let ast::SetExpr::Select(select) = &mut *query.body {
+            select.from.clone_from(&sources.from);
+            select.projection = values.cloned().map(ast::SelectItem::UnnamedExpr).collect();
+        }
+        self.add_reads(&query);
+    }
+
+    /// Adds the tables that a query reads, directly or through views. A CTE can have the name of a table.
+    fn add_reads(&mut self, query: &ast::Query) {
+        let mut names = searched_tables(query);
+        visit_table_references(&mut query.clone(), |name, _| names.push(name.clone()));
+        for id in names
+            .iter()
+            .filter_map(|name| visibility::relation_id(name, self.namespace))
+        {
+            if let Some(view) = self.catalog.view(&id)
+                && let Ok(query) = kalam_sql::parse_query(&view.query)
+            {
+                let sources = visibility::sources(self.catalog, &query, &view.id.namespace);
+                self.ids.extend(sources.unwrap_or_default());
+            }
+            self.ids.insert(id);
+        }
     }
 }
