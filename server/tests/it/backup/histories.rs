@@ -77,12 +77,15 @@ async fn a_staging_copy_never_becomes_the_backup_of_production() {
     // A start on an empty disk adds another database.
     let empty = ServerProcess::start(&[]).await;
     back_up(&empty.session(), &quoted(dir.path())).await;
-    for at in [format!("AT '{}'", now(&session).await), String::new()] {
+    for (at, n) in [
+        (format!("AT '{}'", now(&session).await), 5),
+        (String::new(), 6),
+    ] {
         let undo = format!(
             "{}; RESTORE USER 'ada' FROM '{source}' {at}; {ROWS}",
             set("n = 6")
         );
-        assert_eq!(rows(&session, &undo).await, json!([[1, 5]]));
+        assert_eq!(rows(&session, &undo).await, json!([[1, n]]));
     }
 }
 

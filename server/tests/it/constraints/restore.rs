@@ -55,6 +55,7 @@ async fn a_restore_that_would_violate_a_newer_constraint_changes_nothing() {
         INSERT INTO lists VALUES (1); INSERT INTO items VALUES (1, -1)";
     node.sql_ok("root", tables).await;
     let (_dir, restore) = back_up(&node).await;
+    let restore = format!("{restore} TABLES (lists, items)");
     let changes = "INSERT INTO lists VALUES (2); UPDATE items SET list = 2; INSERT INTO items VALUES (2, 2);
         ALTER TABLE items ADD COLUMN added INT DEFAULT 2; CREATE TABLE later (id INT PRIMARY KEY); INSERT INTO later VALUES (2)";
     node.sql_ok("root", changes).await;

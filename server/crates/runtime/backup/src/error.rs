@@ -50,7 +50,7 @@ pub enum Error {
         histories: String,
     },
     #[error(
-        "the commits up to {until} cannot be restored, because the log {log} has no backup: to restore the last state before them, use {option}"
+        "the commits up to {until} cannot be restored, because the log {log} has no backup: to restore the last state before them (in SQL, with BACKUP and AT), use {option}"
     )]
     LogWithoutBackup {
         log: String,
@@ -58,7 +58,7 @@ pub enum Error {
         option: String,
     },
     #[error(
-        "the backup is damaged: {log} lacks a log file; to restore the last state before it, use {option}"
+        "the backup is damaged: {log} lacks a log file; to restore the last state before it (in SQL, with BACKUP and AT), use {option}"
     )]
     BrokenLog { log: String, option: String },
     #[error("a new file was deleted before it was copied")]

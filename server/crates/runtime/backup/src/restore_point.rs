@@ -214,12 +214,12 @@ impl Repository {
     }
 }
 
-/// Returns the options of the restore command for the end of a chain, and the same as SQL clauses.
+/// Returns the options of the restore command for the end of a chain.
 fn restore_options(backup: &BackupInfo, chain: &LogChain) -> String {
     let (id, end) = (&backup.id, iso_8601(chain.end));
     match backup.timeline {
-        Some(_) => format!("--backup {id} --time {end} (in SQL: BACKUP '{id}' AT '{end}')"),
-        None => format!("--backup {id} (in SQL: BACKUP '{id}')"),
+        Some(_) => format!("--backup {id} --time {end}"),
+        None => format!("--backup {id}"),
     }
 }
 
