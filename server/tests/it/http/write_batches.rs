@@ -206,7 +206,14 @@ async fn a_used_number_and_a_malformed_batch_change_nothing() {
     );
     // Each caller has its own writers.
     assert_eq!(
-        summary(&send(&node, "root", &batch(1, &delete)).await),
+        summary(
+            &send(
+                &node,
+                "root",
+                &batch(1, &["DELETE FROM notes WHERE id = 1"])
+            )
+            .await
+        ),
         json!([0])
     );
     node.stop().await;
