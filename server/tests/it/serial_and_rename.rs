@@ -83,7 +83,10 @@ async fn restore_user_follows_a_rename_and_subscriptions_end() {
         .await;
     node.sql_ok("ann", "DELETE FROM b").await;
     let restored = node
-        .sql_ok("root", &format!("RESTORE USER 'ann' FROM '{path}'"))
+        .sql_ok(
+            "root",
+            &format!("RESTORE USER 'ann' FROM '{path}' TABLES (b)"),
+        )
         .await;
     assert_eq!(last_rows(&restored)[0][4], "default.b (dropped)");
     assert_eq!(
