@@ -13,7 +13,7 @@ beforeAll(async () => {
   server.shell(
     "-c",
     `CREATE NAMESPACE app; CREATE TABLE app.t (id INT PRIMARY KEY, n INT, at TIMESTAMP, data BYTES);
-     CREATE USER 'ada' WITH PASSWORD 'Secret-of-ada-123' ROLE user`,
+     CREATE USER 'ada' WITH PASSWORD 'Secret-of-ada-123' ROLE user; ALTER USER root SET kalam.user_rows = 'own'`,
   );
 });
 
