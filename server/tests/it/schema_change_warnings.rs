@@ -90,7 +90,7 @@ async fn a_failed_backfill_leaves_no_column_and_names_steps_that_work() {
     assert_eq!(rows["results"][0]["rows"], json!([[1]]));
 
     let steps = "ALTER TABLE t ADD COLUMN owner TEXT; ALTER TABLE t ALTER COLUMN owner SET DEFAULT CURRENT_USER();
-        UPDATE t SET owner = CURRENT_USER(); EXECUTE AS USER 'a_long_name' (UPDATE t SET owner = CURRENT_USER());
+        EXECUTE FOR ALL USERS (UPDATE t SET owner = CURRENT_USER());
         ALTER TABLE t ALTER COLUMN owner SET NOT NULL";
     node.sql_ok("root", steps).await;
     node.stop().await;

@@ -34,6 +34,8 @@ async fn i8_no_definer_or_trigger_reaches_another_users_rows() {
     let node = TestNode::start_with(&[RESULT_CACHE]).await;
     prepare(&node).await;
     node.sql_ok("root", TRIGGERS).await;
+    node.sql_ok("root", "ALTER USER root SET kalam.user_rows = 'own'")
+        .await;
     let writes = [
         "UPDATE {t} SET body = body || '!' RETURNING body",
         "INSERT INTO {t} (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET owner = 'x' RETURNING body",
