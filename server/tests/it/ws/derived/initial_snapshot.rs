@@ -71,7 +71,7 @@ async fn i16_only_a_nested_lookup_of_the_user_stops_the_initial_snapshot() {
     let roommates = "USE app; CREATE INDEX ON members (room);
         CREATE SHARED TABLE notes (author TEXT, id INT, PRIMARY KEY (author, id));
         CREATE POLICY roommates ON notes FOR SELECT USING (author IN (SELECT user_id FROM app.members
-            WHERE room IN (SELECT room FROM app.members WHERE user_id = CURRENT_USER())));
+            WHERE room IN (SELECT room FROM app.members WHERE user_id = CURRENT_USER()))) WITH (security_invoker = false);
         INSERT INTO notes VALUES ('alice', 1), ('alice', 2), ('bob', 3)";
     node.sql_ok("root", roommates).await;
     let mut alice = Client::open(&node, "alice").await;
