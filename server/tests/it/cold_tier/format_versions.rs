@@ -10,6 +10,7 @@ mod imported_schemas;
 mod integrity;
 mod postgres_schemas;
 mod rewrite_history;
+mod safe_defaults;
 
 use std::fs;
 use std::path::Path;
