@@ -117,7 +117,7 @@ test("flushes and compacts a table, and checks a storage", async () => {
   await root.press("Flush chat.messages");
   await sizes().toEqual([["0", "251", "2"]]);
   await fixture.root.query(
-    "UPDATE chat.messages SET body = 'edited' WHERE id < 100; STORAGE FLUSH TABLE chat.messages",
+    "EXECUTE AS USER 'root' (UPDATE chat.messages SET body = 'edited' WHERE id < 100); STORAGE FLUSH TABLE chat.messages",
   );
   await root.press("Compact chat.messages");
   await root.page
@@ -156,7 +156,7 @@ test("shows the server's settings, API and metrics", async () => {
   await expect
     .poll(async () => {
       await fixture.root.query(
-        "UPDATE chat.messages SET room_id = 2 WHERE id < 20",
+        "EXECUTE AS USER 'root' (UPDATE chat.messages SET room_id = 2 WHERE id < 20)",
       );
       return (await root.page.locator(".newest").allInnerTexts()).filter(
         (text) => /[1-9]/.test(text),
