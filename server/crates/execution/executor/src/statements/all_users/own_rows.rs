@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use kalam_engine::{Catalog, ReadView};
-use kalam_model::{Namespace, Scope, TableId, TableKind, UserRecord};
+use kalam_model::{Namespace, Scope, TableDef, TableId, TableKind, UserRecord};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -14,7 +14,7 @@ use kalam_query_runtime::names::table_references::visit_table_references;
 use kalam_query_runtime::names::{table_lookup, visibility};
 use kalam_sql::statement::{Cell, InsertSource, Statement, TableRef, Write, WriteSources};
 use kalam_sql::text_search_call::searched_tables;
-use kalam_sql::{ast, primary_key_lookup};
+use kalam_sql::{ast, primary_key_lookup, walk};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::stream_table;
 use kalam_store::system_records::USERS;
@@ -164,7 +164,7 @@ impl AccessedTables<'_> {
     fn add_target(&mut self, table: &TableRef, alias: Option<&str>, filter: Option<&ast::Expr>) {
         if let Some(id) = table_lookup::table_id(self.namespace, table)
             && let Some(table) = self.catalog.table(&id)
-            && filter.is_none_or(|filter| primary_key_lookup(filter, &table.def, alias).is_none())
+            && filter.is_none_or(|filter| !names_rows(filter, &table.def, alias))
         {
             self.ids.insert(id);
         }
@@ -201,5 +201,26 @@ impl AccessedTables<'_> {
             }
             self.ids.insert(id);
         }
+    }
+}
+
+/// Returns whether a filter names each of its rows, by primary key or by `_seq`.
+fn names_rows(filter: &ast::Expr, table: &TableDef, alias: Option<&str>) -> bool {
+    use ast::BinaryOperator::{Eq, Or};
+    match filter {
+        ast::Expr::Nested(inner) => names_rows(inner, table, alias),
+        ast::Expr::BinaryOp {
+            left,
+            op: Or,
+            right,
+        } => names_rows(left, table, alias) && names_rows(right, table, alias),
+        ast::Expr::BinaryOp {
+            left,
+            op: Eq,
+            right,
+        } if matches!(&**left, ast::Expr::Identifier(name) if name.value == "_seq") => {
+            !walk::any_expression(&**right, |part| matches!(part, ast::Expr::Identifier(_)))
+        }
+        _ => primary_key_lookup(filter, table, alias).is_some(),
     }
 }
