@@ -27,7 +27,7 @@ test("takes a backup, and lists it with its job", async () => {
   await root.inspect("backups");
 });
 
-test("an administrator exports a user's rows, and the user downloads them", async () => {
+test("an administrator and a user download only the exports that they may read", async () => {
   const root = await fixture.visit("/exports");
   await root.fill({ "User to export": "alice" });
   await root.press("Export the rows of alice");
@@ -36,11 +36,16 @@ test("an administrator exports a user's rows, and the user downloads them", asyn
   await root.inspect("exports");
 
   const [[id] = []] = await fixture.cells("SHOW EXPORT FOR 'alice'");
-  const alice = await fixture.visit("/exports", "alice");
-  const zip = (await alice.download(`Download ${id}`)).toString("latin1");
+  const zip = (await root.download(`Download ${id}`)).toString("latin1");
   expect(zip).toMatch(/^PK.*default\/notes\/part-00000\.parquet/s);
+
+  const alice = await fixture.visit("/exports", "alice");
   await alice.press("Export the rows of alice");
-  await expect
-    .poll(() => alice.page.getByRole("button", { name: "Download" }).count())
-    .toBe(2);
+  await alice.sees("3 row(s) in 1 table(s)");
+  const downloads = alice.page.getByRole("button", { name: "Download" });
+  await expect.poll(() => downloads.count()).toBe(1);
+  const exports = await fixture.cells("SHOW EXPORT FOR 'alice'");
+  const [ownId] = exports.find(([other]) => other !== id) ?? [];
+  const own = (await alice.download(`Download ${ownId}`)).toString("latin1");
+  expect(own).toMatch(/^PK.*default\/notes\/part-00000\.parquet/s);
 });
