@@ -146,6 +146,7 @@ test("two commands turn the local tarball into a running assistant, without a re
   requests.length = 0;
   const { cwd, env, run, read } = directoryOf("local", {
     "npm_config_@kalamdb:registry": registry,
+    npm_config_prefer_offline: "true",
   });
   const tarball = await pack("local", programs);
   await run("npx", "--yes", `file:${tarball}`, "init", "assistant");

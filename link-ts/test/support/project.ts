@@ -39,6 +39,7 @@ export class Project {
       NEXT_TELEMETRY_DISABLED: "1",
       MODEL: "",
       OPENAI_MODEL: "",
+      npm_config_prefer_offline: "true",
     },
   };
   #dev: ChildProcess | undefined;
