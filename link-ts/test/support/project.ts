@@ -26,7 +26,7 @@ export class Project {
     env: {
       // The npm that runs the tests passes its workspace settings on.
       ...Object.fromEntries(
-        Object.entries(inheritedEnvironment).filter(
+        Object.entries(inheritedEnvironment()).filter(
           ([name]) =>
             !/^npm_config_(workspace|local_prefix)|^NODE_ENV$/.test(name),
         ),

@@ -12,10 +12,13 @@ export const binary = join(
   "kalamdb-server",
 );
 
-/** The environment without the variables that configure tests, which a server would reject. */
-export const inheritedEnvironment = Object.fromEntries(
-  Object.entries(process.env).filter(([name]) => !name.startsWith("KALAMDB_")),
-);
+/** Returns the environment without the variables that configure tests, which a server would reject. */
+export const inheritedEnvironment = () =>
+  Object.fromEntries(
+    Object.entries(process.env).filter(
+      ([name]) => !name.startsWith("KALAMDB_"),
+    ),
+  );
 
 /** A server process that a test can stop and restart. */
 export class TestServer {
@@ -45,7 +48,7 @@ export class TestServer {
     const child = spawn(binary, [], {
       cwd: this.folder,
       env: {
-        ...inheritedEnvironment,
+        ...inheritedEnvironment(),
         HOME: this.folder,
         KALAMDB_DATA_DIR: join(this.folder, "data"),
         KALAMDB_SERVER_PORT: port,
