@@ -1,5 +1,5 @@
 //! The last connections of a full server. They are lent instead of given away, so that a health check or an administrator gets
-//! through, whoever holds the other connections.
+//! through, even if other clients hold all other connections.
 
 use std::collections::VecDeque;
 use std::time::Duration;

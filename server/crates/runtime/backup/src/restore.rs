@@ -42,7 +42,7 @@ pub struct Restored {
     pub time: Timestamp,
     /// The ids of the original's storages. Their files are now in the storage `local`.
     pub dropped_storages: Vec<String>,
-    /// What the administrator must know about the accounts that were changed after the restored state.
+    /// The warnings about accounts that were changed after the restored state.
     pub warnings: Vec<String>,
 }
 

@@ -40,7 +40,7 @@ pub(super) struct Change {
     pub old_values: Option<String>,
     /// `None` for a delete.
     pub new_values: Option<String>,
-    /// The time at which the journal row was last written. It stands in for a missing [`Provenance`].
+    /// The time at which the journal row was last written. It is used if the row has no [`Provenance`].
     pub time_ms: u64,
 }
 
