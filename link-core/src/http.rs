@@ -98,7 +98,6 @@ fn has_none(columns: &impl AsRef<[Field]>) -> bool {
 /// The body of `POST /v1/api/auth/login`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoginRequest {
-    #[serde(alias = "username")]
     pub user: String,
     pub password: String,
 }
@@ -143,7 +142,7 @@ pub struct MeResponse {
 /// The error response of `/v1/api/auth/*`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthError {
-    /// An error code such as `unauthorized`, `account_locked`, `forbidden`, `weak_password` or `already_configured`.
+    /// An error code such as `unauthorized`, `account_locked`, `forbidden` or `weak_password`.
     pub error: String,
     pub message: String,
 }

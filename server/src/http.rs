@@ -268,8 +268,6 @@ fn auth_routes() -> OpenApiRouter<auth::AuthState> {
         .routes(routes!(auth::logout))
         .routes(routes!(user_tokens::token))
         .routes(routes!(auth::me))
-        .routes(routes!(auth::status))
-        .routes(routes!(auth::setup))
         .routes(routes!(accounts::signup))
         .routes(routes!(accounts::recover))
         .routes(routes!(accounts::confirm))

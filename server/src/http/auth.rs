@@ -113,8 +113,7 @@ impl AuthState {
 /// A password, with a user name or a verified email address.
 #[derive(Deserialize, ToSchema)]
 pub(super) struct LoginRequest {
-    /// The user name. `username` is accepted as an alias.
-    #[serde(alias = "username")]
+    /// The user name.
     user: Option<String>,
     /// The address, which applies if there is no `user`.
     email: Option<String>,
@@ -226,7 +225,7 @@ pub(crate) async fn refresh(
     session_response(&state, &cookies, session)
 }
 
-/// Reads the optional body of a refresh. Any other body is ignored, because older clients may send one.
+/// Reads the optional body of a refresh. A body without a `retry_key`, such as `{}`, is ignored.
 async fn retry_key(
     limits: BodyLimits,
     headers: &HeaderMap,
@@ -305,26 +304,6 @@ pub(crate) async fn me(
         }
         Err(failure) => failure.into_auth_response(),
     }
-}
-
-/// Reports whether the server needs initial setup. It never does, because `root` gets a password at the first start.
-#[utoipa::path(get, path = "/v1/api/auth/status", tag = "auth", responses((status = 200, body = openapi::AuthStatus)))]
-pub(crate) async fn status() -> Response {
-    json(
-        StatusCode::OK,
-        &object!({"needs_setup": false, "message": "the server is set up: log in"}),
-    )
-}
-
-/// Always fails with 409. Exists for clients that try to set the initial password of a new server.
-#[utoipa::path(post, path = "/v1/api/auth/setup", tag = "auth", responses((status = 409, body = openapi::AuthError)))]
-pub(crate) async fn setup() -> Response {
-    RequestError::new(
-        ErrorCode::AlreadyExists,
-        "the server is already configured: log in as root",
-    )
-    .with_auth_code("already_configured")
-    .into_auth_response()
 }
 
 pub(super) fn session_response(

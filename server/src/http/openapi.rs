@@ -186,7 +186,7 @@ pub(crate) struct MeResponse {
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 pub(crate) struct AuthError {
-    /// An error code, such as `unauthorized`, `account_locked`, `forbidden` or `already_configured`.
+    /// An error code, such as `unauthorized`, `account_locked` or `forbidden`.
     error: String,
     message: String,
 }
@@ -195,14 +195,6 @@ pub(crate) struct AuthError {
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 pub(crate) struct Message {
-    message: String,
-}
-
-/// Whether the server needs initial setup.
-#[derive(ToSchema)]
-#[expect(dead_code, reason = "only its schema is used")]
-pub(crate) struct AuthStatus {
-    needs_setup: bool,
     message: String,
 }
 

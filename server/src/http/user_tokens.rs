@@ -22,8 +22,7 @@ use super::serve::Peer;
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct TokenRequest {
-    /// The name of an account with the role `user`. `username` is accepted as an alias.
-    #[serde(alias = "username")]
+    /// The name of an account with the role `user`.
     user: String,
     /// Whether to create a missing account. Its name must start with `accounts.service_sign_up_prefix`.
     #[serde(default)]

@@ -323,16 +323,6 @@ const CHANGING_CLUSTER: &[&str] = &[
     "CLUSTER TRIGGER ELECTION",
 ];
 
-/// Forms from older versions, which are rejected with a hint that names their replacement.
-const REPLACED: &[&str] = &[
-    "ALTER NAMESPACE _ SET OPTIONS",
-    "AS USER _",
-    "CLUSTER PURGE",
-    "CLUSTER CLEAR",
-    "FLUSH ROWS _",
-    "SELECT _DELETED",
-];
-
 /// The error codes that nothing returns yet, each with the reason.
 const UNUSED_CODES: &[(ErrorCode, &str)] =
     &[(ErrorCode::NotLeader, "every node forwards to the leader")];
@@ -442,7 +432,6 @@ fn every_documented_form_has_a_record() {
     };
     look_for(SUPPORTED, Ok(()));
     look_for(CHANGING_CLUSTER, rejected(ErrorCode::PermissionDenied));
-    look_for(REPLACED, rejected(ErrorCode::InvalidSql));
     for (form, code) in WITHOUT_OBJECT {
         look_for(&[form], rejected(*code));
     }

@@ -81,10 +81,10 @@ async fn login_returns_the_account_and_tokens() {
     }
     let again = TestResponse::of(
         node.post("/v1/api/auth/login")
-            .json(&json!({"username": "root", "password": ROOT_PASSWORD, "more": 1})),
+            .json(&json!({"user": "root", "password": ROOT_PASSWORD, "more": 1})),
     )
     .await;
-    assert_eq!(again.status, 200, "`username` is an alias of `user`");
+    assert_eq!(again.status, 200, "an unknown field is ignored");
     let account = me(&node, &field(&again, "access_token")).await;
     assert_eq!(
         (account.status, account.json()),

@@ -102,7 +102,6 @@ async fn an_error_response_reaches_a_client_that_is_still_sending() {
         ("POST /nowhere", 404),
         ("POST /v1/api/auth/login", 413),
         ("POST /v1/api/auth/refresh", 401),
-        ("POST /v1/api/auth/setup", 409),
     ] {
         let head =
             format!("{request} HTTP/1.1\r\nHost: x\r\nContent-Length: {LARGE_BODY_BYTES}\r\n\r\n");

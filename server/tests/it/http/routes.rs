@@ -22,8 +22,6 @@ const ROUTES: &[(&str, &str)] = &[
     ("POST", "/v1/api/auth/logout"),
     ("POST", "/v1/api/auth/token"),
     ("GET", "/v1/api/auth/me"),
-    ("GET", "/v1/api/auth/status"),
-    ("POST", "/v1/api/auth/setup"),
     ("POST", "/v1/api/auth/signup"),
     ("POST", "/v1/api/auth/recover"),
     ("POST", "/v1/api/auth/confirm"),
@@ -209,26 +207,6 @@ async fn a_wrong_method_gets_the_list_of_allowed_methods() {
         (response.status, keys(&response.json())),
         (405, vec!["error", "message"])
     );
-    node.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_server_never_needs_setup() {
-    let node = TestNode::start().await;
-    let status = TestResponse::of(node.get("/v1/api/auth/status")).await;
-    let body = status.json();
-    assert_eq!(
-        (status.status, keys(&body), &body["needs_setup"]),
-        (200, vec!["message", "needs_setup"], &Value::Bool(false))
-    );
-    let body = json!({"username": "root", "password": "another-password"});
-    let setup = TestResponse::of(node.post("/v1/api/auth/setup").json(&body)).await;
-    assert_eq!(
-        (setup.status, keys(&setup.json())),
-        (409, vec!["error", "message"])
-    );
-    assert_eq!(setup.json()["error"], "already_configured");
-    node.sql_ok("root", "SELECT 1").await;
     node.stop().await;
 }
 

@@ -70,11 +70,7 @@ async fn every_type_has_the_same_bytes_as_after_the_conversion_from_json() {
     ]);
     let response = node.sql_params("root", insert, ends).await;
     assert_eq!(response["status"], "success", "{response}");
-    for setting in [
-        "RESET ALL",
-        "SET IntervalStyle = iso_8601",
-        "SET kalam.result_types = http",
-    ] {
+    for setting in ["RESET ALL", "SET IntervalStyle = iso_8601"] {
         client.batch_execute(setting).await.unwrap();
         for sql in [
             "SELECT *, _seq FROM t WHERE id IN (1, 2, 3, 4, 5, 6)",

@@ -103,11 +103,6 @@ async fn result_types_depend_on_the_settings_and_not_on_the_access_path() {
             ["_text", "interval"],
             "{a}\tPT1H30M\n",
         ),
-        (
-            "SET kalam.result_types = http",
-            ["json", "text"],
-            "[\"a\"]\tPT1H30M\n",
-        ),
         ("RESET ALL", ["_text", "interval"], "{a}\t01:30:00\n"),
     ] {
         client.batch_execute(setting).await.unwrap();

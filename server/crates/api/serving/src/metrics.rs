@@ -40,7 +40,7 @@ const SECONDS_BUCKETS: [f64; 14] = [
 ];
 
 /// The values of the `route` label. A request that matches no route is counted as `none`.
-const ROUTES: [&str; 35] = [
+const ROUTES: [&str; 33] = [
     "/livez",
     "/readyz",
     "/health",
@@ -53,8 +53,6 @@ const ROUTES: [&str; 35] = [
     "/v1/api/auth/logout",
     "/v1/api/auth/token",
     "/v1/api/auth/me",
-    "/v1/api/auth/status",
-    "/v1/api/auth/setup",
     "/v1/api/auth/signup",
     "/v1/api/auth/recover",
     "/v1/api/auth/confirm",

@@ -28,12 +28,6 @@ pub enum Error {
         clause: String,
         hint: Option<&'static str>,
     },
-    /// Syntax from an earlier KalamDB version. `hint` names the replacement.
-    #[error("{what} is no longer supported")]
-    Replaced {
-        what: &'static str,
-        hint: &'static str,
-    },
     /// A statement that parses, but contradicts itself or violates a rule of the language.
     #[error("{message}")]
     Invalid {
@@ -168,7 +162,6 @@ impl Error {
                 ErrorCode::Unsupported
             }
             Self::Syntax { .. }
-            | Self::Replaced { .. }
             | Self::Invalid { .. }
             | Self::TooDeep { .. }
             | Self::TooMany { .. }
@@ -271,7 +264,6 @@ impl Error {
             | Self::UnsupportedValue { hint, .. }
             | Self::Invalid { hint, .. }
             | Self::NotAssignable { hint, .. } => *hint,
-            Self::Replaced { hint, .. } => Some(hint),
             Self::MalformedArray => {
                 Some("write an array with one dimension as '{1,2}' or ARRAY[1, 2]")
             }

@@ -39,9 +39,8 @@ use kalam_model::routine::RoutineKind;
 use kalam_model::{Edition, TableId, TableKind};
 use serde_json::Value as Json;
 use sqlparser::ast::{self, Expr, Query, UnaryOperator, Value, VisitorMut};
-use sqlparser::keywords::Keyword;
 use sqlparser::parser::Parser;
-use sqlparser::tokenizer::{Token, TokenWithSpan};
+use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
 use crate::expr::literal;
@@ -172,7 +171,6 @@ fn parse_piece(
     let dialect = KalamDialect::default();
     let mut tokens = Tokens::read(&dialect, text)?;
     text_params::bind_text_params(&mut tokens.list, params)?;
-    reject_inline_user(&tokens.list)?;
     let mut input = TokenReader::resolving(&dialect, tokens.list, public);
     input.overriding = overriding.to_vec();
     let statement = statement(&mut input)?;
@@ -190,29 +188,6 @@ fn parse_piece(
         resolved_text: input.alias.resolved_text(text).map(Arc::from),
         notices: input.notices,
     })
-}
-
-/// Rejects the obsolete suffix `AS USER 'name'`. These three tokens are valid only after EXECUTE and in CREATE SOURCE.
-pub(crate) fn reject_inline_user(tokens: &[TokenWithSpan]) -> Result<(), Error> {
-    let is = |token: &TokenWithSpan, keyword: Keyword| matches!(&token.token, Token::Word(word) if word.keyword == keyword);
-    let found = tokens.windows(4).any(|window| {
-        let [before, first, second, third] = window else {
-            return false;
-        };
-        is(first, Keyword::AS)
-            && is(second, Keyword::USER)
-            && matches!(third.token, Token::SingleQuotedString(_))
-            && !is(before, Keyword::EXECUTE)
-    });
-    if found
-        && !matches!(tokens, [first, second, ..] if is(first, Keyword::CREATE) && is(second, Keyword::SOURCE))
-    {
-        return Err(Error::Replaced {
-            what: "AS USER after a statement",
-            hint: "use EXECUTE AS USER 'name' ( statement )",
-        });
-    }
-    Ok(())
 }
 
 /// Parses an expression, such as a stored default.
@@ -341,7 +316,6 @@ fn statement(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
 
 /// Parses a statement that is neither a query nor a write. `first` is its first keyword.
 fn other_statement(input: &mut TokenReader<'_>, first: &str) -> Result<Statement, Error> {
-    unsupported::reject_obsolete(input)?;
     if let Some(statement) = statement_by_subject(input)? {
         return Ok(statement);
     }

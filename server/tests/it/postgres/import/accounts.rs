@@ -141,7 +141,7 @@ async fn check_sign_up_without_a_user<const N: usize>(nodes: [TestNode; N]) {
 
     node.sql_ok(ROOT, "ALTER USER kalam_auth SET ROLE user")
         .await;
-    let body = json!({"username": name, "password": "a new one"});
+    let body = json!({"user": name, "password": "a new one"});
     let response = node.post("/v1/api/auth/login").json(&body).send().await;
     let text = response.unwrap().text().await.unwrap();
     assert!(

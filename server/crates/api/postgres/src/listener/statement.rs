@@ -17,7 +17,6 @@ use super::setval::SetvalQuery;
 use crate::catalog::CatalogQuery;
 use crate::protocol::command::{Action, Command};
 use crate::protocol::parameters::{Parameter, with_casts};
-use crate::protocol::rows::ResultStyle;
 use crate::protocol::types::Column;
 use crate::protocol::{ColumnNames, Error, Formats, Oid, Output, rewrite, time_zone};
 
@@ -163,11 +162,8 @@ impl Statement {
     }
 
     /// Converts the fields of one of the statement's results.
-    pub fn columns(&self, fields: &[Field], style: ResultStyle) -> Arc<[Column]> {
-        let convert = || self.names.columns(&self.sql, fields, style).into();
-        if style == ResultStyle::Http {
-            return convert();
-        }
+    pub fn columns(&self, fields: &[Field]) -> Arc<[Column]> {
+        let convert = || self.names.columns(&self.sql, fields).into();
         let (first_fields, columns) = self
             .first_result
             .get_or_init(|| (fields.to_vec(), convert()));

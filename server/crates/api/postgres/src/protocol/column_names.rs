@@ -10,7 +10,6 @@ use kalam_sql::column_names::{postgres_name, select_list};
 use kalam_sql::parse::call::{CallForm, parse_unchecked, parse_unchecked_query, routine_name};
 use kalam_sql::statement::Statement;
 
-use crate::protocol::rows::ResultStyle;
 use crate::protocol::types::{self, Column};
 
 /// The name of each item of a statement's select list, or `None` for a wildcard. The statement is only parsed if the
@@ -20,10 +19,10 @@ pub(crate) struct ColumnNames(OnceLock<Vec<Option<String>>>);
 
 impl ColumnNames {
     /// Converts the result columns of `sql`.
-    pub(crate) fn columns(&self, sql: &str, fields: &[Field], style: ResultStyle) -> Vec<Column> {
+    pub(crate) fn columns(&self, sql: &str, fields: &[Field]) -> Vec<Column> {
         let column = |field: &Field| Column {
             name: field.name.clone(),
-            pg_type: types::column_type(field.data_type, style.declared_type(field)),
+            pg_type: types::column_type(field.data_type, field.declared.as_ref()),
             modifier: types::modifier(field.data_type),
         };
         let mut columns = Vec::from_iter(fields.iter().map(column));

@@ -52,8 +52,8 @@ impl<'a> RowEncoder<'a> {
         self.failure.get().cloned()
     }
 
-    fn pg_type(&self, field: &Field) -> Type {
-        types::column_type(field.data_type, self.style.declared_type(field))
+    fn pg_type(field: &Field) -> Type {
+        types::column_type(field.data_type, field.declared.as_ref())
     }
 
     fn convert(
@@ -68,7 +68,7 @@ impl<'a> RowEncoder<'a> {
             None => out.extend_from_slice(&NULL_LENGTH),
             Some(text) if self.formats.is_binary(index) => {
                 let mut bytes = BytesMut::new();
-                put_binary(&text, &field.name, &self.pg_type(field), &mut bytes)?;
+                put_binary(&text, &field.name, &Self::pg_type(field), &mut bytes)?;
                 out.extend_from_slice(&bytes);
             }
             Some(text) => put(text.as_bytes(), out),
@@ -83,7 +83,7 @@ impl DataRowEncoder for RowEncoder<'_> {
             // Hexadecimal digits take more of `limits.result_bytes_max` than base64 does.
             _ if !self.formats.is_binary(index) => field.data_type != DataType::Bytes,
             Some(columns) => {
-                (columns.get(index)).is_some_and(|column| column.pg_type == self.pg_type(field))
+                (columns.get(index)).is_some_and(|column| column.pg_type == Self::pg_type(field))
             }
             None => true,
         };
@@ -106,7 +106,7 @@ impl DataRowEncoder for RowEncoder<'_> {
             Value::Text(_) => return false,
             Value::Json(_) if has_own_syntax(field) => return false,
             _ if self.formats.is_binary(index) => {
-                let is_jsonb = || self.style.declared_type(field) == Some(&DeclaredType::Jsonb);
+                let is_jsonb = || field.declared.as_ref() == Some(&DeclaredType::Jsonb);
                 return with_length(out, |out| {
                     binary_value(field.data_type, value, is_jsonb, out)
                 });

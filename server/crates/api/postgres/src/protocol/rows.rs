@@ -26,14 +26,6 @@ pub(crate) enum ResultStyle {
     #[default]
     Postgres,
     IsoIntervals,
-    /// The types of the HTTP API: an array is JSON, and an interval is text.
-    Http,
-}
-
-impl ResultStyle {
-    pub(crate) fn declared_type(self, field: &Field) -> Option<&DeclaredType> {
-        field.declared.as_ref().filter(|_| self != Self::Http)
-    }
 }
 
 /// Reads the JSON array at `offset`, which follows a comma, a line break or the start of a list, and advances the offset.
@@ -67,7 +59,7 @@ pub(super) fn cell_text<'a>(
         return Ok(None);
     }
     let mut text = to_text(cell, is_escaped, field.data_type);
-    if let Some(declared) = style.declared_type(field) {
+    if let Some(declared) = &field.declared {
         text = text.and_then(|text| declared_text(text, declared, style));
     }
     text.map(Some).ok_or_else(|| out_of_range(field))

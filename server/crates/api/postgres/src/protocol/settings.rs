@@ -304,12 +304,8 @@ impl Settings {
     }
 
     pub(crate) fn result_style(&self) -> ResultStyle {
-        match (
-            self.value("kalam.result_types"),
-            self.value("IntervalStyle"),
-        ) {
-            (Some("http"), _) => ResultStyle::Http,
-            (_, Some("iso_8601")) => ResultStyle::IsoIntervals,
+        match self.value("IntervalStyle") {
+            Some("iso_8601") => ResultStyle::IsoIntervals,
             _ => ResultStyle::Postgres,
         }
     }

@@ -1,31 +1,6 @@
-//! Recognizes the statements that the server rejects as unsupported or obsolete.
+//! Recognizes the statements that the server rejects as unsupported.
 
 use crate::error::Error;
-use crate::token_reader::TokenReader;
-
-/// Rejects statements from earlier KalamDB versions, with a hint that names the replacement.
-pub(crate) fn reject_obsolete(input: &TokenReader<'_>) -> Result<(), Error> {
-    let replaced = |what, hint| Err(Error::Replaced { what, hint });
-    if input.is("CLUSTER PURGE") {
-        return replaced(
-            "CLUSTER PURGE",
-            "logs are purged after each snapshot: use CLUSTER SNAPSHOT to create one",
-        );
-    }
-    if input.is("CLUSTER CLEAR") {
-        return replaced(
-            "CLUSTER CLEAR",
-            "old snapshots are deleted automatically: use CLUSTER SNAPSHOT to create a new one",
-        );
-    }
-    if input.is("FLUSH TABLE") {
-        return replaced("FLUSH TABLE", "use STORAGE FLUSH TABLE ns.t");
-    }
-    if input.is("FLUSH ALL") {
-        return replaced("FLUSH ALL TABLES", "use STORAGE FLUSH ALL [IN ns]");
-    }
-    Ok(())
-}
 
 /// Returns the error for a statement that starts with one of the [`UNSUPPORTED_KEYWORDS`].
 pub(crate) fn unsupported_statement(keyword: &str) -> Error {

@@ -11,10 +11,6 @@ use super::{check_order_list, reject_if, single_part};
 use crate::error::Error;
 use crate::functions::syntax::interval_arguments;
 use crate::parse::call;
-use crate::token_reader::fold;
-
-/// The column that marked deleted rows in earlier versions.
-const DELETED_COLUMN: &str = "_deleted";
 
 pub(super) fn check_node(expr: &Expr) -> Result<(), Error> {
     match expr {
@@ -179,12 +175,6 @@ fn unsupported_expr(expr: &Expr) -> Error {
 
 /// Checks a column name. INSERT and UPDATE also use this for their target columns.
 pub(crate) fn check_column(parts: &[Ident]) -> Result<(), Error> {
-    if parts.iter().any(|part| fold(part) == DELETED_COLUMN) {
-        return Err(Error::Replaced {
-            what: "the column `_deleted`",
-            hint: "queries never return deleted rows: remove the condition, and use DELETE to delete rows",
-        });
-    }
     // sqlparser parses a string after a dot as an identifier.
     reject_if(
         parts.iter().any(|part| part.quote_style == Some('\'')),

@@ -15,9 +15,7 @@ use crate::expr::compile::shorten;
 use crate::namespace_alias::PublicSchema;
 use crate::params::highest_parameter;
 use crate::parse::option_list::subscribe_options;
-use crate::parse::{
-    CODE_BYTES_MAX, checked_query, offset_position, parse_query, parse_with, reject_inline_user,
-};
+use crate::parse::{CODE_BYTES_MAX, checked_query, offset_position, parse_query, parse_with};
 use crate::parser_dialect::KalamDialect;
 use crate::query_allowlist::{check_expr, finish};
 use crate::scalar_functions::simple_call;
@@ -160,7 +158,6 @@ fn used_namespace(text: &str, public: PublicSchema) -> Option<String> {
 fn parse_piece(text: &str, public: PublicSchema) -> Result<LiveSelect, Error> {
     let dialect = KalamDialect::default();
     let tokens = Tokens::read(&dialect, text)?;
-    reject_inline_user(&tokens.list)?;
     let mut input = TokenReader::resolving(&dialect, tokens.list, public);
     let select = if input.is("SUBSCRIBE") {
         subscribe_to(&mut input)?

@@ -12,35 +12,6 @@ fn error_texts(texts: &[&str]) -> String {
 }
 
 #[test]
-fn old_forms_name_the_new_one() {
-    insta::assert_snapshot!(error_texts(&[
-        "ALTER NAMESPACE ns SET OPTIONS (a = 1)",
-        "INSERT INTO t VALUES (1) AS USER 'bob'",
-        "SELECT * FROM t AS USER 'bob'",
-        "DELETE FROM t WHERE a = 1 AS USER 'bob'",
-        "CLUSTER PURGE",
-        "CLUSTER CLEAR",
-        "SELECT * FROM t WHERE _deleted = false",
-        "SELECT t._deleted FROM t",
-        "UPDATE t SET _deleted = true",
-        "DELETE FROM t WHERE \"_deleted\"",
-        "INSERT INTO t (_deleted) VALUES (true)",
-        "CREATE TABLE t (id INT PRIMARY KEY) FLUSH ROWS 10",
-        "CREATE TABLE t (id INT PRIMARY KEY) FLUSH POLICY ROWS 10",
-        "CREATE TABLE t (id INT PRIMARY KEY) STORAGE local",
-        "CREATE TABLE t (id INT PRIMARY KEY) TABLE_TYPE shared",
-        "CREATE STREAM TABLE t (id INT) TTL 10",
-        "CREATE STREAM TABLE t (id INT) WITH (TTL_SECONDS=10) BUFFER_SIZE 10",
-        "CREATE TABLE t (id INT PRIMARY KEY) DELETED_RETENTION '7d'",
-        "CREATE TABLE t (id INT PRIMARY KEY) ACCESS_LEVEL public",
-        "CREATE TABLE t (id INT PRIMARY KEY) USE_USER_STORAGE",
-        "CREATE TABLE t (id INT PRIMARY KEY) OWNER_ID 'x'",
-        "FLUSH TABLE ns.t",
-        "FLUSH ALL TABLES IN ns",
-    ]));
-}
-
-#[test]
 fn clauses_of_create_and_alter() {
     insta::assert_snapshot!(error_texts(&[
         "CREATE TABLE t (id TEXT COLLATE \"de_DE\" PRIMARY KEY)",

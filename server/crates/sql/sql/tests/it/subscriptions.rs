@@ -202,9 +202,6 @@ fn unsupported_clauses_are_rejected_by_name() {
         ("SELECT a FROM t OFFSET 2", "OFFSET"),
         ("SELECT a FROM t FETCH FIRST 1 ROW WITH TIES", "FETCH"),
         ("SELECT a FROM a.b.t", "too many parts"),
-        ("SELECT a FROM t AS USER 'bob'", "AS USER"),
-        ("SELECT _deleted FROM t", "_deleted"),
-        ("SELECT a FROM t WHERE _deleted", "_deleted"),
     ] {
         check_rejected(text, named);
         check_rejected(&format!("SUBSCRIBE TO {text}"), named);

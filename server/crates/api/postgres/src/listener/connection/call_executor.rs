@@ -26,7 +26,6 @@ use crate::listener::{internal_error, query_error};
 use crate::protocol::command::Effect;
 use crate::protocol::error::sqlstate;
 use crate::protocol::row_encoder::RowEncoder;
-use crate::protocol::rows::ResultStyle;
 use crate::protocol::{Error, rewrite};
 
 /// The unit of work in which the executor runs a statement.
@@ -290,10 +289,7 @@ impl Connection {
                 is_postgres_listener: true,
                 uses_own_rows: self.settings.uses_own_rows(),
                 bytes: BytesEncoding::Base64,
-                array_bytes: match self.settings.result_style() {
-                    ResultStyle::Http => BytesEncoding::Array,
-                    _ => BytesEncoding::Base64,
-                },
+                array_bytes: BytesEncoding::Base64,
                 writing_calls: if self.settings.is_read_only() {
                     WritingCalls::Forbidden
                 } else {

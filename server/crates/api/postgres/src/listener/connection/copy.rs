@@ -136,9 +136,7 @@ impl Connection {
             vec![copy.format.is_binary.into(); fields.len()],
         ));
         self.client.flush().await?;
-        let style = self.settings.result_style();
-        let type_of =
-            |field: &Field| types::column_type(field.data_type, style.declared_type(field));
+        let type_of = |field: &Field| types::column_type(field.data_type, field.declared.as_ref());
         let mut import = Import {
             types: fields.iter().map(type_of).collect(),
             table,

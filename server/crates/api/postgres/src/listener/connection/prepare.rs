@@ -120,7 +120,7 @@ impl Connection {
                 let describing = executor.result_columns(&caller, &request);
                 let locate = |error| statement.locate(query_error(error), &request.sql);
                 let fields = self.client.run(describing.map_err(locate)).await?;
-                Ok(statement.columns(&fields, self.settings.result_style()))
+                Ok(statement.columns(&fields))
             }
             (None, _) => Ok(Arc::default()),
         }

@@ -116,7 +116,7 @@ impl Connection {
         if (effect, unit) == (Effect::Read, Unit::Alone) && matches!(fetch, Fetch::InParts) {
             let stream = Box::pin(self.stream(&request)).await?;
             return Ok(Rows::stream(
-                statement.columns(&stream.fields, style),
+                statement.columns(&stream.fields),
                 stream,
                 style,
             ));
@@ -144,7 +144,7 @@ impl Connection {
         self.send_notices(&result, effect);
         Ok(match result.rows {
             Some(rows) => Rows::encoded(
-                statement.columns(&result.schema, style),
+                statement.columns(&result.schema),
                 result.schema,
                 rows,
                 result.row_count,

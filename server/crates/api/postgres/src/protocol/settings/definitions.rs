@@ -97,11 +97,6 @@ pub(super) const DEFINITIONS: &[Definition] = &[
         "10",
         Accepts::OneOf(&["10", "17", "18", "20"]),
     ),
-    (
-        "kalam.result_types",
-        "postgres",
-        Accepts::OneOf(&["postgres", "http"]),
-    ),
     ("kalam.service_writes", "off", Accepts::Boolean),
     (
         "kalam.table_type",

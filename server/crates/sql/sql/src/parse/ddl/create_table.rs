@@ -64,7 +64,6 @@ fn kind_and_options(
     } else {
         (None, NewOptions::default())
     };
-    option_list::reject_obsolete_suffix(input)?;
     let kind = match (kind, written_kind) {
         (Some(kind), Some(other)) if kind != other => {
             return Err(Error::invalid(format!(

@@ -28,12 +28,6 @@ pub(crate) fn create_namespace(input: &mut TokenReader<'_>) -> Result<Statement,
 pub(crate) fn alter_namespace(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
     let name = input.namespace("the name of a namespace")?;
     input.expect("SET")?;
-    if input.is("OPTIONS") {
-        return Err(Error::Replaced {
-            what: "ALTER NAMESPACE … SET OPTIONS",
-            hint: "use ALTER NAMESPACE ns SET DESCRIPTION 'text'",
-        });
-    }
     input.expect("DESCRIPTION")?;
     if input.eat("NULL") {
         return Ok(Statement::AlterNamespace {
