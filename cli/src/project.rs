@@ -76,7 +76,7 @@ impl SubcommandError for ProjectError {
             Self::NoPython => "install Python 3.10 or later",
             Self::NoPackage | Self::NoPythonModule { .. } => "build it with `make build`",
             Self::NoProject { .. } => "create one with `kalam init` in an empty directory",
-            Self::NoHome => "set `HOME` or `XDG_STATE_HOME`",
+            Self::NoHome => "set `HOME`",
             Self::NoNpm => "install Node.js 26 or later",
             Self::Port { option, .. } => return Some(format!("choose another with `{option}`")),
             Self::AlreadyRunning | Self::NoServer | Self::Exited { .. } => return None,

@@ -7,6 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use etcetera::base_strategy::{BaseStrategy as _, Xdg};
 use kalam_serving::config::{Config, Scheme};
 use serde::Serialize;
 
@@ -36,7 +37,7 @@ impl DiscoveryFile {
     /// Writes the discovery file. On failure, logs a warning and returns `None`; the server runs without the file.
     #[must_use]
     pub fn publish(address: SocketAddr, config: &Config) -> Option<Self> {
-        let dir = config_dir()?.join(DISCOVERY_DIR);
+        let dir = Xdg::new().ok()?.config_dir().join(DISCOVERY_DIR);
         let path = dir.join(format!("{}.json", address.port()));
         match write(&dir, &path, address, config) {
             Ok(()) => Some(Self { path }),
@@ -53,13 +54,6 @@ impl Drop for DiscoveryFile {
         // A failure is harmless: a leftover file names a process that is no longer running.
         let _ = std::fs::remove_file(&self.path);
     }
-}
-
-/// Returns `$XDG_CONFIG_HOME`, or `$HOME/.config`.
-fn config_dir() -> Option<PathBuf> {
-    let absolute = |path: PathBuf| path.is_absolute().then_some(path);
-    let variable = |name| std::env::var_os(name).map(PathBuf::from).and_then(absolute);
-    variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")))
 }
 
 fn write(dir: &Path, path: &Path, address: SocketAddr, config: &Config) -> io::Result<()> {

@@ -89,7 +89,7 @@ pub(crate) fn generate_root_password(dir: &Path) -> Result<(String, PathBuf), Er
 fn random_hexadecimal<const BYTES: usize>() -> Result<String, Error> {
     let mut random = [0_u8; BYTES];
     getrandom::fill(&mut random).map_err(|_| Error::Random)?;
-    Ok(random.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(random))
 }
 
 fn write_private(path: &Path, text: &str) -> Result<(), Error> {

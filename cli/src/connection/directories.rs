@@ -1,8 +1,10 @@
-//! The directories for the CLI's files, following the XDG Base Directory Specification.
+//! The directories for the CLI's files, following the XDG Base Directory Specification, also on macOS.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+
+use etcetera::base_strategy::{BaseStrategy as _, Xdg};
 
 const DIRECTORY_NAME: &str = "kalamdb";
 
@@ -20,25 +22,14 @@ pub struct UserDirectories {
 impl UserDirectories {
     #[must_use]
     pub fn from_environment() -> Self {
-        let directory = |variable: &str, below_home: &str| {
-            let absolute = |path: PathBuf| path.is_absolute().then_some(path);
-            let given = std::env::var_os(variable)
-                .map(PathBuf::from)
-                .and_then(absolute);
-            let home = || {
-                std::env::var_os("HOME")
-                    .map(PathBuf::from)
-                    .and_then(absolute)
-            };
-            given
-                .or_else(|| Some(home()?.join(below_home)))
-                .map(|base| base.join(DIRECTORY_NAME))
-        };
-        Self {
-            config: directory("XDG_CONFIG_HOME", ".config"),
-            cache: directory("XDG_CACHE_HOME", ".cache"),
-            state: directory("XDG_STATE_HOME", ".local/state"),
-        }
+        Xdg::new().map_or_else(
+            |_| Self::default(),
+            |base| Self {
+                config: Some(base.config_dir().join(DIRECTORY_NAME)),
+                cache: Some(base.cache_dir().join(DIRECTORY_NAME)),
+                state: base.state_dir().map(|state| state.join(DIRECTORY_NAME)),
+            },
+        )
     }
 }
 

@@ -101,7 +101,7 @@ async fn save(
             bar.inc(chunk.len() as u64);
         }
     }
-    let actual = String::from_iter(hash.finalize().iter().map(|byte| format!("{byte:02x}")));
+    let actual = hex::encode(hash.finalize());
     if !actual.eq_ignore_ascii_case(&expected) {
         return Err(Error::FileHash { expected, actual });
     }

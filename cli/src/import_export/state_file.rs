@@ -79,10 +79,9 @@ impl ImportState {
     pub fn new(plan: ImportPlan, self_references: SelfReferences) -> Result<Self, Error> {
         let mut bytes = [0_u8; ID_BYTES];
         getrandom::fill(&mut bytes).map_err(Error::Random)?;
-        let id: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         Ok(Self {
             version: VERSION,
-            import_id: format!("import-{id}"),
+            import_id: format!("import-{}", hex::encode(bytes)),
             plan,
             batches: 0,
             rows: 0,

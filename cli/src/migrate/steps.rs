@@ -71,11 +71,7 @@ fn checksum(sql: &str) -> String {
         hash.update((token.len() as u64).to_be_bytes());
         hash.update(token.as_bytes());
     }
-    let digits = hash
-        .finalize()
-        .into_iter()
-        .map(|byte| format!("{byte:02x}"));
-    digits.collect()
+    hex::encode(hash.finalize())
 }
 
 /// Returns the last statement and the type of the step that starts with `first`, or else the construct that is not

@@ -7,16 +7,18 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::{FromRequestParts, Query, Request, State};
-use axum::http::header::{CONTENT_TYPE, SET_COOKIE};
+use axum::http::header::{CONTENT_TYPE, COOKIE, SET_COOKIE};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use chrono::{DateTime, SecondsFormat, Utc};
+use cookie::time::Duration;
+use cookie::{Cookie, SameSite};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::http::{LoginResponse, MeResponse, RefreshRequest, UserInfo};
 use kalam_model::{Timestamp, UserRecord};
 use kalam_serving::accounts::Accounts;
-use kalam_serving::auth::credentials::{Authorization, authorization, cookie, toggle_signature};
+use kalam_serving::auth::credentials::{Authorization, authorization, toggle_signature};
 use kalam_serving::auth::jwt::IssuedToken;
 use kalam_serving::auth::rate_limit::RateLimit;
 use kalam_serving::auth::{Auth, Authenticated, Session};
@@ -380,9 +382,9 @@ impl Cookies {
             )),
             None => names
                 .iter()
-                .find_map(|name| cookie(headers, name))
+                .find_map(|name| find_cookie(headers, name))
                 .filter(|_| self.is_own_origin)
-                .map(|value| self.toggle(value))
+                .map(|cookie| self.toggle(cookie.value()))
                 .ok_or_else(|| {
                     RequestError::new(
                         ErrorCode::MissingAuthorization,
@@ -411,15 +413,31 @@ impl Cookies {
         if !self.is_own_origin {
             return;
         }
-        let secure = match (state.exposure, state.scheme) {
-            (Exposure::Loopback, Scheme::Http) => "",
-            (Exposure::Network, _) | (_, Scheme::Https) => "; Secure",
-        };
-        let value = self.toggle(value);
-        let cookie = format!(
-            "{name}={value}; Path=/v1/api/auth; Max-Age={max_age_s}; HttpOnly; SameSite=Strict{secure}"
+        let is_plain_loopback = matches!(
+            (state.exposure, state.scheme),
+            (Exposure::Loopback, Scheme::Http)
         );
+        let cookie = Cookie::build((name, self.toggle(value)))
+            .path("/v1/api/auth")
+            .max_age(Duration::seconds(
+                i64::try_from(max_age_s).unwrap_or(i64::MAX),
+            ))
+            .http_only(true)
+            .same_site(SameSite::Strict)
+            .secure(!is_plain_loopback)
+            .build()
+            .to_string();
         let cookie = HeaderValue::try_from(cookie).expect("a token contains only base64 and dots");
         response.headers_mut().append(SET_COOKIE, cookie);
     }
+}
+
+/// Returns the named cookie, unless it is missing or empty.
+fn find_cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<Cookie<'a>> {
+    let lines = headers.get_all(COOKIE).into_iter();
+    lines
+        .filter_map(|line| line.to_str().ok())
+        .flat_map(Cookie::split_parse)
+        .flatten()
+        .find(|cookie| cookie.name() == name && !cookie.value().is_empty())
 }

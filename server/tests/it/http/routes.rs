@@ -265,7 +265,7 @@ async fn a_forwarding_header_or_a_foreign_host_makes_a_request_external() {
         assert_eq!(TestResponse::of(sql.json(&batch)).await.status, 429);
         let login = json!({"user": "root", "password": ROOT_PASSWORD});
         let login = TestResponse::of(post("/v1/api/auth/login").json(&login)).await;
-        assert!(login.header("set-cookie").unwrap().ends_with("; Secure"));
+        assert!(login.header("set-cookie").unwrap().contains("; Secure"));
     }
     node.stop().await;
 }
@@ -342,6 +342,6 @@ async fn a_loopback_listener_behind_a_proxy_is_treated_as_public() {
     assert_eq!(node.sql_response("root", &batch).await.status, 429);
     let login = json!({"user": "root", "password": ROOT_PASSWORD});
     let login = TestResponse::of(node.post("/v1/api/auth/login").json(&login)).await;
-    assert!(login.header("set-cookie").unwrap().ends_with("; Secure"));
+    assert!(login.header("set-cookie").unwrap().contains("; Secure"));
     node.stop().await;
 }

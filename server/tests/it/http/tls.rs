@@ -99,7 +99,7 @@ async fn urls_cookies_and_origins_follow_the_scheme() {
     assert!(
         cookies
             .iter()
-            .all(|cookie| cookie.to_str().unwrap().ends_with("; Secure"))
+            .all(|cookie| cookie.to_str().unwrap().contains("; Secure"))
     );
 
     let token = login(&client, &url, "root", ROOT_PASSWORD).await;

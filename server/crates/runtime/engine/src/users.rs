@@ -616,15 +616,7 @@ fn name_taken_error(existing: &UserRecord) -> Error {
 fn random_hex<const BYTES: usize>() -> Result<String, Error> {
     let mut random = [0_u8; BYTES];
     getrandom::fill(&mut random).map_err(|_| Error::Random)?;
-    Ok(hex(&random))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let halves = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
-    halves
-        .map(|half| char::from(DIGITS[usize::from(half)]))
-        .collect()
+    Ok(hex::encode(random))
 }
 
 fn root() -> UserId {

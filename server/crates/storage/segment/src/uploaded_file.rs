@@ -30,12 +30,7 @@ impl ContentHash {
     /// Returns the hash in hexadecimal digits.
     #[must_use]
     pub fn finish(self) -> String {
-        self.0
-            .finish()
-            .as_ref()
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect()
+        hex::encode(self.0.finish())
     }
 }
 

@@ -1,7 +1,7 @@
-//! Extracts credentials from the `Authorization` and `Cookie` headers.
+//! Extracts credentials from the `Authorization` header, and protects the tokens in cookies.
 
 use axum::http::HeaderMap;
-use axum::http::header::{AUTHORIZATION, COOKIE};
+use axum::http::header::AUTHORIZATION;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use sha2::{Digest as _, Sha256};
@@ -38,20 +38,6 @@ fn parse(header: &str) -> Option<Authorization<'_>> {
         user: user.to_owned(),
         password: password.to_owned(),
     })
-}
-
-/// Returns the value of the named cookie, unless it is missing or empty.
-pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
-    headers
-        .get_all(COOKIE)
-        .iter()
-        .filter_map(|header| header.to_str().ok())
-        .find_map(|header| {
-            header
-                .split(';')
-                .filter_map(|pair| pair.trim().split_once('='))
-                .find_map(|(known, value)| (known == name && !value.is_empty()).then_some(value))
-        })
 }
 
 /// Hides a token's signature under `key`, or reveals it again. Browsers send a cookie to every port of its host, so other
@@ -106,12 +92,5 @@ mod tests {
                 "{wrong}"
             );
         }
-    }
-
-    #[test]
-    fn cookies_are_found_by_their_whole_name() {
-        let headers = read(COOKIE, "xkalam=1; kalam=; kalam=two=2;kalam_other=3");
-        assert_eq!(cookie(&headers, "kalam"), Some("two=2"));
-        assert_eq!(cookie(&headers, "alam"), None);
     }
 }

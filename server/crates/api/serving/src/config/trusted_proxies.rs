@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use serde::Deserialize;
 
 use super::value_types::{Setting, split_list, toml_list};
@@ -9,55 +10,28 @@ use super::value_types::{Setting, split_list, toml_list};
 /// The IP addresses and networks of proxies whose `X-Forwarded-For` header is trusted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "Vec<String>")]
-pub struct Proxies(Vec<Network>);
-
-/// A CIDR block, in IPv6 form.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Network {
-    /// The block as it was configured.
-    text: String,
-    first: u128,
-    mask: u128,
-}
+pub struct Proxies(Vec<IpNet>);
 
 impl Proxies {
     pub fn new(networks: &[String]) -> Result<Self, String> {
         let networks = networks.iter().map(|text| {
-            network(text).ok_or_else(|| {
+            let single = |_| text.parse::<IpAddr>().map(IpNet::from);
+            text.parse::<IpNet>().or_else(single).map_err(|_| {
                 format!("`{text}` is neither an IP address nor a network such as `10.0.0.0/8`")
             })
         });
         networks.collect::<Result<_, _>>().map(Self)
     }
 
+    /// An IPv4 address and its IPv4-mapped IPv6 form are the same address.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
-        let is_in = |network: &Network| bits(address) & network.mask == network.first;
+        let mapped = match address {
+            IpAddr::V4(address) => IpAddr::V6(address.to_ipv6_mapped()),
+            IpAddr::V6(_) => address.to_canonical(),
+        };
+        let is_in = |network: &IpNet| network.contains(&address) || network.contains(&mapped);
         self.0.iter().any(is_in)
-    }
-}
-
-fn network(text: &str) -> Option<Network> {
-    let (address, length) = match text.split_once('/') {
-        Some((address, length)) => (address, Some(length.parse::<u32>().ok()?)),
-        None => (text, None),
-    };
-    let address: IpAddr = address.parse().ok()?;
-    let length_max: u32 = if address.is_ipv4() { 32 } else { 128 };
-    let host_bits = length_max.checked_sub(length.unwrap_or(length_max))?;
-    let mask = u128::MAX.checked_shl(host_bits).unwrap_or(0);
-    Some(Network {
-        text: text.to_owned(),
-        first: bits(address) & mask,
-        mask,
-    })
-}
-
-/// Returns the address as 128 bits. An IPv4 address is converted to its IPv4-mapped IPv6 form.
-fn bits(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
-        IpAddr::V6(address) => address.to_bits(),
     }
 }
 
@@ -76,7 +50,8 @@ impl Setting for Proxies {
     }
 
     fn to_toml(&self) -> Option<String> {
-        Some(toml_list(self.0.iter().map(|network| &*network.text)))
+        let networks = Vec::from_iter(self.0.iter().map(IpNet::to_string));
+        Some(toml_list(networks.iter().map(String::as_str)))
     }
 }
 

@@ -13,7 +13,7 @@ use kalam_store::system_records;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
-use super::{Users, hex, random_hex};
+use super::{Users, random_hex};
 
 const ID_BYTES: usize = 8;
 const SECRET_BYTES: usize = 32;
@@ -119,7 +119,7 @@ pub fn is_api_key(text: &str) -> bool {
 }
 
 fn hash(text: &str) -> String {
-    hex(&Sha256::digest(text.as_bytes()))
+    hex::encode(Sha256::digest(text.as_bytes()))
 }
 
 fn not_found(name: &str) -> Error {

@@ -11,7 +11,7 @@ use kalam_model::{Authentication, Timestamp, UserId, UserRecord};
 use kalam_state::Error;
 use kalam_store::system_records::{self, EmptyKey};
 
-use super::{LoginState, Users, hex, new_record, password};
+use super::{LoginState, Users, new_record, password};
 
 /// The credentials that a user sets.
 pub struct CredentialChange {
@@ -183,7 +183,7 @@ impl Users {
 
     /// Returns the name under which an address is locked out. The hash has a secret key, so no account has that name.
     fn lockout_name(&self, email: &str) -> UserId {
-        UserId::new(hex(&self.passwords.digest("", email)))
+        UserId::new(hex::encode(self.passwords.digest("", email)))
             .expect("64 digits are a valid user name")
     }
 

@@ -272,17 +272,20 @@ pub fn dump(store: &Store) -> String {
         snapshot
             .scan(family, &[][..]..&[0xff; 300][..], &mut |key, value| {
                 if (family, key[0]) != (Family::Meta, DELETED_RANGES) {
-                    writeln!(text, "{} {} {}", family.name(), hex(key), hex(value)).unwrap();
+                    writeln!(
+                        text,
+                        "{} {} {}",
+                        family.name(),
+                        hex::encode(key),
+                        hex::encode(value)
+                    )
+                    .unwrap();
                 }
                 Ok(ControlFlow::Continue(()))
             })
             .unwrap();
     }
     text
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// An applier without threads, so that the test decides which commands share a commit.

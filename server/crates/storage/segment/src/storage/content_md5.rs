@@ -61,7 +61,9 @@ impl WithContentMd5<HttpClient> {
         let Some(region) = region.map(str::to_owned) else {
             return Ok(());
         };
-        let sha256 = header(request, "x-amz-content-sha256").and_then(decode_hex);
+        // The header can also be `UNSIGNED-PAYLOAD`.
+        let sha256 =
+            header(request, "x-amz-content-sha256").and_then(|text| hex::decode(text).ok());
         let credential = self.credentials.get_credential().await;
         let credential =
             credential.map_err(|error| HttpError::new(HttpErrorKind::Request, error))?;
@@ -91,10 +93,4 @@ async fn md5_of_body(request: &HttpRequest) -> Result<String, HttpError> {
 
 fn header<'a>(request: &'a HttpRequest, name: &str) -> Option<&'a str> {
     request.headers().get(name)?.to_str().ok()
-}
-
-/// Returns `None` for other text, such as `UNSIGNED-PAYLOAD`.
-fn decode_hex(text: &str) -> Option<Vec<u8>> {
-    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-    (0..text.len()).step_by(2).map(byte).collect()
 }
