@@ -201,7 +201,7 @@ async fn exported_samples() -> Vec<String> {
     work(&node).await;
     use_storage(&node, disk.path()).await;
     let sink = format!(
-        "CREATE SINK hook FROM TOPIC news TO WEBHOOK 'https://127.0.0.1:0' WITH (SECRET = '{}')",
+        "CREATE SINK hook FROM TOPIC news TO WEBHOOK 'https://127.0.0.1:0' WITH (SECRET = '{}', START = 'latest')",
         "a".repeat(32)
     );
     node.sql_ok("root", &sink).await;

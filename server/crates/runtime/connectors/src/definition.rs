@@ -43,8 +43,20 @@ pub async fn configure_new(
         ],
     )?;
     validate_and_store(engine, def, options).await?;
-    if def.schedule().is_some() && def.topic().is_none() && !changes.contains_key("START") {
-        return Ok(NewPositions::default());
+    if !changes.contains_key("START") {
+        match (def.schedule(), def.topic()) {
+            (Some(_), None) => return Ok(NewPositions::default()),
+            // Neither default is safe for a sink: one drops messages, and the other can repeat their effects.
+            (None, Some(topic))
+                if engine.topic_status(engine.topic(topic)?.as_ref())?.messages > 0 =>
+            {
+                return Err(Error::option(
+                    "START",
+                    "is required, because the topic has messages: 'earliest' sends them, and 'latest' skips them",
+                ));
+            }
+            _ => {}
+        }
     }
     positions(engine, def, None, start).await
 }
