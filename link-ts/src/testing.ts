@@ -21,7 +21,7 @@ import { ServerProcess } from "./testing/server-process.js";
 export interface TestServerOptions {
   /** The directory of the migrations to apply. By default, the database is empty. */
   migrations?: string;
-  /** A configuration file. The server overrides its address, data directory and root password, and writes mail to files. */
+  /** A configuration file. The server overrides its address, data directory and root password, and writes mail to files. It schedules no backups and joins no cluster. */
   config?: string;
   /** Settings as environment variables. The server does not inherit `KALAMDB_*` variables, which could be those of production. */
   env?: Record<string, string>;

@@ -244,6 +244,11 @@ async fn start_server(
         .env("KALAMDB_ACCOUNTS_LINK_URL", app_url)
         .env("KALAMDB_MAIL_DIRECTORY", data.with_file_name(MAIL))
         .env("KALAMDB_LOG_LEVEL", log_level)
+        // Production can use the same file, and a local database must stay out of its backups and its cluster.
+        .env("KALAMDB_BACKUP_DIRECTORY", "")
+        .env("KALAMDB_BACKUP_STORAGE", "")
+        .env("KALAMDB_BACKUP_CONTINUOUS", "false")
+        .env("KALAMDB_CLUSTER_PEERS", "")
         .env_remove("KALAMDB_MAIL_SMTP_URL")
         .env_remove("KALAMDB_ROOT_PASSWORD")
         .stdout(Stdio::piped());

@@ -69,6 +69,11 @@ export class ServerProcess {
       KALAMDB_DURABILITY: "relaxed",
       KALAMDB_ACCOUNTS_LINK_URL: "http://localhost",
       KALAMDB_MAIL_DIRECTORY: this.mailDirectory,
+      // Production can use the same file, and a test database must stay out of its backups and its cluster.
+      KALAMDB_BACKUP_DIRECTORY: "",
+      KALAMDB_BACKUP_STORAGE: "",
+      KALAMDB_BACKUP_CONTINUOUS: "false",
+      KALAMDB_CLUSTER_PEERS: "",
       ...env,
       KALAMDB_ROOT_PASSWORD: this.#password,
     };

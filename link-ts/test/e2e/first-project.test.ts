@@ -185,6 +185,8 @@ test("saved migrations and SQL are checked, and a user exports and deletes their
   );
   project.kalam("-c", "INSERT INTO app.notes (body) VALUES ('kept')");
   expect(() => project.kalam("dev", "--reset")).toThrow("already running");
+  const backups = `\n[backup]\ndirectory = "${project.directory}/backups"\n`;
+  project.write("server.toml", project.read("server.toml") + backups);
   for (const args of [[], ["--reset"]]) {
     expect(await project.stop()).toBe(0);
     // Earlier versions kept the database in the project.
@@ -192,6 +194,10 @@ test("saved migrations and SQL are checked, and a user exports and deletes their
     await project.start(...args);
     const notes = project.kalam("-c", "SELECT body FROM app.notes");
     expect(notes.includes("kept")).toBe(args.length === 0);
+    const setting =
+      "SELECT name, value FROM system.settings WHERE name = 'backup.directory'";
+    expect(project.kalam("-c", setting)).toContain("backup.directory");
+    expect(project.kalam("-c", setting)).not.toContain("/backups");
   }
 });
 

@@ -82,6 +82,24 @@ test("the configuration and the settings apply, and mail goes to files", async (
   );
 });
 
+test("a test server stays out of the configured backups and cluster", async () => {
+  const directory = temporaryDirectory({
+    "server.toml": `[backup]\ndirectory = "${temporaryDirectory()}"\ncontinuous = true\n[cluster]\npeers = ["127.0.0.1:1"]\n`,
+  });
+  const config = join(directory, "server.toml");
+  const server = await startServer({ binaryDirectory, config });
+  onTestFinished(server.stop);
+  const root = await server.clientFor("root");
+  const settings = await root.query(
+    "SELECT value FROM system.settings WHERE name IN ('backup.continuous', 'backup.directory', 'cluster.peers') ORDER BY name",
+  );
+  expect(settings.rows()).toEqual([
+    { value: "false" },
+    { value: '""' },
+    { value: "[]" },
+  ]);
+});
+
 test("a failed start explains its cause, and leaves no directory", async () => {
   const migrations = temporaryDirectory({
     "0001_bad.sql": "DELETE FROM nothing;",
