@@ -36,6 +36,7 @@ async function start(language: Language) {
     conversation_id: string = randomUUID(),
     files: Record<string, string> = {},
     images: object[] = [],
+    answerParts: object[] = [],
   ) {
     const id = randomUUID();
     await ada.query(
@@ -56,7 +57,7 @@ async function start(language: Language) {
         conversation_id,
         id: `${id}-answer`,
         role: "assistant",
-        parts: "[]",
+        parts: JSON.stringify(answerParts),
         text: "",
         status: "waiting",
       },
@@ -357,7 +358,16 @@ async function checkHistory(setup: Setup) {
     mediaType: "image/png",
     url: `${setup.server.url}/linked.png`,
   };
-  await setup.submit("Look", "link", {}, [link]);
+  await setup.submit(
+    "Look",
+    "link",
+    {},
+    [link],
+    [
+      { ...link, type: "reasoning-file" },
+      { type: "steering-message", id: "steering", parts: [link] },
+    ],
+  );
   const linked = await setup.model.call("[A file is omitted.]Look");
   expect(JSON.stringify(linked.prompt)).not.toContain("linked.png");
   linked.send("Noted").end();

@@ -16,6 +16,8 @@ PART_CHARACTERS_MIN = 100
 IMAGE_CHARACTERS = 6_000
 IMAGE_URL_LENGTH_MAX = 5_000_000
 IMAGE = re.compile("data:(image/(?:png|jpeg|webp));base64,")
+# These parts can have files, and this app has no use for them.
+UNUSED = ("reasoning-file", "steering-message")
 UNFINISHED = "[This answer was not finished.]"
 DENIED = "The user has denied this call."
 
@@ -27,7 +29,10 @@ def size_of(*turns: Turn) -> int:
 
 
 async def load_images(db: AsyncClient, messages: list[Message]) -> list[Message]:
-    return [{**message, "parts": [await load_image(db, part) for part in message["parts"]]} for message in messages]
+    return [
+        {**message, "parts": [await load_image(db, part) for part in message["parts"] if part["type"] not in UNUSED]}
+        for message in messages
+    ]
 
 
 async def load_image(db: AsyncClient, part: Part) -> Part:

@@ -28,12 +28,15 @@ export function sizeOf(messages: UIMessage[]): number {
 
 /** Keeps only inline images. A user can write any URL, which the worker or the provider would fetch. */
 export function checkFiles(message: UIMessage): UIMessage {
-  const parts = message.parts.map((part) => {
-    if (part.type !== "file") return part;
+  const parts = message.parts.flatMap((part): Part[] => {
+    // Both can have files, and this app has no use for either.
+    if (part.type === "reasoning-file" || part.type === "steering-message")
+      return [];
+    if (part.type !== "file") return [part];
     const [, mediaType] = IMAGE.exec(part.url) ?? [];
     return mediaType && part.url.length <= IMAGE_URL_LENGTH_MAX
-      ? { type: part.type, mediaType, url: part.url }
-      : textPart("[A file is omitted.]");
+      ? [{ type: part.type, mediaType, url: part.url }]
+      : [textPart("[A file is omitted.]")];
   });
   return { ...message, parts };
 }
