@@ -48,12 +48,7 @@ export interface KalamCollectionConfig<T extends object>
   client: KalamClient;
   /** The table name. An unqualified name uses the client's namespace. */
   table: string;
-  /**
-   * The primary key column, or the columns of a composite key in order.
-   *
-   * A `Date` key has millisecond precision. If keys differ only in microseconds, create the client with
-   * `timestamps: "string"`.
-   */
+  /** The primary key column, or the columns of a composite key in order. */
   key: (keyof T & string) | readonly (keyof T & string)[];
   /**
    * A SQL condition, without the WHERE keyword. By default, the collection has all rows. The condition can have
@@ -314,7 +309,7 @@ function keyOf(row: Row, columns: readonly string[]): RowKey {
   return JSON.stringify(columns.map((name) => keyText(row[name])));
 }
 
-/** Converts a key value to a string. Dates use `toJSON`, because `String(date)` drops the milliseconds. */
+/** Converts a key value to a string. Dates use `toJSON`, because `String(date)` drops the fraction of a second. */
 function keyText(value: unknown): string {
   return String(value instanceof Date ? value.toJSON() : value);
 }

@@ -48,6 +48,15 @@ function sharedMicros(): typeof Micros {
   return scope[SHARED];
 }
 
+/** The `toJSON` of a date with microseconds, so that a copy through JSON equals the stored value. */
+const EXACT_JSON: PropertyDescriptor = {
+  value(this: Date) {
+    return shortText(this);
+  },
+  writable: true,
+  configurable: true,
+};
+
 /** Returns an ordinary `Date` that also remembers its microseconds. */
 export function readDate(cell: TimeCell): Date {
   const isNumber = typeof cell === "number";
@@ -58,9 +67,9 @@ export function readDate(cell: TimeCell): Date {
     ? cell - ms * MICROS_PER_MILLI
     : Number(BigInt(cell) % 1000n);
   const date = new Date(rest < 0 ? ms - 1 : ms);
-  if (rest !== 0)
-    new (sharedMicros())(date, rest < 0 ? rest + MICROS_PER_MILLI : rest);
-  return date;
+  if (rest === 0) return date;
+  new (sharedMicros())(date, rest < 0 ? rest + MICROS_PER_MILLI : rest);
+  return Object.defineProperty(date, "toJSON", EXACT_JSON);
 }
 
 function microsOf(date: Date): number {
@@ -76,7 +85,7 @@ export function longText(date: Date): string {
 
 /** Formats a date as ISO 8601, with three fractional digits if that is exact. Returns `null` for an invalid date. */
 export function shortText(date: Date): string {
-  return microsOf(date) ? longText(date) : date.toJSON();
+  return microsOf(date) ? longText(date) : Date.prototype.toJSON.call(date);
 }
 
 /** Encodes a date as a parameter. An invalid date becomes NaN, which the server rejects. */

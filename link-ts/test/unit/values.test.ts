@@ -84,6 +84,14 @@ test("a date keeps its microseconds until it is modified", () => {
   }
 });
 
+test("a date keeps its microseconds in JSON", () => {
+  const date = read("Timestamp", 1_769_862_600_123_456) as Date;
+  expect(JSON.stringify([date])).toBe('["2026-01-31T12:30:00.123456Z"]');
+  expect(date).toStrictEqual(new Date(1_769_862_600_123));
+  date.setTime(5);
+  expect(date.toJSON()).toBe("1970-01-01T00:00:00.005Z");
+});
+
 test("collections, URLs and buffers are converted, also inside other values", () => {
   const [set, url] = [new Set([1n, "a"]), new URL("https://example.test/a")];
   const map = new Map([["k", set]]);
