@@ -58,7 +58,7 @@ interface UpdateRow {
  * that exceeds the outbox's size limit is retried from memory, so it does not survive a reload.
  *
  * The provider merges the local updates of each 100 ms into one row, and sends them early when the page unloads. Without
- * an offline client, it retries from memory, and loses an update whose request the unloading page cancels.
+ * an offline client, it retries from memory, so the browser asks the user before they leave a page with unsaved updates.
  *
  * A read-only viewer keeps receiving updates. If it has content that the table lacks, `onError` receives
  * `PERMISSION_DENIED`.
@@ -142,7 +142,12 @@ export class YjsProvider {
     doc.on("update", this.#collect);
     doc.on("afterAllTransactions", this.#endReaction);
     const { outbox } = this.#client;
-    const save = () => (this.#timer || outbox) && this.#send();
+    const save = (event: Event) => {
+      if (this.#timer || outbox) this.#send();
+      // Leaving the page would cancel these writes, so the browser must ask the user.
+      if (event.type === "beforeunload" && this.#inFlight.size > 0)
+        event.preventDefault();
+    };
     for (const type of ["visibilitychange", "beforeunload", "pagehide"])
       globalThis.addEventListener?.(type, save, { signal });
     if (outbox) this.#watchOfflineClient(outbox);

@@ -83,6 +83,7 @@ export class StoredOutbox implements Outbox {
   #error: KalamError | undefined;
   #closed: KalamError | undefined;
   #isNotifyScheduled = false;
+  #isPersistenceRequested = false;
 
   constructor(
     core: OutboxCore,
@@ -387,7 +388,16 @@ export class StoredOutbox implements Outbox {
     this.#isNotifyScheduled = true;
     queueMicrotask(() => {
       this.#isNotifyScheduled = false;
+      this.#protectDelayedWrites();
       for (const listener of this.#listeners) guarded(listener);
     });
+  }
+
+  /** Asks the browser not to evict IndexedDB. Firefox asks the user, so this waits until a write is delayed. */
+  #protectDelayedWrites(): void {
+    const isDelayed = this.#error && this.#pending.size > 0;
+    if (!isDelayed || !this.#journal || this.#isPersistenceRequested) return;
+    this.#isPersistenceRequested = true;
+    void globalThis.navigator?.storage?.persist?.();
   }
 }

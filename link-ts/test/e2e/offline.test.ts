@@ -10,6 +10,7 @@ import { TestServer } from "../support/server.js";
 const PAGE = `<!doctype html><script type="module">
   import { Auth, createOfflineClient, isPending } from "/offline.js";
   const { url, user, signedIn = user, password, ...options } = JSON.parse(new URLSearchParams(location.search).get("options"));
+  navigator.storage.persist = async () => (globalThis.isPersistent = true);
   globalThis.login = { user: signedIn, password };
   globalThis.opening = createOfflineClient({
     url, user, name: "test", namespace: "app", keys: { tasks: ["id"], big: ["id"] }, ...options,
@@ -432,6 +433,7 @@ test("a write that a proxy blocks can be cancelled in any tab, and retried once"
     "Promise.all([add(1, 'a'), add(2, 'blocked'), add(3, 'c')]).then(() => {})",
   );
   await shows(second, "a,blocked*,c*");
+  await becomes(first, "globalThis.isPersistent", true);
   await second.evaluate("outbox.cancel(outbox.pending[0].id)");
   for (const page of [first, second]) {
     await shows(page, "a,c");

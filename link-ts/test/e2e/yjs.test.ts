@@ -1,6 +1,6 @@
 // `kalam-link/yjs` in Node, and the clients of all kinds after a restore.
 import { join } from "node:path";
-import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { WebSocket } from "ws";
 import * as Y from "yjs";
 import { AccountSession } from "../../dist/accounts.js";
@@ -269,4 +269,20 @@ test("after the restore of an older backup, editors, an offline client and guest
   expect(await guestClient.queryOne("SELECT id FROM app.notes")).toEqual({
     id: 7,
   });
+});
+
+test("leaving the page needs a confirmation until the updates are saved", async () => {
+  const page = new EventTarget();
+  vi.stubGlobal("addEventListener", page.addEventListener.bind(page));
+  onTestFinished(() => void vi.unstubAllGlobals());
+  const mayLeave = () =>
+    page.dispatchEvent(new Event("beforeunload", { cancelable: true }));
+  const client = connect("editor");
+  const { provider, text } = open(client, "unsaved");
+  await provider.synced;
+  expect(mayLeave()).toBe(true);
+  text.insert(0, "Draft");
+  expect(mayLeave()).toBe(false);
+  await until(mayLeave, "the update's commit");
+  expect(await rowsOf(client, "unsaved")).toHaveLength(1);
 });
