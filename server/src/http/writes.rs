@@ -159,11 +159,6 @@ async fn execute(
 ) -> Result<(Caller, Vec<u64>, BatchOutcome), RequestError> {
     let executor = &state.statements.executor;
     let (caller, text, _memory) = read_authenticated(state, from, parts, body).await?;
-    if !executor.supports_write_batches() {
-        // Clients treat this like a server without the route.
-        let message = "batches of writes are available once all nodes are upgraded";
-        return Err(RequestError::new(ErrorCode::NotFound, message));
-    }
     let mut batch = batch_of(&text, &caller)?;
     let numbers = Vec::from_iter(batch.writes.iter().map(|write| write.number));
     let over_limit = limit_rate(state, &caller, &mut batch);

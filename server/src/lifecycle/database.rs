@@ -44,13 +44,15 @@ pub(super) fn open_database(config: &Config) -> Result<Store, Error> {
     } else {
         Store::open(&database, &store_options(config))
     };
-    if let (Ok(store), Some(bytes)) = (&opened, config.storage.reserve_bytes) {
-        store.set_reserve(bytes);
-    }
-    opened.map_err(|error| match damage(&error) {
+    let store = opened.map_err(|error| match damage(&error) {
         Some(damage) if is_member(config) => Error::MemberDamaged { damage },
         _ => error.into(),
-    })
+    })?;
+    if let Some(bytes) = config.storage.reserve_bytes {
+        store.set_reserve(bytes);
+    }
+    store.raise_format()?;
+    Ok(store)
 }
 
 /// Starts the engine of a single node. Blocks.
@@ -152,7 +154,6 @@ pub(super) fn repair(config: &Config) -> Result<(), Error> {
             kalam_engine::users::ROOT,
             Timestamp::now(),
         )?;
-        kalam_engine::raise_recovered_format(&Store::open(&database, &StoreOptions::default())?)?;
         tracing::warn!(
             tables,
             rows,

@@ -17,9 +17,7 @@ use kalam_executor::{Executor, RequestMeta};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::http::SqlRequest;
 use kalam_model::routine::ArgumentMode;
-use kalam_model::{
-    AuditRecord, Caller, Namespace, Role, TableId, Timestamp, UserId, UserRecord, VersionedFeature,
-};
+use kalam_model::{AuditRecord, Caller, Namespace, Role, TableId, Timestamp, UserId, UserRecord};
 use serde_json::{Value as Json, json};
 
 use crate::auth::{Auth, Authenticated, Session, auth_failure};
@@ -213,10 +211,7 @@ impl Accounts {
             let message = format!("permission denied: the setting `accounts.{name}` is off");
             return Err(RequestError::new(ErrorCode::PermissionDenied, message));
         }
-        let engine = &self.auth.engine;
-        engine
-            .require(VersionedFeature::SelfServiceAccounts)
-            .map_err(auth_failure)
+        Ok(())
     }
 }
 

@@ -85,7 +85,7 @@ pub struct JobFailure {
     pub error: JobError,
 }
 
-/// A change to a job. All but `Start` are stale if the job has finished. Needs cluster level 4.
+/// A change to a job. All but `Start` are stale if the job has finished.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AllUsersCommand {
     /// Queues a job. `statement` is what the executor needs to run it, in the executor's own encoding. Idempotent.

@@ -84,7 +84,7 @@ pub enum Command {
     AddSegment {
         begun: PendingSegment,
         segment: Option<Box<Segment>>,
-        /// The sizes of the segment's rows, if they have owners. Needs cluster level 15.
+        /// The sizes of the segment's rows, if they have owners.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         row_sizes: Vec<RowSizes>,
     },
@@ -114,7 +114,7 @@ pub enum Command {
         scope: Scope,
         until: SeqId,
     },
-    /// Records that the slice's rows up to `last` have their deferred full-text entries. Needs cluster level 9.
+    /// Records that the slice's rows up to `last` have their deferred full-text entries.
     EndDeferredIndexing {
         table: TableNumber,
         scope: Scope,
@@ -129,36 +129,35 @@ pub enum Command {
     Presence(PresenceCommand),
     /// Changes the catalog, users or settings.
     Meta(MetaCommand),
-    /// Changes a job of EXECUTE FOR ALL USERS. Needs cluster level 4.
+    /// Changes a job of EXECUTE FOR ALL USERS.
     AllUsers {
         job: String,
         command: AllUsersCommand,
     },
-    /// Changes the records of uploads. Needs cluster level 6.
+    /// Changes the records of uploads.
     Upload(UploadCommand),
-    /// Applies records from another Raft group. Needs cluster level 7.
+    /// Applies records from another Raft group.
     Relay(Relay),
-    /// Changes a sink or a source. Needs cluster level 8.
+    /// Changes a sink or a source.
     Connector(ConnectorCommand),
-    /// Deletes the [`ExpiringAnswer`]s that expired before `before`. Needs cluster level 9.
+    /// Deletes the [`ExpiringAnswer`]s that expired before `before`.
     ExpireAnswers { before: Timestamp },
     /// Applies an [auditable](Self::is_auditable) command, and stores its audit record unless the command is rejected.
-    /// Needs cluster level 9.
     Audited {
         record: Box<AuditRecord>,
         command: Box<Self>,
     },
-    /// Makes a group reject new data of a purged user, and queues the purge of their owned rows. Needs cluster level 13.
+    /// Makes a group reject new data of a purged user, and queues the purge of their owned rows.
     MarkPurged { user: UserId },
-    /// Records that no shared table or segment has rows that these users have owned. Needs cluster level 13.
+    /// Records that no shared table or segment has rows that these users have owned.
     FinishPurges {
         users: Vec<UserId>,
         /// The users of whom only blocked rows are left. Their purges stay pending, but every node erases the files that had
-        /// their other rows. Needs cluster level 15.
+        /// their other rows.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         blocked: Vec<UserId>,
     },
-    /// Replaces the full-text markers of the slice's rows up to `last` with postings. Needs cluster level 20.
+    /// Replaces the full-text markers of the slice's rows up to `last` with postings.
     IndexMarkedRows {
         table: TableNumber,
         scope: Scope,
@@ -235,28 +234,28 @@ pub struct WriteCommand {
     /// The newest sequence number in the snapshot that `reads` come from. Zero if there are no reads.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub as_of: SeqId,
-    /// The reads of a transaction. The command is stale if one of them is. Needs cluster level 3.
+    /// The reads of a transaction. The command is stale if one of them is.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reads: Vec<Read>,
     /// Set if the write is part of EXECUTE FOR ALL USERS. If the job has finished, or is done with the user, nothing is
-    /// written and the result is `Done`. Needs cluster level 4.
+    /// written and the result is `Done`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job_step: Option<Box<JobStep>>,
     /// Set if the write comes from a Kafka source. If the source has changed or has moved on, nothing is written and the
-    /// result is `Done`. Needs cluster level 8.
+    /// result is `Done`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_step: Option<Box<SourceStep>>,
     /// Whether consecutive new STREAM rows share a stored value. The proposer decides, because the groups of a split
     /// cluster do not see its level rise at the same point of their logs (I2).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub packs_rows: bool,
-    /// Set if a client has numbered the write, which then also has a `request`. Needs cluster level 11.
+    /// Set if a client has numbered the write, which then also has a `request`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writer_step: Option<Box<WriterStep>>,
     /// Whether an update that extends a value is stored as an append. The proposer decides, as for `packs_rows`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub detects_appends: bool,
-    /// The updates whose rows are incomplete until [`OmittedPrefixes::restore`]. Needs cluster level 20.
+    /// The updates whose rows are incomplete until [`OmittedPrefixes::restore`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub omitted: Vec<OmittedPrefixes>,
 }
@@ -453,9 +452,9 @@ pub enum Mutation {
         key: Option<RowKey>,
     },
     /// Removes all rows of the slice without reading them. It leaves no tombstones and produces no topic messages, so it
-    /// is stale if a topic captures the table's deletes. Needs cluster level 2.
+    /// is stale if a topic captures the table's deletes.
     Truncate,
-    /// Works like one `Insert` for each row. It must be the only mutation of its write. Needs cluster level 21.
+    /// Works like one `Insert` for each row. It must be the only mutation of its write.
     InsertEncoded { rows: EncodedRows },
 }
 
@@ -522,13 +521,13 @@ pub enum MetaCommand {
         table: TableNumber,
         index: IndexNumber,
     },
-    /// Empties a full-text index, so that it is built again with another analyzer version. Needs cluster level 9.
+    /// Empties a full-text index, so that it is built again with another analyzer version.
     RebuildIndex {
         table: TableNumber,
         index: IndexNumber,
         version: AnalyzerVersion,
     },
-    /// Builds an index again, because a recovered user group may lack some of its entries. Needs cluster level 12.
+    /// Builds an index again, because a recovered user group may lack some of its entries.
     RefillIndex {
         table: TableNumber,
         index: IndexNumber,
@@ -600,7 +599,7 @@ pub enum MetaCommand {
         expires_at: Timestamp,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         retry_key: Option<String>,
-        /// Whether `from` may be newer than the family, which happens after a restore. Needs cluster level 15.
+        /// Whether `from` may be newer than the family, which happens after a restore.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         accepts_newer: bool,
     },
@@ -642,34 +641,32 @@ pub enum MetaCommand {
     },
     /// Changes the members of a cluster.
     Member(MemberCommand),
-    /// Reserves the next `count` numbers of a serial column, or as many as still fit its type. Needs cluster level 3.
+    /// Reserves the next `count` numbers of a serial column, or as many as still fit its type.
     ReserveSerials {
         table: TableNumber,
         column: ColumnId,
         count: u64,
     },
     /// Stores the next version of a table under a new name, and replaces the views that read the table. Stale unless
-    /// `views` has the stored and the new definition of each such view. Needs cluster level 3.
+    /// `views` has the stored and the new definition of each such view.
     RenameTable {
         table: TableDef,
         views: Vec<(ViewDef, ViewDef)>,
     },
-    /// Creates a table together with the ready indexes of its constraints. `apply` assigns all numbers. Needs cluster
-    /// level 3.
+    /// Creates a table together with the ready indexes of its constraints. `apply` assigns all numbers.
     CreateTableWithIndexes {
         table: TableDef,
         indexes: Vec<IndexDef>,
     },
-    /// Changes routines and tables atomically. Needs cluster level 13.
+    /// Changes routines and tables atomically.
     ChangeDefinitions(Box<DefinitionChange>),
-    /// Works like `PurgeUser`, and first drops the account if it is active. Stale if it is purged. Needs cluster level 13.
+    /// Works like `PurgeUser`, and first drops the account if it is active. Stale if it is purged.
     DropAndPurgeUser {
         id: UserId,
         at: Timestamp,
     },
-    /// Needs cluster level 18.
     ReplaceTable(Box<TableReplacement>),
-    /// Changes the properties of an index that do not affect its entries. Needs cluster level 18.
+    /// Changes the properties of an index that do not affect its entries.
     AlterIndex {
         table: TableNumber,
         index: IndexNumber,

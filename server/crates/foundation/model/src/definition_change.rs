@@ -23,10 +23,9 @@ pub struct DefinitionChange {
     pub expected_tables: BTreeMap<TableNumber, u32>,
     /// The definition that each of these routines must have, or `None` if it must not exist.
     pub expected_routines: Vec<(TableId, Option<RoutineDef>)>,
-    /// Needs cluster level 14.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub enums: Vec<EnumChange>,
-    /// The namespace of each created extension, or `None` for a dropped one. Needs cluster level 14.
+    /// The namespace of each created extension, or `None` for a dropped one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub extensions: BTreeMap<String, Option<Namespace>>,
 }

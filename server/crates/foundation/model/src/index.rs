@@ -35,10 +35,10 @@ pub struct IndexDef {
     /// The version that computes the entries of a full-text index. Other indexes have the default.
     #[serde(default, skip_serializing_if = "AnalyzerVersion::is_first")]
     pub analyzer_version: AnalyzerVersion,
-    /// The columns after INCLUDE, whose values a B-tree index stores in its entries. Needs cluster level 10.
+    /// The columns after INCLUDE, whose values a B-tree index stores in its entries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub included: Vec<ColumnId>,
-    /// The written definition, if the other fields do not express it. Needs cluster level 14.
+    /// The written definition, if the other fields do not express it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declared: Option<Box<DeclaredIndex>>,
 }

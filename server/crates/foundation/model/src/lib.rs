@@ -18,7 +18,6 @@ mod definition_change;
 mod edition;
 mod encoded_rows;
 mod enum_type;
-mod feature;
 mod generated_column;
 pub mod hidden_key;
 pub mod index;
@@ -80,7 +79,6 @@ pub use definition_change::{DefinitionChange, EnumChange};
 pub use edition::{DefinitionKind, Edition};
 pub use encoded_rows::{EncodedRows, EncodedRowsBuilder};
 pub use enum_type::EnumType;
-pub use feature::VersionedFeature;
 pub use index::{
     IndexColumn, IndexDef, IndexEntry, IndexMethod, IndexNumber, IndexOrigin, IndexState,
     IndexValues,

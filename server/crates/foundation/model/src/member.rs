@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use crate::placement::PlacementChange;
 use crate::replication_group::RaftGroup;
 
-/// The highest cluster level that this release supports. A release that adds a command, a record field or a limit of
-/// `apply` raises it, and uses the addition only once the cluster has reached that level.
-pub const CLUSTER_LEVEL: u32 = 21;
+/// The cluster protocol of this release. Nodes talk only to peers with the same number, because they must apply each command
+/// identically (I2). A release that adds a command, a record field or a limit of `apply` raises it, and the storage format too.
+pub const PROTOCOL: u32 = 22;
 
 /// The maximum number of voters. Further members are learners, which serve reads but do not slow down commits.
 const VOTERS_MAX: usize = 5;
@@ -51,8 +51,10 @@ impl fmt::Display for MemberId {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterDef {
     pub id: ClusterId,
-    /// The level that every member supports. It never decreases.
-    pub level: u32,
+    /// The protocol under which the next log entry is applied. It is below [`PROTOCOL`] only for the entries that an older release
+    /// has left in the log.
+    #[serde(rename = "level")]
+    pub protocol: u32,
     /// The number of voters that a new cluster needs before it serves requests. `None` once it has had them.
     pub awaited_voters: Option<u32>,
 }
@@ -65,8 +67,9 @@ pub struct Member {
     pub address: String,
     /// The URL at which clients reach the node. Empty until it is known.
     pub api_address: String,
-    /// The highest cluster level that the node supports.
-    pub level: u32,
+    /// The protocol of the release that the node last ran.
+    #[serde(rename = "level")]
+    pub protocol: u32,
     pub state: MemberState,
     #[serde(default, skip_serializing_if = "MemberSettings::is_default")]
     pub settings: MemberSettings,
@@ -124,33 +127,37 @@ pub enum MemberCommand {
         address: String,
         api_address: String,
     },
-    /// Adds a node with an empty data directory. Idempotent for one `token`. Rejected as stale if `level` is below the
+    /// Adds a node with an empty data directory. Idempotent for one `token`. Rejected as stale if `protocol` is below the
     /// cluster's.
     Join {
         address: String,
         api_address: String,
-        level: u32,
+        #[serde(rename = "level")]
+        protocol: u32,
         token: u64,
         /// The member that the sender knows at `address`. The command is rejected if another member has joined from
         /// there, so that a delayed command cannot replace the successor of its own node.
         replaces: Option<MemberId>,
     },
-    /// Records the values that a member has after a restart. Rejected as stale if `level` is below the cluster's.
+    /// Records the values that a member has after a restart, and moves an upgraded cluster to the member's protocol. Rejected as
+    /// stale if `protocol` is below the cluster's.
     Update {
         id: MemberId,
         api_address: String,
-        level: u32,
+        #[serde(rename = "level")]
+        protocol: u32,
     },
     /// Marks a member as having left. Idempotent. Rejected as stale for the last member.
     Leave { id: MemberId },
-    /// Raises the cluster's level to the highest that every member supports.
-    RaiseLevel,
+    /// Raises the cluster's protocol to the lowest of its members. Only the logs of protocols 1 to 21 have this command.
+    #[serde(rename = "RaiseLevel")]
+    RaiseProtocol,
     /// Records that a new cluster has all its voters.
     FinishForming,
     /// Changes nothing, but has every replica pin a snapshot as of this command's log entry, for CLUSTER CHECK.
     Mark { token: u64 },
     /// Hands the users' slices to new Raft groups. Stale if the cluster is split already, or if the templates of a storage
-    /// do not separate the scopes. Needs cluster level 7.
+    /// do not separate the scopes.
     Split { user_groups: u16 },
     /// Changes the placement of a user group. Stale unless the placement has this revision.
     Place {
@@ -158,7 +165,7 @@ pub enum MemberCommand {
         revision: u32,
         change: PlacementChange,
     },
-    /// Records the settings of a member. Needs cluster level 19.
+    /// Records the settings of a member.
     Configure {
         id: MemberId,
         settings: MemberSettings,

@@ -433,13 +433,6 @@ impl TableDef {
             .any(|condition| condition.root.uses_email())
     }
 
-    /// Returns whether a column has [`DeclaredType::Char`], which needs storage format 18 and cluster level 15.
-    #[must_use]
-    pub fn has_char_column(&self) -> bool {
-        let mut declared = self.columns.iter().flat_map(|column| &column.declared);
-        declared.any(DeclaredType::has_char)
-    }
-
     /// Returns whether all callers share one slice of the table.
     #[must_use]
     pub fn has_one_scope(&self) -> bool {

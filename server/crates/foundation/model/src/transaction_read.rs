@@ -28,7 +28,7 @@ pub enum Read {
         user: UserId,
     },
     /// The rows of a membership table that a nested subquery looked up, by the hashes of their
-    /// [`LookupKey`](crate::LookupKey)s. Needs cluster level 4.
+    /// [`LookupKey`](crate::LookupKey)s.
     MemberValues {
         table: TableNumber,
         hashes: Vec<u64>,

@@ -27,8 +27,7 @@ pub struct UserRecord {
     /// The time of the last activity, updated only periodically. Records from the first release do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_seen: Option<Timestamp>,
-    /// Set for service accounts only. A service account without it was created before the setting existed, and any
-    /// service may impersonate it.
+    /// Set for service accounts only. Those of storage formats 1 to 4 lack it, which means [`Impersonation::Allowed`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub impersonation: Option<Impersonation>,
     /// Whether this is a service account without GRANT IMPERSONATION. It reaches no other account's private rows.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::future::{join_all, try_join_all};
 use kalam_engine::Engine;
 use kalam_engine::cluster::{Call, Cluster, Target, UserRows};
-use kalam_model::{RaftGroup, VersionedFeature};
+use kalam_model::RaftGroup;
 use kalam_segment::block_on;
 use kalam_store::{Checkpoint, Outbox, Snapshot, raft_groups};
 use serde::{Deserialize, Serialize};
@@ -69,12 +69,6 @@ pub(crate) fn take(engine: &Engine) -> Result<Checkpoint, Error> {
             taken?
         };
         if agrees_on_relays(&checkpoint.snapshot)? {
-            return Ok(checkpoint);
-        }
-        if !engine.supports(VersionedFeature::RelayPause) {
-            tracing::warn!(
-                "the backup's topics do not match its rows: repeat it once every node is upgraded"
-            );
             return Ok(checkpoint);
         }
     }

@@ -5,7 +5,6 @@ use std::ops::Range;
 
 use kalam_engine::Engine;
 use kalam_engine::connectors::NewPositions;
-use kalam_model::VersionedFeature;
 use kalam_model::connector::{ConnectorDef, ConnectorKind};
 use kalam_model::topic::StartPosition;
 
@@ -191,12 +190,6 @@ async fn validate_and_store(
         ConnectorKind::KafkaSink { .. } => KafkaSink::new(options.clone())?.kafka,
         ConnectorKind::KafkaSource { .. } => KafkaSource::new(options.clone())?.kafka,
     };
-    // An older member could not run the connector after a failover.
-    for name in ["ENCODING", "COMPRESSION"] {
-        if options.0.contains_key(name) {
-            engine.require(VersionedFeature::KafkaEncodings)?;
-        }
-    }
     kafka.connect().await?;
     def.endpoint = kafka.brokers();
     options.store(engine, def)

@@ -116,7 +116,7 @@ impl RunningSource<'_> {
     ) -> Result<(), Error> {
         let position = self.position(partition)?;
         check_topic_id(&position, topic_id)?;
-        if position.topic_id != topic_id && self.task.engine.stores_log_identity() {
+        if position.topic_id != topic_id {
             self.commit(
                 &[],
                 position.next,
@@ -227,7 +227,7 @@ impl RunningSource<'_> {
             };
             let mut to = SourcePosition {
                 next,
-                leader_epoch: epoch.filter(|_| self.task.engine.stores_log_identity()),
+                leader_epoch: epoch,
                 ..*position
             };
             match (self.commit(records, position.next, to).await, records) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kalam_model::connector::{ConnectorCommand, ConnectorDef, KafkaTopicId};
 use kalam_model::topic::StartPosition;
-use kalam_model::{ApplyResult, Command, GroupId, Rejection, Timestamp, VersionedFeature};
+use kalam_model::{ApplyResult, Command, GroupId, Rejection, Timestamp};
 use kalam_state::cluster::Call;
 use kalam_state::{Error, expect_done};
 use kalam_store::connectors::{CONNECTORS, SOURCE_POSITIONS, source_position};
@@ -71,15 +71,9 @@ impl Engine {
             def: Box::new(def),
             positions: positions.by_partition,
             at: Timestamp::now(),
-            topic_id: positions.topic_id.filter(|_| self.stores_log_identity()),
+            topic_id: positions.topic_id,
         })
         .await
-    }
-
-    /// Returns whether every member of the cluster stores the topic id and the leader epoch of a source's position.
-    #[must_use]
-    pub fn stores_log_identity(&self) -> bool {
-        self.supports(VersionedFeature::KafkaLogIdentity)
     }
 
     pub async fn drop_connector(&self, def: &ConnectorDef) -> Result<(), Error> {
@@ -189,7 +183,6 @@ impl Engine {
     }
 
     async fn connector_command(&self, command: ConnectorCommand) -> Result<(), Error> {
-        self.require(VersionedFeature::Connectors)?;
         let kind = "connector";
         match self
             .propose(GroupId::LOCAL, Command::Connector(command))

@@ -20,7 +20,7 @@ use kalam_link_core::SeqId;
 use kalam_live::{Ledgers, Live, seq_gaps};
 use kalam_model::{
     ApplyResult, Command, GroupId, GroupLayout, RaftGroup, RowKey, Scope, SnowflakeGenerator,
-    TableWrite, Timestamp, UserId, VersionedFeature, WriteCommand,
+    TableWrite, Timestamp, UserId, WriteCommand,
 };
 use kalam_state::cluster::{Cluster, UserRows};
 use kalam_state::concurrency::KeyedSemaphore;
@@ -28,7 +28,7 @@ use kalam_state::{
     Applier, Catalog, EngineOptions, Error, InjectedBugs, NodeState, PolicyCache, Proposer,
     merge_groups, reconcile_schemas,
 };
-use kalam_store::cluster_records::{self, Identity};
+use kalam_store::cluster_records::Identity;
 use kalam_store::{LastSeqs, Reclaimer, Slice, Snapshot, Store};
 
 pub use admission::RejectedWrites;
@@ -232,28 +232,6 @@ impl Engine {
         self.state.purges.subscribe()
     }
 
-    /// Fails if a member of the cluster may still run a release that does not support `feature`.
-    pub fn require(&self, feature: VersionedFeature) -> Result<(), Error> {
-        let is_supported = cluster_records::supports(&self.store.snapshot(), feature)?;
-        is_supported
-            .then_some(())
-            .ok_or(Error::UpgradeIncomplete { feature })
-    }
-
-    /// Calls [`require`](Self::require) for each feature.
-    pub fn require_all(
-        &self,
-        features: impl IntoIterator<Item = VersionedFeature>,
-    ) -> Result<(), Error> {
-        features.into_iter().try_for_each(|own| self.require(own))
-    }
-
-    /// Returns whether [`require`](Self::require) succeeds.
-    #[must_use]
-    pub fn supports(&self, feature: VersionedFeature) -> bool {
-        self.require(feature).is_ok()
-    }
-
     /// Works like [`catch_up_with`](Self::catch_up_with), for an operation that reads no per-user table.
     pub async fn catch_up(&self, age_max: Duration) -> Result<Duration, Error> {
         self.catch_up_with(UserRows::None, age_max).await
@@ -319,7 +297,7 @@ impl Engine {
     /// Proposes a command to `group`. Returns once it is applied and as durable as the options require (I12). Dropping
     /// the future does not cancel the command.
     pub async fn propose(&self, group: GroupId, command: Command) -> Result<ApplyResult, Error> {
-        audit_scope::propose(&*self.proposer, &self.store, group, command).await
+        audit_scope::propose(&*self.proposer, group, command).await
     }
 
     /// Proposes a row write, after checking it against [`COMMAND_BYTES_MAX`], the disk reserve and the quotas.
@@ -353,7 +331,7 @@ impl Engine {
         if self.rewritten_table(&command).is_some() {
             Box::pin(self.wait_for_rewrite(&command)).await?;
         }
-        command.packs_rows = self.is_bulk_append(&command)?;
+        command.packs_rows = self.is_bulk_append(&command);
         if command.packs_rows {
             Box::pin(self.pace_append(command.row_count())).await;
         }

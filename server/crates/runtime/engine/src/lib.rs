@@ -22,7 +22,6 @@
 //! | `local_proposer` | The `Proposer` of a single node, with group commit. |
 //! | `cluster_sockets` | The in-memory state of the connections that hold topic leases or presence rows in a cluster. |
 //! | `integrity` | Compares the rows of a slice with its segments, keys, indexes and uploads, for CHECK DATABASE. |
-//! | `recovered_format` | Completes the format version of a database that was rebuilt from segments. |
 
 mod audit_scope;
 mod cluster_sockets;
@@ -35,7 +34,6 @@ mod leader_calls;
 mod local_proposer;
 mod presence;
 mod read_view;
-mod recovered_format;
 mod socket_monitor;
 mod table_rewrite;
 pub mod topics;
@@ -62,7 +60,6 @@ pub use id_generator::{DrawnIds, IdGenerator};
 pub use local_proposer::Preview;
 pub use presence::Presence;
 pub use read_view::ReadView;
-pub use recovered_format::raise_recovered_format;
 pub use socket_monitor::SocketMonitor;
 pub use table_rewrite::{RowSource, TableRewrite};
 pub use users::{AccountOptions, Credential, NewUser, Users};

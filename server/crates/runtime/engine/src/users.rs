@@ -567,13 +567,7 @@ impl Users {
     }
 
     async fn meta(&self, command: MetaCommand) -> Result<ApplyResult, Error> {
-        audit_scope::propose(
-            &*self.proposer,
-            &self.store,
-            GroupId::Meta,
-            Command::Meta(command),
-        )
-        .await
+        audit_scope::propose(&*self.proposer, GroupId::Meta, Command::Meta(command)).await
     }
 }
 

@@ -19,7 +19,6 @@ use kalam_model::{
 };
 use kalam_state::{Error, NodeState, Proposer};
 use kalam_store::Store;
-use kalam_store::index::supported_analyzer;
 use kalam_store::worker::Worker;
 use serde_json::json;
 
@@ -171,13 +170,11 @@ impl IndexWorker {
         Ok(())
     }
 
-    /// Marks the outdated full-text indexes for a rebuild, once every member of the cluster has the current analyzer.
+    /// Marks the outdated full-text indexes for a rebuild.
     fn upgrade_analyzer(&self, suspended: &mut Suspended) -> Result<(), Error> {
-        let supported = supported_analyzer(&self.store.snapshot())?;
         for table in self.state.catalog().tables() {
             for index in table.indexes.iter().filter(|index| index.is_outdated()) {
-                let latest = index.method.analyzer().map(Analyzer::latest_version);
-                let Some(version) = latest.filter(|latest| *latest <= supported) else {
+                let Some(version) = index.method.analyzer().map(Analyzer::latest_version) else {
                     continue;
                 };
                 tracing::info!(index = index.name, table = %table.def.id, "rebuilding a full-text index");

@@ -311,7 +311,6 @@ impl RetentionSchedule {
         }
         let (now, is_slow_due) = (before(now_ms, 0), now_ms >= self.slow_due_ms);
         let expires_rows = |command: &Command| matches!(command, Command::ExpireStream { .. });
-        // Only a cluster whose level allows the command has such responses.
         if (is_slow_due || commands.iter().any(expires_rows))
             && idempotent_requests::has_expired_answers(&store.snapshot(), now)?
         {

@@ -21,7 +21,6 @@ use kalam_store::system_records::EmptyKey;
 use parking_lot::Mutex;
 
 pub use discover::Discovery;
-pub(crate) use discover::check_level;
 
 use crate::environment::Environment;
 use crate::error::Error;

@@ -52,10 +52,6 @@ pub enum Error {
     )]
     Removed { member: MemberId },
     #[error(
-        "the cluster is at level {level}, which this release does not support: upgrade this node"
-    )]
-    LevelTooHigh { level: u32 },
-    #[error(
         "the recovery of node {member}'s data directory was interrupted: run --recover-single again to finish it, or \
          use an empty data directory to join the cluster again"
     )]

@@ -1,7 +1,7 @@
 //! The serialized forms of log entries, votes and the applied state, on disk and on the wire.
 //!
 //! A record is a version byte followed by MessagePack without field names, which would double the size of a small
-//! entry. A field can be added only at the end of a struct, with a default, and only at a new cluster level.
+//! entry. A field can be added only at the end of a struct, with a default, and only with a new protocol number.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

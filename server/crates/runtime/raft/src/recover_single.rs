@@ -13,7 +13,6 @@ use kalam_store::cold_tier::file_records;
 use kalam_store::system_records::{AT_RISK, AtRisk, EmptyKey};
 use kalam_store::{Store, presence_records, raft_groups, raft_records};
 
-use crate::endpoint::check_level;
 use crate::environment::Environment;
 use crate::error::Error;
 use crate::log::Log;
@@ -41,7 +40,6 @@ pub(crate) async fn recover_single<E: Environment>(
     };
     let member = identity.member;
     finish_interrupted_install(&**environment, store).await?;
-    check_level(store)?;
     for group in raft_groups::layout(&store.snapshot())?.groups() {
         AppliedState::read(&store.snapshot(), group)?
             .last
@@ -67,7 +65,6 @@ pub(crate) async fn recover_single<E: Environment>(
         Ok::<_, Error>(apply_log(environment, store, log, applier, live, &shared).await?)
     };
     let last = apply(RaftGroup::MAIN, log.clone()).await?;
-    check_level(store)?;
     for group in shared.layout.get().user_groups() {
         apply(group, log.open_other(group)?).await?;
     }

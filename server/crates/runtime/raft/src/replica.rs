@@ -204,7 +204,7 @@ impl<E: Environment> ReplicaState<E> {
             },
             |main| Arc::clone(&main.peers.links),
         );
-        let peers = Peers::new(links, group, Arc::clone(&outputs.shared));
+        let peers = Peers::new(links, group);
         let (peers, transfers) = (Arc::new(peers), Arc::default());
         let network = RaftNetwork {
             peers: Arc::clone(&peers),

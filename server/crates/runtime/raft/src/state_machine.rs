@@ -95,8 +95,6 @@ impl Outputs {
 /// The state that the state machines of all groups on a node share.
 #[derive(Default)]
 pub(crate) struct SharedState {
-    /// The cluster level, or zero until this node has the cluster's data.
-    pub level: Watched<u32>,
     pub layout: Watched<GroupLayout>,
     pub placements: Watched<Arc<[Placement]>>,
     /// The deleted replicas whose data may still be in files, each with RocksDB's sequence number after its deletion.

@@ -18,7 +18,6 @@ use kalam_model::{
     ColumnId, Constraint, ConstraintRule, IndexDef, IndexState, Namespace, NamespaceDef,
     RoutineDef, TableDef, TableId, TableNumber, ViewDef,
 };
-use kalam_model::{DataType, MemberQuery, Policy};
 use kalam_sql::{CheckCondition, PUBLIC_SCHEMA, PublicSchema};
 use kalam_sql::{EvalContext, Expr, RowValues};
 use kalam_store::{Layouts, Reader, system_records};
@@ -342,21 +341,6 @@ impl Catalog {
     #[inline]
     pub fn is_being_rewritten(&self, table: TableNumber) -> bool {
         self.rewrites.values().any(|replaced| *replaced == table)
-    }
-
-    /// Returns whether a policy of the table finds the user in a UUID column of another table.
-    #[must_use]
-    pub fn has_uuid_memberships(&self, table: &TableDef) -> bool {
-        let user_type = |query: &MemberQuery| {
-            Some(
-                self.table_by_number(query.table)?
-                    .def
-                    .column(query.user_column()?)?
-                    .data_type,
-            )
-        };
-        let mut queries = table.each_policy().flat_map(Policy::member_queries);
-        queries.any(|query| user_type(query) == Some(DataType::Uuid))
     }
 
     /// Returns whether the table still exists and is unchanged.

@@ -5,7 +5,7 @@ use kalam_model::topic::TopicRejection;
 use kalam_model::upload::{UNATTACHED_HOURS, UNATTACHED_MAX};
 use kalam_model::{
     ApiKey, ApplyResult, DataType, ErrorCode, MemberId, Namespace, ProviderLink, QueryList,
-    RaftGroup, Role, TableId, UserId, VersionedFeature,
+    RaftGroup, Role, TableId, UserId,
 };
 
 /// An error from an engine operation.
@@ -112,8 +112,6 @@ pub enum Error {
          --recover-single if the majority of the cluster is lost"
     )]
     MemberDirectory(MemberId),
-    #[error("not available until every node of the cluster has been upgraded: {feature}")]
-    UpgradeIncomplete { feature: VersionedFeature },
 
     #[error(
         "the templates of storage '{storage}' could give two users, or a user and a shared table, the same directory, which \
@@ -314,9 +312,7 @@ impl Error {
             | Self::MemberUnreachable { .. }
             | Self::CallFailed { .. }
             | Self::TransferFailed { .. } => ErrorCode::ClusterUnavailable,
-            Self::UpgradeIncomplete { .. } | Self::AmbiguousTemplates { .. } => {
-                ErrorCode::Unsupported
-            }
+            Self::AmbiguousTemplates { .. } => ErrorCode::Unsupported,
             Self::ShuttingDown => ErrorCode::ShuttingDown,
             Self::StatementTooLarge { .. } => ErrorCode::StatementTooLarge,
             Self::Topic(TopicRejection::MessagesTooLarge) => ErrorCode::StatementTooLarge,

@@ -55,9 +55,7 @@ pub use expr::conversion::compile_conversion;
 pub use expr::inputs::{InputType, compile_with_inputs, row_to_json};
 pub use expr::literal::{DecimalRecovery, recover_decimal};
 pub use expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
-pub use stored_features::{
-    condition_is_extended, policy_features, source_features, table_features,
-};
+pub use stored_features::condition_is_extended;
 
 pub use index_mapping::{ConflictTarget, declared_index, map_index};
 pub use kalam_functions::array_literal::parse_array_literal;

@@ -9,7 +9,6 @@ use kalam_model::{Scope, Segment, SeqId, TableDef, UserId, versioned_msgpack};
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize, Serializer};
 
-pub use self::increments::Increments;
 use crate::file_names;
 
 const VERSION: u32 = 1;

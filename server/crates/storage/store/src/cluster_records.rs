@@ -1,8 +1,7 @@
 //! The system records of a cluster: the replicated records of the cluster and its members, and the records that
 //! identify this node as a member. [`raft_records`](crate::raft_records) has the Raft log.
 
-use kalam_model::member::CLUSTER_LEVEL;
-use kalam_model::{ClusterDef, ClusterId, Member, MemberId, Timestamp, VersionedFeature};
+use kalam_model::{ClusterDef, ClusterId, Member, MemberId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::cold_tier::storage_owner::DirectoryId;
@@ -23,21 +22,11 @@ pub const RUN: Space<EmptyKey, u64> = Space::new(53, "run");
 pub const MEMBER_SNOWFLAKE_WATERMARK: Space<EmptyKey, Timestamp> =
     Space::new(54, "snowflake watermark");
 
-/// Returns the cluster level that every member supports. A single node has the highest level of its release.
-pub fn level(reader: &impl Reader) -> Result<u32, Error> {
+/// Returns whether the entry that is being applied belongs to a protocol below `protocol`. Such an entry keeps its old effect,
+/// because other members may have applied it before their upgrade (I2).
+pub fn predates(reader: &impl Reader, protocol: u32) -> Result<bool, Error> {
     let cluster = CLUSTER.get(reader, &EmptyKey)?;
-    Ok(cluster.map_or(CLUSTER_LEVEL, |cluster| cluster.level))
-}
-
-/// Returns whether every member supports a feature.
-pub fn supports(reader: &impl Reader, feature: VersionedFeature) -> Result<bool, Error> {
-    Ok(level(reader)? >= feature.level())
-}
-
-/// Raises the storage format to cover every record that the cluster's level allows. A member that installs a snapshot
-/// needs this, because it has not applied the commands that raise the format.
-pub fn use_format_of_level(batch: &mut Batch) -> Result<(), Error> {
-    batch.use_features(VersionedFeature::up_to_level(level(batch)?))
+    Ok(cluster.is_some_and(|cluster| cluster.protocol < protocol))
 }
 
 /// The cluster member that a data directory belongs to.
@@ -73,7 +62,6 @@ impl Identity {
 
     /// Stores the identity, which turns the database into a member's.
     pub fn write(&self, batch: &mut Batch) -> Result<(), Error> {
-        batch.use_feature(VersionedFeature::Replication)?;
         IDENTITY.put(batch, &EmptyKey, self);
         AT_RISK.put(batch, &EmptyKey, &AtRisk::Applied);
         Ok(())

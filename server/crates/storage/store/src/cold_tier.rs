@@ -63,9 +63,6 @@ pub fn segments(
     seqs: SeqRange,
 ) -> Result<Vec<Segment>, Error> {
     let mut found = Vec::new();
-    if !reader.may_have_segments() {
-        return Ok(found);
-    }
     let (from, to) = (
         SEGMENTS.key(&(slice, seqs.first)),
         key_encoding::prefix_end(&SEGMENTS.key(slice)),

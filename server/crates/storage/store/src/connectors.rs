@@ -1,7 +1,7 @@
 //! The definitions of connectors, and the offsets of sources. A sink's progress is that of a [consumer group](crate::topic).
 
+use kalam_model::TableId;
 use kalam_model::connector::{ConnectorDef, ConnectorNumber, SourcePosition};
-use kalam_model::{TableId, VersionedFeature};
 
 use crate::db::Reader;
 use crate::error::Error;
@@ -32,16 +32,8 @@ pub fn source_position(
         }))
 }
 
-pub fn put_source_position(
-    batch: &mut Batch,
-    source: ConnectorNumber,
-    position: &SourcePosition,
-) -> Result<(), Error> {
-    if position.topic_id.is_some() || position.leader_epoch.is_some() {
-        batch.use_feature(VersionedFeature::KafkaLogIdentity)?;
-    }
+pub fn put_source_position(batch: &mut Batch, source: ConnectorNumber, position: &SourcePosition) {
     SOURCE_POSITIONS.put(batch, &(source, position.partition), position);
-    Ok(())
 }
 
 /// Returns whether this revision of a connector is the stored one.

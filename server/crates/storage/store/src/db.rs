@@ -13,7 +13,7 @@ mod visibility;
 use std::io;
 use std::ops::{ControlFlow, Range};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use futures::channel::oneshot;
@@ -54,9 +54,6 @@ pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 
 /// The newest version of the storage format. It is increased whenever an older server could misread the data.
 pub(crate) const FORMAT_VERSION: u32 = 24;
-
-/// A new directory has this version, which older servers can open, until it gets its first segment, storage or index.
-const FORMAT_WITHOUT_SEGMENTS: u32 = 1;
 
 /// A RocksDB column family. Each holds one kind of record for all tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -176,9 +173,6 @@ pub type Entry = (Vec<u8>, Vec<u8>);
 
 /// A source of keys and values: a [`Batch`] or a [`Snapshot`].
 pub trait Reader {
-    /// Returns false while the database is in the format that predates segments.
-    fn may_have_segments(&self) -> bool;
-
     /// Returns false if the database has never belonged to a cluster, which saves looking up its Raft groups.
     fn may_be_split(&self) -> bool {
         true
@@ -242,8 +236,6 @@ pub(crate) struct StoreState {
     reserve_bytes: OnceLock<u64>,
     /// The error of the last write, if it failed because the disk is full.
     out_of_space: Mutex<Option<rocksdb::Error>>,
-    /// Set before any snapshot can contain a segment. While it is false, readers skip looking for segments.
-    pub(crate) may_have_segments: AtomicBool,
     /// Every commit holds it for reading. A checkpoint holds it for writing while it lists the files.
     pub(crate) commit_gate: RwLock<()>,
     has_checkpoint: AtomicBool,
@@ -357,7 +349,6 @@ impl Store {
                 files: OnceLock::new(),
                 reserve_bytes: OnceLock::new(),
                 out_of_space: Mutex::default(),
-                may_have_segments: AtomicBool::new(false),
                 commit_gate: RwLock::new(()),
                 has_checkpoint: AtomicBool::new(false),
                 capture: CaptureBuffer::default(),
@@ -438,19 +429,23 @@ impl Store {
             Some(version) if version > FORMAT_VERSION => Err(Error::NewerVersion {
                 path: dir.to_owned(),
             }),
-            Some(version) => {
-                self.inner
-                    .may_have_segments
-                    .store(version > FORMAT_WITHOUT_SEGMENTS, Ordering::Release);
+            Some(_) => {
                 self.mark_all_records_stale();
                 Ok(())
             }
-            None => {
-                let mut batch = self.batch();
-                system_records::put_format_version(&mut batch, FORMAT_WITHOUT_SEGMENTS);
-                batch.commit(Sync::Yes)
-            }
+            None => self.raise_format(),
         }
+    }
+
+    /// Gives the database the format of this release, so that older servers reject it (I11). Call it before the first write to
+    /// a database that an older server may have written.
+    pub fn raise_format(&self) -> Result<(), Error> {
+        let mut batch = self.batch();
+        if system_records::format_version(&batch)? == Some(FORMAT_VERSION) {
+            return Ok(());
+        }
+        system_records::put_format_version(&mut batch, FORMAT_VERSION);
+        batch.commit(Sync::Yes)
     }
 
     /// Returns an empty batch. A batch reads the latest state of the database, so only the store's single writer may

@@ -12,8 +12,7 @@ pub mod markers;
 use std::ops::{ControlFlow, Range};
 
 use kalam_model::{
-    AnalyzerVersion, IndexEntry, IndexNumber, IndexValues, RowKey, Scope, SeqId, SeqRange,
-    TableNumber, VersionedFeature,
+    IndexEntry, IndexNumber, IndexValues, RowKey, Scope, SeqId, SeqRange, TableNumber,
 };
 
 pub use entry_values::{
@@ -22,7 +21,6 @@ pub use entry_values::{
 };
 pub(crate) use entry_values::{PostingCounts, TERM_END, postings, term_prefix};
 
-use crate::cluster_records;
 use crate::db::{Family, Reader};
 use crate::error::Error;
 use crate::hot_tier::{self, KeyRange};
@@ -30,19 +28,6 @@ use crate::key_encoding::{self, Slice};
 use crate::read_log::LoggedRange;
 use crate::system_records::{SWEEPS, Sweep};
 use crate::write_batch::Batch;
-
-/// Returns the newest analyzer version that every member of the cluster can apply.
-pub fn supported_analyzer(reader: &impl Reader) -> Result<AnalyzerVersion, Error> {
-    Ok(
-        if cluster_records::supports(reader, VersionedFeature::CorrectedExpressions)? {
-            AnalyzerVersion::V3
-        } else if cluster_records::supports(reader, VersionedFeature::RevisedAnalyzer)? {
-            AnalyzerVersion::V2
-        } else {
-            AnalyzerVersion::V1
-        },
-    )
-}
 
 /// Returns the range of a slice's rows that may lack their full-text entries.
 pub(crate) fn deferred_rows(

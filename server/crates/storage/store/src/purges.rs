@@ -10,7 +10,7 @@ use crate::write_batch::Batch;
 /// The purged users who may still own rows of shared tables.
 pub const PENDING: Space<UserId, UserId> = Space::new(151, "pending purge");
 
-/// How often the nodes were asked to erase their files while a user's purge was blocked. Needs cluster level 15.
+/// How often the nodes were asked to erase their files while a user's purge was blocked.
 pub const PARTIAL_ERASURES: Space<UserId, u64> = Space::new(171, "partial erasures");
 
 /// Returns the purged users whose writes a group rejects. The main group has all of them, and a user group has its own.

@@ -52,8 +52,7 @@ pub enum RemoteRead {
     },
     /// Returns the next of the group's [`Parts`](crate::replicated_keys::Parts) as the value of an empty key.
     NextPart,
-    /// Returns a user's encoded [`StorageUsage`](crate::storage_usage::StorageUsage) as the value of an empty key. Needs cluster
-    /// level 12.
+    /// Returns a user's encoded [`StorageUsage`](crate::storage_usage::StorageUsage) as the value of an empty key.
     Usage(UsageRequest),
 }
 

@@ -410,7 +410,7 @@ impl SliceReader {
         if let Some(known) = self.has_only_live_entries.get() {
             return Ok(*known);
         }
-        let awaits_sweep = snapshot.may_have_segments() && SWEEPS.get(snapshot, slice)?.is_some();
+        let awaits_sweep = SWEEPS.get(snapshot, slice)?.is_some();
         Ok(*(self.has_only_live_entries)
             .get_or_init(|| !awaits_sweep && !snapshot.has_pending_writes(slice)))
     }

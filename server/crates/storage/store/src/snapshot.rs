@@ -7,7 +7,6 @@ mod remote_reads;
 
 use std::ops::{Deref, Range};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use kalam_segment::StorageRegistry;
@@ -290,10 +289,6 @@ impl Snapshot {
 }
 
 impl Reader for Snapshot {
-    fn may_have_segments(&self) -> bool {
-        self.pinned.inner.may_have_segments.load(Ordering::Acquire)
-    }
-
     fn may_be_split(&self) -> bool {
         self.pinned.inner.has_raft_log
     }

@@ -5,7 +5,7 @@
 
 use kalam_model::{
     Row, RowSizes, Scope, SeqId, SeqRange, Slot, TableDef, TableKind, TableNumber, Timestamp,
-    Upload, UserId, VersionedFeature,
+    Upload, UserId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -18,10 +18,7 @@ use crate::remote::RemoteRead;
 use crate::row_layout::Layouts;
 use crate::snapshot::Snapshot;
 use crate::uploads::{self, Selection};
-use crate::{
-    cluster_records, idempotent_requests, owned_rows, row_codec, stream_table, system_records,
-    topic,
-};
+use crate::{idempotent_requests, owned_rows, row_codec, stream_table, system_records, topic};
 
 /// The allowance for the keys of a row, which RocksDB stores for both tiers.
 const KEY_BYTES: u64 = 32;
@@ -80,7 +77,7 @@ impl StorageUsage {
     /// | Cold and owned, in a segment without such records | `segment.bytes / segment.rows` |
     /// | Cold, in the user's own slice | All live rows of a segment together count `segment.bytes * live_rows / segment.rows`. |
     ///
-    /// A segment lacks the records if it was written below cluster level 15 or before the table had an owner column, or if
+    /// A segment lacks the records if it was written before storage format 18 or before the table had an owner column, or if
     /// `--recover` has found it. A finished upload counts its size, for the slice's user, or in a SHARED table for its uploader.
     pub fn measure<'a>(
         snapshot: &Snapshot,
@@ -105,9 +102,7 @@ impl StorageUsage {
             tables: tables.collect(),
         };
         let mut usage: Self = match snapshot.remote_owner_of(user) {
-            Some((view, group))
-                if cluster_records::supports(snapshot, VersionedFeature::RemoteUsage)? =>
-            {
+            Some((view, group)) => {
                 let (_, usage) = view
                     .read(group, RemoteRead::Usage(request))?
                     .entries
@@ -115,7 +110,7 @@ impl StorageUsage {
                     .unwrap_or_default();
                 system_records::decode("storage usage", &usage)
             }
-            _ => request.measure(snapshot),
+            None => request.measure(snapshot),
         }?;
         for table in with_owners {
             usage.add_owned_rows(snapshot, table, user)?;

@@ -10,10 +10,8 @@ mod unused_keys;
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock, PoisonError};
 
-use kalam_model::VersionedFeature;
 use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
 
 pub use conflicts::{ReadSet, WrittenKeys};
@@ -24,14 +22,14 @@ use crate::db::erasure::stale_ranges::{StaleWrites, Write};
 use crate::db::reclaim::garbage::{
     DELETED_RANGES, DeletedRanges, KeySpan, MarkerCounter, stop_counting,
 };
-use crate::db::{Entry, FORMAT_VERSION, Family, Reader, StoreState, Visit};
+use crate::db::{Entry, Family, Reader, StoreState, Visit};
 use crate::error::Error;
 use crate::hot_tier::Direction;
 use crate::key_encoding::Slice;
 use crate::read_log::ReadLog;
 use crate::record_cache::RecordCache;
+use crate::row_cache;
 use crate::snapshot::Snapshot;
-use crate::{row_cache, system_records};
 
 /// Up to this many keys are deleted individually instead of with a range delete. With 2,000 range deletes in memory, a
 /// read takes 30 times as long.
@@ -279,29 +277,6 @@ impl Batch {
         Ok(())
     }
 
-    /// Calls [`use_feature`](Self::use_feature) for each feature.
-    pub fn use_features(
-        &mut self,
-        mut features: impl Iterator<Item = VersionedFeature>,
-    ) -> Result<(), Error> {
-        features.try_for_each(|feature| self.use_feature(feature))
-    }
-
-    /// Raises the storage format with this commit, so that servers that know only earlier formats reject the directory (I11).
-    /// Call it before storing a record that they would misread. `docs/internals/storage.md` lists the formats.
-    pub fn use_feature(&mut self, feature: VersionedFeature) -> Result<(), Error> {
-        let version = feature.format();
-        debug_assert!(version <= FORMAT_VERSION);
-        if self.over.is_some() {
-            return Ok(());
-        }
-        self.inner.may_have_segments.store(true, Ordering::Release);
-        if system_records::format_version(self)? < Some(version) {
-            system_records::put_format_version(self, version);
-        }
-        Ok(())
-    }
-
     /// Converts the writes so far to RocksDB's format and frees them, which a commit would otherwise spend time on. Reads
     /// no longer see these writes, and they cannot be rolled back. The commit must use the same `sync`.
     pub fn encode_ahead(&mut self, sync: Sync) {
@@ -528,10 +503,6 @@ impl FamilyOverlay {
 }
 
 impl Reader for Batch {
-    fn may_have_segments(&self) -> bool {
-        self.inner.may_have_segments.load(Ordering::Acquire)
-    }
-
     fn read_log(&self) -> Option<&ReadLog> {
         self.over.as_ref()?.read_log()
     }

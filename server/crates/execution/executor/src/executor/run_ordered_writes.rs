@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use kalam_engine::cluster::UserRows;
 use kalam_model::writer_record::WriterKey;
-use kalam_model::{Caller, ServerError, UserId, VersionedFeature};
+use kalam_model::{Caller, ServerError, UserId};
 use kalam_query::request::statement_env::RequestMeta;
 use kalam_query::request::write_batch::{BatchOutcome, NumberedWrite, WriteBatch, WriteStatus};
 use kalam_query_runtime::Error;
@@ -43,13 +43,6 @@ struct BatchRun<'a> {
 }
 
 impl Executor {
-    /// Returns whether every node can apply the writes of a [`WriteBatch`].
-    #[must_use]
-    pub fn supports_write_batches(&self) -> bool {
-        let engine = &self.state.engine;
-        engine.cluster().is_none() || engine.supports(VersionedFeature::WriteBatches)
-    }
-
     /// Runs the writes in order. It stops after a [`WriteStatus::Retry`], and when the results have become large.
     pub async fn execute_writes(
         &self,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use kalam_engine::cluster::{Call, PERMISSIONS_AGE_MAX, Target, UserRows};
 use kalam_link_core::http::SqlRequest;
-use kalam_model::{Caller, RaftGroup, Role, ServerError, UserId, VersionedFeature};
+use kalam_model::{Caller, RaftGroup, Role, ServerError, UserId};
 use kalam_query::prepared::dml_plan::{PlanKind, ValueSource};
 use kalam_query::prepared::statement_cache::{Prepared, Script};
 use kalam_query::request::long_polls;
@@ -183,13 +183,6 @@ impl Executor {
         group: RaftGroup,
         batch: &ParameterBatch,
     ) -> Result<RowOutcomes, Error> {
-        if !self
-            .state
-            .engine
-            .supports(VersionedFeature::ParameterBatches)
-        {
-            return Ok(RowOutcomes::Counts(vec![None; batch.rows.len()]));
-        }
         let cluster = self.state.engine.cluster().ok_or(Error::SingleNode)?;
         let response = cluster.call(Target::LeaderOf(group), batch).await?;
         response.map_err(|error| Error::Forwarded(Box::new(error)))

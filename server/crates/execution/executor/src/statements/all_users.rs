@@ -12,7 +12,7 @@ use std::ops::ControlFlow;
 use kalam_engine::{Engine, JobStatus};
 use kalam_model::{
     AllUsersCommand, AllUsersJob, ApplyResult, Command, ErrorCode, GroupId, JobProgress, Rejection,
-    Role, Timestamp, UserId, VersionedFeature,
+    Role, Timestamp, UserId,
 };
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::idempotency::RequestKey;
@@ -45,7 +45,6 @@ pub(crate) async fn execute(
     users::require_admin(env, "execute for all users")?;
     prepared.check_params(env.params)?;
     let engine = &env.state.engine;
-    engine.require(VersionedFeature::AllUsersJobs)?;
     let key = match key {
         Some(key) => key.clone(),
         None => RequestKey::random(env.caller)?,
@@ -65,7 +64,6 @@ pub(crate) async fn execute(
 /// Cancels a job. Once this returns, the job changes no more rows.
 pub(crate) async fn kill(env: &StatementEnv<'_>, id: &str) -> Result<(), Error> {
     let engine = &env.state.engine;
-    // A cluster that has a job also has the level that the command needs.
     if JOBS.get(&engine.snapshot(), id)?.is_none() {
         return Err(kalam_engine::Error::JobNotFound(id.to_owned()).into());
     }

@@ -30,8 +30,7 @@ use std::time::Duration;
 use kalam_engine::first_stale_read;
 use kalam_link_core::SeqId;
 use kalam_model::{
-    ApplyResult, ErrorCode, RaftGroup, Read, RowKey, Scope, Timestamp, VersionedFeature,
-    WriteCommand,
+    ApplyResult, ErrorCode, RaftGroup, Read, RowKey, Scope, Timestamp, WriteCommand,
 };
 use kalam_query::request::idempotency::{RequestKey, WriteResult};
 use kalam_query::request::row_locks::RowLocks;
@@ -111,12 +110,9 @@ async fn run_attempts(
     let mut may_be_behind =
         env.meta.freshness == Freshness::Deferred && matches!(unit, CommitUnit::Statement(_));
     for number in 0..attempts_max {
-        if retries.should_forward(env, unit) {
+        if retries.should_forward(env) {
             drop((turn.take(), std::mem::take(&mut retries.locks)));
-            match Box::pin(forwarding::write(env, retries.group, unit, key)).await {
-                Err(error) if is_unknown_to_leader(env, &error) => retries.may_forward = false,
-                outcome => return outcome,
-            }
+            return Box::pin(forwarding::write(env, retries.group, unit, key)).await;
         }
         if number >= immediate_attempts {
             env.with_deadline(tokio::time::sleep(PAUSE)).await?;
@@ -173,7 +169,7 @@ async fn run_attempts(
             // Use the current time, because the statement may have waited or read for longer than a STREAM table's TTL.
             time: Timestamp::now(),
             writes: sealed.writes,
-            request: request.map(|request| stored_response::record(env, unit, request, &results)),
+            request: request.map(|request| stored_response::record(unit, request, &results)),
             as_of: SeqId::ZERO,
             reads: attempt.reads.clone(),
             job_step: unit.job_step(&results),
@@ -274,14 +270,13 @@ impl Retries {
     }
 
     /// Returns whether this node is a follower whose attempts keep losing.
-    fn should_forward(&self, env: &StatementEnv<'_>, unit: CommitUnit<'_>) -> bool {
+    fn should_forward(&self, env: &StatementEnv<'_>) -> bool {
         let engine = &env.state.engine;
         self.rejections >= REJECTIONS_BEFORE_FORWARDING
             && self.may_forward
             && engine
                 .cluster()
                 .is_some_and(|cluster| cluster.leader_of(self.group) != Some(cluster.member()))
-            && engine.supports(unit.forwarding_feature())
     }
 
     /// Evaluates the unit. If that takes too long while locks are held, releases the locks and starts again. This
@@ -377,15 +372,6 @@ impl Retries {
             _ => error,
         }
     }
-}
-
-/// Returns whether a leader of the previous release may have rejected SQL that this node can run.
-fn is_unknown_to_leader(env: &StatementEnv<'_>, error: &Error) -> bool {
-    matches!(error.code(), ErrorCode::Unsupported | ErrorCode::InvalidSql)
-        && !env
-            .state
-            .engine
-            .supports(VersionedFeature::ForwardedTransactions)
 }
 
 /// Proposes the command to the engine. No deadline applies: once the engine has accepted a write, the client must

@@ -6,7 +6,7 @@ use kalam_engine::connectors::NewPositions;
 use kalam_model::connector::{
     ConnectorDef, ConnectorKind, ConnectorNumber, ConnectorState, Direction, Schedule,
 };
-use kalam_model::{Role, TableId, TableKind, UserId, VersionedFeature};
+use kalam_model::{Role, TableId, TableKind, UserId};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::names::table_lookup;
@@ -117,7 +117,6 @@ async fn resolve(
             )
         }
         NewConnector::Schedule { timing, topic } => {
-            env.state.engine.require(VersionedFeature::Schedules)?;
             let topic = topic
                 .as_ref()
                 .map(|name| topics::existing(env, name))

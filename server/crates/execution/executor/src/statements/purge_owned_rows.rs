@@ -16,7 +16,7 @@ use kalam_link_core::quote;
 use kalam_model::user_column;
 use kalam_model::{
     ApplyResult, Caller, Command, ErrorCode, GroupId, OnPurge, Role, Scope, SeqId, TableDef,
-    TableNumber, Timestamp, UserId, VersionedFeature,
+    TableNumber, Timestamp, UserId,
 };
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::long_polls;
@@ -130,7 +130,6 @@ async fn run_round(state: &ExecutorState, progress: &mut Progress) -> Result<(),
     };
     progress.job.insert(unfinished).run_for_users(&users);
     engine.catch_up(Duration::ZERO).await?;
-    let erases_partly = engine.supports(VersionedFeature::PartialErasure);
     let (mut outcome, mut advanced) = (Ok(()), BTreeMap::new());
     for user in users {
         if progress.cleared.contains(&user) {
@@ -141,7 +140,7 @@ async fn run_round(state: &ExecutorState, progress: &mut Progress) -> Result<(),
         if result.is_ok() {
             progress.blocked.remove(&user);
             progress.cleared.insert(user);
-        } else if erases_partly && result.as_ref().is_err_and(is_caused_by_rows) {
+        } else if result.as_ref().is_err_and(is_caused_by_rows) {
             let rows = count_owned_rows(engine, &user)?;
             advanced.extend((known.rows_at_rewrite != Some(rows)).then_some((user, rows)));
         }

@@ -8,9 +8,7 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::topic::{
     Incarnation, Operation, Resolution, TopicDef, TopicNumber, TopicRejection, TopicSource,
 };
-use kalam_model::{
-    Action, ColumnId, DefinitionKind, Edition, TableDef, TableKind, Timestamp, VersionedFeature,
-};
+use kalam_model::{Action, ColumnId, DefinitionKind, Edition, TableDef, TableKind, Timestamp};
 use kalam_query::request::impersonation_audit::PendingAudit;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -185,13 +183,10 @@ async fn try_to_alter(
                     .map(|name| ordering_column(table, name))
                     .transpose()?,
                 // The sources of a topic share queues, so they must follow the same rule.
-                normalizes_key: options.ordering_key.is_some()
-                    && def.normalizes_keys()
-                    && engine.supports(VersionedFeature::NormalizedOrderingKeys),
+                normalizes_key: options.ordering_key.is_some() && def.normalizes_keys(),
                 edition,
             };
             check_new_source(def, table, &source)?;
-            engine.require_all(kalam_sql::source_features(&source, table))?;
             next.sources.push(source);
         }
         AlterTopic::DropSource { table, operation } => {
@@ -208,7 +203,6 @@ async fn try_to_alter(
             next.has_explicit_retention = hours.is_some();
         }
         AlterTopic::SetAttemptsMax { group, attempts } => {
-            engine.require(VersionedFeature::TopicWorkers)?;
             next.attempts_max.remove(group);
             next.attempts_max
                 .extend(attempts.map(|max| (group.clone(), max)));

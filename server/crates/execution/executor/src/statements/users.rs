@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use kalam_engine::AccountOptions;
 use kalam_engine::{Credential, NewUser};
-use kalam_model::{Action, Caller, PrivilegeChange, Role, UserId, UserRecord, VersionedFeature};
+use kalam_model::{Action, Caller, PrivilegeChange, Role, UserId, UserRecord};
 use kalam_query::request::impersonation_audit::PendingAudit;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -28,10 +28,7 @@ pub(crate) async fn create(
     let id = new_user_id(&statement.user)?;
     let credential = match &statement.authentication {
         NewAuthentication::Password(password) => Credential::Password(password.clone()),
-        NewAuthentication::PasswordHash(hash) => {
-            env.state.engine.require(VersionedFeature::PasswordHashes)?;
-            Credential::PasswordHash(hash.clone())
-        }
+        NewAuthentication::PasswordHash(hash) => Credential::PasswordHash(hash.clone()),
         NewAuthentication::OAuth(identity) => Credential::OAuth(identity.clone()),
         NewAuthentication::Internal => Credential::Internal,
     };
@@ -42,11 +39,6 @@ pub(crate) async fn create(
         credential,
     };
     let users = env.state.engine.users();
-    if statement.is_email_verified {
-        env.state
-            .engine
-            .require(VersionedFeature::SelfServiceAccounts)?;
-    }
     let options = AccountOptions {
         impersonation: statement.impersonation,
         is_email_verified: statement.is_email_verified,
@@ -73,13 +65,10 @@ pub(crate) async fn alter(
     let id = existing(env, user)?;
     match change {
         AlterUser::Role(role) => require_rank(env, *role)?,
-        AlterUser::Quota(_) => env.state.engine.require(VersionedFeature::Quotas)?,
-        AlterUser::TableType(_) => env
-            .state
-            .engine
-            .require(VersionedFeature::DefaultTableType)?,
         AlterUser::Storage(storage) => storages::require(env, storage)?,
-        AlterUser::Password(_)
+        AlterUser::Quota(_)
+        | AlterUser::TableType(_)
+        | AlterUser::Password(_)
         | AlterUser::OAuth(_)
         | AlterUser::Email(_)
         | AlterUser::UsesOwnRows(_)

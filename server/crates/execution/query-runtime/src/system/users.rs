@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kalam_engine::Engine;
 use kalam_link_core::{DataType, Value};
-use kalam_model::{Impersonation, Role, Timestamp, UserRecord};
+use kalam_model::{Role, Timestamp, UserRecord};
 use kalam_store::system_records;
 
 use super::context::SystemContext;
@@ -55,11 +55,10 @@ fn open(context: &SystemContext<'_>) -> OpenPages {
 fn row(user: UserRecord, engine: &Engine, now: Timestamp) -> Vec<Value> {
     let login = engine.users().account_login_state(&user, now);
     let last_seen = engine.users().last_seen(&user);
-    let impersonation = match user.impersonation {
-        Some(Impersonation::Allowed) => Some("allowed"),
-        Some(Impersonation::Denied) => Some("denied"),
-        None => (user.role == Role::Service).then_some("legacy"),
-    };
+    let impersonation = (user.role == Role::Service).then(|| match user.denies_impersonation() {
+        true => "denied",
+        false => "allowed",
+    });
     let link = user.authentication.link();
     vec![
         text(user.id.as_str()),

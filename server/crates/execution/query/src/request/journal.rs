@@ -85,10 +85,6 @@ impl Journal {
         self.entries.as_deref()
     }
 
-    pub fn has_input_rows(&self) -> bool {
-        (self.entries.iter().flatten()).any(|entry| entry.input_rows.is_some())
-    }
-
     pub const fn memory_bytes(&self) -> usize {
         self.bytes
     }

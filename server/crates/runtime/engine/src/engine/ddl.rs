@@ -8,7 +8,7 @@ use kalam_model::IndexOrigin;
 use kalam_model::{
     ApplyResult, AuditRecord, Command, DefinitionChange, GroupId, IndexDef, IndexState,
     MetaCommand, Namespace, QueryList, Rejection, SavedQuery, StorageDef, TableDef, TableId,
-    Timestamp, UserId, VersionedFeature, ViewDef,
+    Timestamp, UserId, ViewDef,
 };
 use kalam_state::{Error, Table, expect_done, unexpected};
 
@@ -76,8 +76,6 @@ impl Engine {
         table: TableDef,
         indexes: Vec<IndexDef>,
     ) -> Result<Arc<Table>, Error> {
-        self.check_level_of(&table)?;
-        self.require_all(indexes.iter().flat_map(IndexDef::features))?;
         let id = table.id.clone();
         let command = if indexes.is_empty() {
             MetaCommand::CreateTable { table }
@@ -101,7 +99,6 @@ impl Engine {
     /// Stores a new version of a table. `def.schema_version` must be one above the version that it was derived from.
     /// Fails with `Conflict` if another statement altered the table first.
     pub async fn alter_table(&self, def: TableDef) -> Result<Arc<Table>, Error> {
-        self.check_level_of(&def)?;
         let id = def.id.clone();
         match self.meta(MetaCommand::AlterTable { table: def }).await? {
             ApplyResult::Table(def) => self.current_table(&def),
@@ -114,13 +111,6 @@ impl Engine {
 
     /// Changes routines and tables atomically. Fails with `Conflict` if another statement changed a related definition first.
     pub async fn change_definitions(&self, change: DefinitionChange) -> Result<(), Error> {
-        self.require(VersionedFeature::Routines)?;
-        if change.routines.iter().any(|routine| routine.is_extended) {
-            self.require(VersionedFeature::ExtendedRoutines)?;
-        }
-        for table in &change.tables {
-            self.check_level_of(table)?;
-        }
         match self
             .meta(MetaCommand::ChangeDefinitions(Box::new(change)))
             .await?
@@ -161,13 +151,6 @@ impl Engine {
         })
     }
 
-    fn check_level_of(&self, table: &TableDef) -> Result<(), Error> {
-        if self.catalog().has_uuid_memberships(table) {
-            self.require(VersionedFeature::UuidUsers)?;
-        }
-        self.require_all(kalam_sql::table_features(table))
-    }
-
     /// Stores the next version of a table under a new name. `views` has the stored and the new definition of each view
     /// that reads the table. Fails with `Conflict` if another statement changed the table or its views first.
     pub async fn rename_table(
@@ -175,8 +158,6 @@ impl Engine {
         def: TableDef,
         views: Vec<(ViewDef, ViewDef)>,
     ) -> Result<Arc<Table>, Error> {
-        self.require(VersionedFeature::Renames)?;
-        self.check_level_of(&def)?;
         match self
             .meta(MetaCommand::RenameTable { table: def, views })
             .await?
@@ -210,7 +191,6 @@ impl Engine {
     /// Creates an index, which a job then builds without blocking writes. Returns the index with its new number, and
     /// ignores `index.number`.
     pub async fn create_index(&self, table: &Table, index: IndexDef) -> Result<IndexDef, Error> {
-        self.require_all(index.features())?;
         match self.meta(MetaCommand::CreateIndex { index }).await? {
             ApplyResult::Indexes { indexes, .. } if !indexes.is_empty() => {
                 Ok(indexes[indexes.len() - 1].clone())
@@ -251,7 +231,6 @@ impl Engine {
         name: String,
         origin: IndexOrigin,
     ) -> Result<(), Error> {
-        self.require(VersionedFeature::IndexChanges)?;
         match self
             .meta(MetaCommand::AlterIndex {
                 table: index.table,
@@ -288,12 +267,6 @@ impl Engine {
     }
 
     pub async fn put_view(&self, view: ViewDef, replace: bool) -> Result<(), Error> {
-        if let Some(written) = &view.written {
-            self.require(VersionedFeature::CallsPerRow)?;
-            if written.reads_settings {
-                self.require(VersionedFeature::SettingsInViews)?;
-            }
-        }
         let namespace = view.id.namespace.clone();
         match self.meta(MetaCommand::PutView { view, replace }).await? {
             ApplyResult::Rejected(Rejection::Missing { .. }) => {

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use kalam_model::{Mutation, TableKind, TableWrite, VersionedFeature, WriteCommand};
-use kalam_state::Error;
-use kalam_store::cluster_records;
+use kalam_model::{Mutation, TableKind, TableWrite, WriteCommand};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -38,10 +36,10 @@ impl AppendPacer {
 }
 
 impl Engine {
-    /// Returns whether a write only adds many rows to STREAM tables, and the cluster can store them in packs.
-    pub(super) fn is_bulk_append(&self, command: &WriteCommand) -> Result<bool, Error> {
+    /// Returns whether a write only adds many rows to STREAM tables, which are then stored in packs.
+    pub(super) fn is_bulk_append(&self, command: &WriteCommand) -> bool {
         if command.row_count() < ROWS_MIN {
-            return Ok(false);
+            return false;
         }
         let catalog = self.catalog();
         let appends = |write: &TableWrite| {
@@ -51,8 +49,7 @@ impl Engine {
                 def.kind == TableKind::Stream && !def.options.deletes_on_disconnect
             }) && write.mutations.iter().all(Mutation::is_insert)
         };
-        Ok(command.writes.iter().all(appends)
-            && cluster_records::supports(&self.store.snapshot(), VersionedFeature::Packs)?)
+        command.writes.iter().all(appends)
     }
 
     /// Waits until a bulk append of this many rows may be proposed.

@@ -1,6 +1,6 @@
 //! Prepares the reads of a transaction for its commit.
 
-use kalam_model::{Read, VersionedFeature};
+use kalam_model::Read;
 use kalam_state::{Error, InjectedBug, Overlay};
 use kalam_store::{LastSeqs, Reader as _};
 
@@ -9,11 +9,6 @@ use super::Engine;
 impl Engine {
     /// Returns the snapshot's sequence numbers, and the reads that the overlay's commit must validate. Lookups of the keys that
     /// the command writes are left out, because its mutations validate them.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::UpgradeIncomplete`] if rows must be validated and a member of the cluster cannot do that. Memberships
-    /// alone are then not validated, as in that member's release.
     pub fn reads_to_validate(&self, overlay: &Overlay) -> Result<(LastSeqs, Vec<Read>), Error> {
         let Some(log) = overlay.snapshot().read_log() else {
             return Ok(Default::default());
@@ -24,12 +19,6 @@ impl Engine {
         }
         if reads.is_empty() {
             return Ok(Default::default());
-        }
-        match self.require(VersionedFeature::ReadValidation) {
-            Err(Error::UpgradeIncomplete { .. }) if !log.tracks_everything() => {
-                return Ok(Default::default());
-            }
-            checked => checked?,
         }
         Ok((
             LastSeqs::read_for(overlay.snapshot(), reads.iter().map(Read::scope))?,

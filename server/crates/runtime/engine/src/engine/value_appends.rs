@@ -1,7 +1,7 @@
 //! Prepares the updates that may extend a value, such as the tokens of a streamed answer. `apply` recognises the appends among
 //! them, because it reads the old rows anyway.
 
-use kalam_model::{Mutation, Row, TableWrite, VersionedFeature, WriteCommand};
+use kalam_model::{Mutation, Row, TableWrite, WriteCommand};
 use kalam_store::{Slice, hot_tier, row_codec};
 
 use super::Engine;
@@ -16,8 +16,7 @@ impl Engine {
         command.detects_appends = command
             .writes
             .iter()
-            .any(|write| self.may_gain_from_appends(write))
-            && self.supports(VersionedFeature::Appends);
+            .any(|write| self.may_gain_from_appends(write));
         // A single node logs no commands.
         if command.detects_appends
             && self.proposer.cluster().is_some()

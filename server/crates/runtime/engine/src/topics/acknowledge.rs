@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
+use kalam_model::Timestamp;
 use kalam_model::topic::{AckedOffsets, Incarnation, TopicCommand, TopicDef, TopicRejection};
-use kalam_model::{Timestamp, VersionedFeature};
 use kalam_sql::parse::topic::{Report, ReportTarget};
 use kalam_state::consumers::Worker;
 use kalam_state::{Error, partition_of};
@@ -47,9 +47,6 @@ impl Engine {
         report: &Report,
     ) -> Result<ReportOutcome, Error> {
         partition_of(def, target.partition)?;
-        if matches!(report, Report::Fail { .. }) {
-            self.require(VersionedFeature::TopicWorkers)?;
-        }
         match self.cluster() {
             Some(cluster) => {
                 Box::pin(self.forward_report(cluster, (def, target, worker), report)).await

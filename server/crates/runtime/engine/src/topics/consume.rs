@@ -10,7 +10,7 @@ use kalam_model::topic::{
     GroupName, Incarnation, Message, Partition, QueueId, StartPosition, TopicCommand, TopicDef,
     TopicRejection,
 };
-use kalam_model::{Caller, Timestamp, VersionedFeature};
+use kalam_model::{Caller, Timestamp};
 use kalam_sql::parse::topic::{Consume, KEEP_SECONDS_DEFAULT, Report, ReportTarget};
 use kalam_state::consumers::{Assignment, Delivery, LeaseHolder, TopicConsumers, Worker};
 use kalam_state::{Error, partition_of};
@@ -239,8 +239,7 @@ impl Engine {
             incarnation: skips.incarnation,
             offsets: skips.offsets.clone(),
             // All messages of a sink have the same consumer, and no statement could retry its failures.
-            failed_at: (!skips.group.is_sink() && self.supports(VersionedFeature::TopicWorkers))
-                .then(Timestamp::now),
+            failed_at: (!skips.group.is_sink()).then(Timestamp::now),
         };
         match self.topic_command(def, command).await {
             Ok(()) | Err(Error::Topic(TopicRejection::GroupDropped)) => {}

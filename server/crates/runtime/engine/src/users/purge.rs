@@ -1,18 +1,13 @@
 //! Purges an account without the grace period. Its owned rows and its files follow in the background.
 
-use kalam_model::{ApplyResult, MetaCommand, Rejection, Timestamp, UserId, VersionedFeature};
+use kalam_model::{ApplyResult, MetaCommand, Rejection, Timestamp, UserId};
 use kalam_state::{Error, expect_done};
-use kalam_store::cluster_records;
 
 use super::{ROOT, Users};
 
 impl Users {
     /// Drops the account if it is active, and purges it. Idempotent.
     pub async fn purge(&self, id: &UserId, now: Timestamp) -> Result<(), Error> {
-        let feature = VersionedFeature::Purges;
-        if !cluster_records::supports(&self.store.snapshot(), feature)? {
-            return Err(Error::UpgradeIncomplete { feature });
-        }
         if id.as_str() == ROOT {
             return Err(Error::RootRequired);
         }

@@ -6,11 +6,9 @@
 
 use std::sync::Arc;
 
-use kalam_model::{
-    ApplyResult, MetaCommand, RefreshFamily, Rejection, Timestamp, UserRecord, VersionedFeature,
-};
+use kalam_model::{ApplyResult, MetaCommand, RefreshFamily, Rejection, Timestamp, UserRecord};
 use kalam_state::{Error, expect_done, unexpected};
-use kalam_store::{cluster_records, system_records};
+use kalam_store::system_records;
 
 use crate::users::{Users, random_hex};
 
@@ -52,12 +50,8 @@ impl Users {
         expires_at: Timestamp,
         retry_key: Option<String>,
     ) -> Result<(Arc<UserRecord>, RefreshFamily), Error> {
-        let accepts_newer = cluster_records::supports(
-            &self.store.snapshot(),
-            VersionedFeature::NewerRefreshTokens,
-        )?;
         // The stored expiry is that of the stored generation. The caller has checked the expiry of the token.
-        let is_newer = |family: &RefreshFamily| accepts_newer && from > family.generation;
+        let is_newer = |family: &RefreshFamily| from > family.generation;
         let family = system_records::REFRESH_FAMILIES
             .get(&self.store.snapshot(), id)?
             .filter(|family| !family.revoked && (family.expires_at > now || is_newer(family)))
@@ -68,7 +62,7 @@ impl Users {
                 from,
                 expires_at,
                 retry_key: retry_key.clone(),
-                accepts_newer,
+                accepts_newer: true,
             })
             .await?
         {

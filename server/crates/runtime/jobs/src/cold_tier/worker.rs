@@ -11,7 +11,7 @@ use kalam_segment::Probe;
 use kalam_state::{Error, SliceName};
 use kalam_store::cold_tier::directories;
 use kalam_store::list_slices::{SliceLister, SlicesWith};
-use kalam_store::{LastSeqs, Reader as _, system_records};
+use kalam_store::{LastSeqs, system_records};
 use serde_json::json;
 
 use super::file_maintenance::{self, Buckets, MaintenancePass};
@@ -330,21 +330,18 @@ impl ColdTierWorker {
     }
 
     fn each_minute(&mut self) -> Result<(), Error> {
-        let has_files = self.handles.store.snapshot().may_have_segments();
-        if has_files {
-            self.handles
-                .led_groups()
-                .try_for_each(|group| write_segments::abandon_all(&self.handles, group))?;
-            self.handles.renew_leases(&self.requests)?;
-            self.next_pass = Some(Buckets::Included);
-        }
+        self.handles
+            .led_groups()
+            .try_for_each(|group| write_segments::abandon_all(&self.handles, group))?;
+        self.handles.renew_leases(&self.requests)?;
+        self.next_pass = Some(Buckets::Included);
         let now = Instant::now();
         self.not_before.minute = now + MINUTE;
         if self.not_before.hour <= now {
             self.not_before.hour = now + HOUR;
             self.flush_scheduler.clear_estimates();
             self.damaged.clear();
-            if has_files && self.handles.led_groups().len() > 0 && self.cleaning.is_empty() {
+            if self.handles.led_groups().len() > 0 && self.cleaning.is_empty() {
                 let catalog = self.handles.state.catalog();
                 self.cleaning.extend(
                     catalog

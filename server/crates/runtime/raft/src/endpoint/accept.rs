@@ -4,15 +4,18 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kalam_model::member::PROTOCOL;
 use kalam_model::{ClusterId, MemberId, MemberState, RaftGroup};
 use kalam_store::cluster_records::MEMBERS;
 
 use super::Endpoint;
 use crate::environment::{Environment, timeout};
 use crate::error::invalid_data;
-use crate::records::AppliedState;
+use crate::records::{self, AppliedState};
 use crate::replica::{Replica, ReplicaState};
-use crate::transport::messages::{FormingRequest, Hello, NodeKind, Refusal, Response};
+use crate::transport::messages::{
+    FormingRequest, Hello, NodeKind, Refusal, Response, UPGRADE_STEP,
+};
 use crate::transport::{Connection, serve_as_proxy};
 
 /// The time limit for the first frame.
@@ -29,10 +32,20 @@ impl<E: Environment> Endpoint<E> {
     }
 
     async fn serve_connection(&self, mut connection: Connection<E::Stream>) -> io::Result<()> {
-        match timeout::<E, _>(HELLO_WAIT_MAX, connection.receive())
-            .await
-            .ok_or(io::ErrorKind::TimedOut)??
-        {
+        let first = timeout::<E, _>(HELLO_WAIT_MAX, connection.receive()).await;
+        let hello = match first.ok_or(io::ErrorKind::TimedOut)?? {
+            Hello::Protocol {
+                number: PROTOCOL,
+                hello,
+            } => records::decode(&hello)?,
+            _ => {
+                let refusal = Refusal::failed(format!(
+                    "the node at this address runs a release with another cluster protocol ({PROTOCOL}): {UPGRADE_STEP}"
+                ));
+                return connection.send(&Response::<()>::Err(refusal)).await;
+            }
+        };
+        match hello {
             Hello::Forming => {
                 connection.send(&Response::Ok(())).await?;
                 match connection.receive().await? {
@@ -44,10 +57,9 @@ impl<E: Environment> Endpoint<E> {
                     FormingRequest::Join {
                         address,
                         api_address,
-                        level,
                         token,
                     } => {
-                        let admitted = self.admit(address, api_address, level, token).await;
+                        let admitted = self.admit(address, api_address, token).await;
                         connection.send(&admitted).await
                     }
                 }
@@ -93,6 +105,7 @@ impl<E: Environment> Endpoint<E> {
                 serve_as_proxy(&*self.environment, &address, connection).await
             }
             Hello::FindRoute { .. } => Err(invalid_data("only a channel can ask for a route")),
+            Hello::Protocol { .. } => Err(invalid_data("the protocol was named twice")),
         }
     }
 

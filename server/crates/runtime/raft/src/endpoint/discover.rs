@@ -8,8 +8,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use kalam_model::RaftGroup;
-use kalam_model::member::CLUSTER_LEVEL;
-use kalam_store::Store;
 use kalam_store::cluster_records::{CLUSTER, Identity};
 use kalam_store::system_records::{AT_RISK, AtRisk, EmptyKey, USERS};
 
@@ -36,16 +34,6 @@ pub enum Discovery {
     Join { secrets: Secrets },
     /// The node is a member. `secrets` are those of another member, or empty if none responded.
     Restart { secrets: Secrets },
-}
-
-/// Fails if the database belongs to a cluster whose level this release does not support.
-pub(crate) fn check_level(store: &Store) -> Result<(), Error> {
-    match CLUSTER.get(&store.snapshot(), &EmptyKey)? {
-        Some(cluster) if cluster.level > CLUSTER_LEVEL => Err(Error::LevelTooHigh {
-            level: cluster.level,
-        }),
-        _ => Ok(()),
-    }
 }
 
 impl<E: Environment> Endpoint<E> {
@@ -77,7 +65,6 @@ impl<E: Environment> Endpoint<E> {
                 configured: self.options.address.clone(),
             });
         }
-        check_level(&self.store)?;
         Ok(Some(identity))
     }
 

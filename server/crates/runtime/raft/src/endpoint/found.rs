@@ -1,9 +1,7 @@
 //! Turns a single node's database into the first member of a cluster.
 
-use kalam_model::member::{CLUSTER_LEVEL, MemberSettings, voter_count};
-use kalam_model::{
-    ClusterDef, ClusterId, Member, MemberId, MemberState, RaftGroup, VersionedFeature,
-};
+use kalam_model::member::{MemberSettings, PROTOCOL, voter_count};
+use kalam_model::{ClusterDef, ClusterId, Member, MemberId, MemberState, RaftGroup};
 use kalam_store::cluster_records::{CLUSTER, Identity, MEMBERS};
 use kalam_store::cold_tier::file_records;
 use kalam_store::system_records::{EmptyKey, STORAGES};
@@ -19,7 +17,6 @@ impl<E: Environment> Endpoint<E> {
     /// node's.
     pub(super) async fn begin_founding(&self) -> Result<(), Error> {
         let mut batch = self.store.batch();
-        batch.use_feature(VersionedFeature::Replication)?;
         CLUSTER.put(&mut batch, &EmptyKey, &self.new_cluster()?);
         Ok(self.environment.commit_synced(batch).await?)
     }
@@ -28,7 +25,7 @@ impl<E: Environment> Endpoint<E> {
         let voters = voter_count(self.other_addresses().count() + 1);
         Ok(ClusterDef {
             id: ClusterId(self.environment.random()?),
-            level: CLUSTER_LEVEL,
+            protocol: PROTOCOL,
             awaited_voters: Some(voters as u32),
         })
     }
@@ -54,7 +51,7 @@ impl<E: Environment> Endpoint<E> {
             id: MemberId::FOUNDER,
             address: address.clone(),
             api_address: self.options.api_address.clone(),
-            level: CLUSTER_LEVEL,
+            protocol: PROTOCOL,
             state: MemberState::Joined { token: self.token },
             settings: self.options.settings.clone(),
         };
@@ -67,7 +64,7 @@ impl<E: Environment> Endpoint<E> {
                 id,
                 address,
                 api_address: String::new(),
-                level: CLUSTER_LEVEL,
+                protocol: PROTOCOL,
                 state: MemberState::Expected,
                 settings: MemberSettings::default(),
             };

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use kalam_model::member::CLUSTER_LEVEL;
+use kalam_model::member::PROTOCOL;
 use kalam_model::{
-    ApplyResult, ClusterId, Command, MemberCommand, MemberId, MemberState, MetaCommand, Rejection,
+    ApplyResult, ClusterId, Command, MemberCommand, MemberId, MemberState, MetaCommand,
 };
 use kalam_store::cluster_records::{Identity, MEMBERS};
 
@@ -24,7 +24,6 @@ impl<E: Environment> Endpoint<E> {
         let request = FormingRequest::Join {
             address: self.options.address.clone(),
             api_address: self.options.api_address.clone(),
-            level: CLUSTER_LEVEL,
             token: self.token,
         };
         loop {
@@ -55,7 +54,6 @@ impl<E: Environment> Endpoint<E> {
         &self,
         address: String,
         api_address: String,
-        level: u32,
         token: u64,
     ) -> Response<(ClusterId, MemberId)> {
         let (identity, replica) = self
@@ -91,7 +89,7 @@ impl<E: Environment> Endpoint<E> {
         let command = Command::Meta(MetaCommand::Member(MemberCommand::Join {
             address,
             api_address,
-            level,
+            protocol: PROTOCOL,
             token,
             replaces,
         }));
@@ -102,11 +100,6 @@ impl<E: Environment> Endpoint<E> {
             .map_err(Refusal::failed)?
         {
             ApplyResult::Done => {}
-            ApplyResult::Rejected(Rejection::Stale) => {
-                return Err(Refusal::failed(
-                    "the cluster needs a newer release of KalamDB",
-                ));
-            }
             _ => {
                 return Err(Refusal::failed(
                     "another node has just joined from this address",

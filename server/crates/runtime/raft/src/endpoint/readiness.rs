@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use kalam_model::member::CLUSTER_LEVEL;
+use kalam_model::member::PROTOCOL;
 use kalam_model::{ApplyResult, Command, MemberCommand, MetaCommand};
 use kalam_state::cluster::UserRows;
 use kalam_store::cluster_records::{CLUSTER, MEMBERS};
 use kalam_store::system_records::EmptyKey;
 
 use super::Endpoint;
-use super::discover::{ASK_INTERVAL, check_level};
+use super::discover::ASK_INTERVAL;
 use crate::environment::{Environment, sleep};
 use crate::error::Error;
 use crate::transport::messages::NodeKind;
@@ -46,7 +46,6 @@ impl<E: Environment> Endpoint<E> {
             }
             Err(error) => return Ok(Some(error.to_string())),
         }
-        check_level(&self.store)?;
         let snapshot = self.store.snapshot();
         if let Some(voters) = CLUSTER
             .get(&snapshot, &EmptyKey)?
@@ -66,15 +65,15 @@ impl<E: Environment> Endpoint<E> {
         }
         let api_address = self.options.api_address.clone();
         let record = MEMBERS.get(&snapshot, &id)?;
-        if record.is_some_and(|record| {
-            record.level == CLUSTER_LEVEL && record.api_address == api_address
-        }) {
+        if record
+            .is_some_and(|record| record.protocol == PROTOCOL && record.api_address == api_address)
+        {
             return Ok(None);
         }
         let update = MemberCommand::Update {
             id,
             api_address,
-            level: CLUSTER_LEVEL,
+            protocol: PROTOCOL,
         };
         Ok(
             match replica

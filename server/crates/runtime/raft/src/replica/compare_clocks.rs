@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use kalam_model::{MemberId, Timestamp, VersionedFeature};
+use kalam_model::{MemberId, Timestamp};
 use kalam_state::clock_jumps::{JumpFilter, TOLERANCE_MS};
-use kalam_store::{LastSeqs, cluster_records};
+use kalam_store::LastSeqs;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -127,11 +127,6 @@ impl<E: Environment> ReplicaState<E> {
             .or_else(|| majority_time::most_plausible(&sorted, voters.len(), self.last_write()?));
         match time {
             Some(time) => self.set_clock(time, voters, &readings),
-            None if cluster_records::level(&self.store.snapshot())
-                .is_ok_and(|level| level < VersionedFeature::ClockComparison.level()) =>
-            {
-                self.environment.set_time(self.environment.system_time());
-            }
             None => return,
         }
         self.clocks.is_set.set(true);

@@ -8,9 +8,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::{Either, join_all, select};
-use kalam_model::{Command, MemberId, Timestamp, VersionedFeature};
+use kalam_model::{Command, MemberId, Timestamp};
 use kalam_state::{DraftTimes, Drafter};
-use kalam_store::cluster_records;
 use kalam_store::system_records::LAST_SEQ;
 
 use super::ReplicaState;
@@ -48,11 +47,7 @@ impl<E: Environment> ReplicaState<E> {
         let Command::Write(write) = command else {
             return None;
         };
-        let is_supported = || {
-            cluster_records::supports(&self.store.snapshot(), VersionedFeature::Drafts)
-                .unwrap_or(false)
-        };
-        Drafter::rows_if_large(write).filter(|_| bytes > PROPOSAL_BYTES_MAX && is_supported())
+        Drafter::rows_if_large(write).filter(|_| bytes > PROPOSAL_BYTES_MAX)
     }
 
     /// Has all members draft a write. Returns the leader that has reserved its time, and that time.

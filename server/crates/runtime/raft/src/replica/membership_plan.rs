@@ -63,15 +63,8 @@ impl ClusterView {
         if let Some(voters) = self.new_voters(voters) {
             return Some(Step::SetVoters(voters));
         }
-        if self
-            .cluster
-            .awaited_voters
-            .is_some_and(|awaited| voters.len() >= awaited as usize)
-        {
-            return Some(Step::Propose(MemberCommand::FinishForming));
-        }
-        let level = self.joined().map(|member| member.level).min()?;
-        (level > self.cluster.level).then_some(Step::Propose(MemberCommand::RaiseLevel))
+        let awaited = self.cluster.awaited_voters?;
+        (voters.len() >= awaited as usize).then_some(Step::Propose(MemberCommand::FinishForming))
     }
 
     fn joined(&self) -> impl Iterator<Item = &Member> {
@@ -134,7 +127,7 @@ mod tests {
             id: *id,
             address: id.to_string(),
             api_address: String::new(),
-            level: 1,
+            protocol: 1,
             settings: Default::default(),
             state: if joined.contains(&id.0) {
                 MemberState::Joined { token: 0 }
@@ -146,7 +139,7 @@ mod tests {
         ClusterView {
             cluster: ClusterDef {
                 id: ClusterId(1),
-                level: 1,
+                protocol: 1,
                 awaited_voters: None,
             },
             members: all.iter().map(member).collect(),

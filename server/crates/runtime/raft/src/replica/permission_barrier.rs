@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
-use kalam_model::{MemberId, VersionedFeature};
+use kalam_model::MemberId;
 use kalam_state::cluster::{PERMISSIONS_AGE_MAX, RaftRole};
 use parking_lot::Mutex;
 
@@ -57,9 +57,7 @@ impl<E: Environment> ReplicaState<E> {
         if leader == self.member {
             return Some(self.expired_readers(index));
         }
-        let peer = self
-            .peer(leader)
-            .filter(|_| self.shared.level.get() >= VersionedFeature::ExpiredReaders.level())?;
+        let peer = self.peer(leader)?;
         self.peers
             .request(&peer, &Request::ExpiredReaders { index })
             .await

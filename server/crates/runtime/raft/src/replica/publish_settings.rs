@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_model::{MemberCommand, VersionedFeature};
+use kalam_model::MemberCommand;
 use kalam_store::cluster_records::MEMBERS;
 
 use super::ReplicaState;
@@ -14,10 +14,6 @@ use crate::environment::{Environment, sleep};
 impl<E: Environment> ReplicaState<E> {
     /// Runs on the main group's replica, until the record is up to date.
     pub(super) async fn publish_settings(self: Arc<Self>) {
-        self.shared
-            .level
-            .wait_until(|level| *level >= VersionedFeature::MemberSettings.level())
-            .await;
         while let Err(error) = self.update_settings().await {
             tracing::debug!(%error, "recording the settings of this node will be retried");
             sleep::<E>(CHECK_INTERVAL).await;

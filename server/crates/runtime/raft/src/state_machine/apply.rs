@@ -8,8 +8,6 @@ use std::sync::Arc;
 use kalam_model::{ApplyResult, Command, MemberCommand, MetaCommand};
 use kalam_state::cluster::MarkedSnapshot;
 use kalam_state::{Applier, Draft, Drafter};
-use kalam_store::cluster_records::CLUSTER;
-use kalam_store::system_records::EmptyKey;
 use kalam_store::{Batch, Store, raft_groups};
 
 use super::{ExpectedWrite, Outputs};
@@ -27,7 +25,7 @@ pub(super) struct Worker<E> {
     pub outputs: Outputs,
     /// The token and log index of each `MemberCommand::Mark` in the current commit.
     pub marks: Vec<(u64, u64)>,
-    /// Whether the level or the placements may have changed since they were published.
+    /// Whether the placements may have changed since they were published.
     pub has_member_changes: bool,
     /// The write whose draft `drafter` has.
     pub expected: Option<ExpectedWrite>,
@@ -72,13 +70,6 @@ impl<E: Environment> Worker<E> {
     pub fn publish_position(&mut self) -> io::Result<()> {
         if std::mem::take(&mut self.has_member_changes) {
             let snapshot = self.store.latest_snapshot();
-            let cluster = CLUSTER
-                .get(&snapshot, &EmptyKey)
-                .map_err(io::Error::other)?;
-            self.outputs
-                .shared
-                .level
-                .set(cluster.map_or(0, |cluster| cluster.level));
             let placements = raft_groups::placements(&snapshot).map_err(io::Error::other)?;
             self.outputs.shared.placements.set(placements.into());
         }

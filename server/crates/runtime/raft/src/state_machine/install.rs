@@ -8,7 +8,7 @@ use std::io;
 use kalam_model::{Generation, GroupLayout, RaftGroup};
 use kalam_store::cold_tier::file_records;
 use kalam_store::raft_records::{self, RaftKey};
-use kalam_store::{Store, cluster_records, raft_groups, replicated_keys};
+use kalam_store::{Store, raft_groups, replicated_keys};
 use serde::{Deserialize, Serialize};
 use tokio::sync::MutexGuard;
 
@@ -106,7 +106,6 @@ impl StagedSnapshot {
     ) -> io::Result<()> {
         queue_file_tasks(environment, store, self.layout(), group)?;
         let mut batch = store.batch();
-        cluster_records::use_format_of_level(&mut batch).map_err(io::Error::other)?;
         self.state.write_position(&mut batch, group);
         self.state.write_membership(&mut batch, group);
         RaftKey::Installing.of(group).delete(&mut batch);

@@ -19,9 +19,16 @@ use crate::proposal::{Commands, ProposalId};
 use crate::records::{AppliedState, EntryRecord, Position, VoteRecord};
 use crate::types::{Entry, NodeId};
 
+/// The advice for a node whose peer has another protocol.
+pub(crate) const UPGRADE_STEP: &str =
+    "stop all nodes, then start each with the new release; to go back, restore a backup";
+
 /// The first message of a connection. The response is a `Response<()>`, except on a channel.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Hello {
+    /// The envelope of every other variant, except on a channel. The receiver decodes `hello` only if it has the same protocol.
+    /// Nodes up to protocol 21 send no envelope.
+    Protocol { number: u32, hello: Bytes },
     /// A connection on which a node that need not be a member sends one [`FormingRequest`].
     Forming,
     /// A connection between members. The receiver rejects it unless it is member `to` of `cluster`, so a node that has
@@ -36,7 +43,7 @@ pub(crate) enum Hello {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         generation: Option<NonZero<Generation>>,
     },
-    /// A stream that becomes a link. `from` has the dialer's address. This variant and the following ones need cluster level 12.
+    /// A stream that becomes a link. `from` has the dialer's address.
     Link {
         cluster: ClusterId,
         from: (MemberId, String),
@@ -106,7 +113,6 @@ pub(crate) enum FormingRequest {
     Join {
         address: String,
         api_address: String,
-        level: u32,
         token: u64,
     },
 }
@@ -155,7 +161,7 @@ pub(crate) enum Request {
 }
 
 impl Request {
-    /// The call that reads a member's clocks. An older release rejects an unknown call, but could not decode a new request.
+    /// The call that reads a member's clocks.
     pub const READ_CLOCK: &str = "read_clock";
 
     /// Returns the traffic class of the request, or `None` if it needs a dedicated connection.

@@ -6,7 +6,7 @@ use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_model::{MemberId, RaftGroup, VersionedFeature};
+use kalam_model::{MemberId, RaftGroup};
 use openraft::BasicNode;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -16,12 +16,10 @@ use super::links::Links;
 use super::messages::{FormingRequest, Hello, Purpose, Refusal, Request, Response, TrafficClass};
 use super::proxy::open;
 use crate::environment::{Environment, timeout};
-use crate::state_machine::SharedState;
 use crate::types::{NodeId, generation_of, member_id};
 
-/// The maximum number of idle connections per member and traffic class. An idle channel costs much less than a dedicated connection.
+/// The maximum number of idle channels per member and traffic class.
 const IDLE_CHANNELS_MAX: usize = 256;
-const IDLE_DEDICATED_MAX: usize = 64;
 
 /// Another member, and the address at which it listens.
 #[derive(Clone, Debug)]
@@ -58,7 +56,6 @@ pub(crate) enum RequestError {
 pub(crate) struct Peers<E: Environment> {
     pub links: Arc<Links<E>>,
     pub group: RaftGroup,
-    shared: Arc<SharedState>,
     idle: Mutex<IdleConnections<E>>,
     /// The members to which the last attempt to connect failed. Only changes are logged.
     unreachable: Mutex<BTreeSet<MemberId>>,
@@ -79,11 +76,10 @@ impl RequestError {
 }
 
 impl<E: Environment> Peers<E> {
-    pub fn new(links: Arc<Links<E>>, group: RaftGroup, shared: Arc<SharedState>) -> Self {
+    pub fn new(links: Arc<Links<E>>, group: RaftGroup) -> Self {
         Self {
             links,
             group,
-            shared,
             idle: Mutex::default(),
             unreachable: Mutex::default(),
         }
@@ -104,15 +100,14 @@ impl<E: Environment> Peers<E> {
             purpose,
             generation: NonZero::new(generation_of(peer.id)),
         };
-        let connected =
-            match class.filter(|_| self.shared.level.get() >= VersionedFeature::Links.level()) {
-                Some(class) => self
-                    .links
-                    .open_channel(peer, class, &hello)
-                    .await
-                    .map(Connection::Multiplexed),
-                None => Box::pin(self.links.open_dedicated(peer, &hello)).await,
-            };
+        let connected = match class {
+            Some(class) => self
+                .links
+                .open_channel(peer, class, &hello)
+                .await
+                .map(Connection::Multiplexed),
+            None => Box::pin(self.links.open_dedicated(peer, &hello)).await,
+        };
         if self.group.is_main() {
             let (node, address, mut unreachable) =
                 (peer.member.0, &peer.address, self.unreachable.lock());
@@ -180,18 +175,9 @@ impl<E: Environment> Peers<E> {
 
     /// Pools a connection whose last exchange is complete.
     pub fn put_back(&self, peer: &Peer, class: TrafficClass, connection: Connection<E::Stream>) {
-        let idle_max = match connection {
-            Connection::Dedicated(_)
-                if self.shared.level.get() >= VersionedFeature::Links.level() =>
-            {
-                0
-            }
-            Connection::Dedicated(_) => IDLE_DEDICATED_MAX,
-            Connection::Multiplexed(_) => IDLE_CHANNELS_MAX,
-        };
         let mut idle = self.idle.lock();
         let idle = idle.entry((peer.id, class)).or_default();
-        if idle.len() < idle_max {
+        if idle.len() < IDLE_CHANNELS_MAX {
             idle.push(connection);
         }
     }

@@ -3,11 +3,13 @@
 use std::io;
 use std::time::Duration;
 
+use kalam_model::member::PROTOCOL;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy, split};
 
 use super::connection::Connection;
-use super::messages::{Hello, Refusal, Response};
+use super::messages::{Hello, Refusal, Response, UPGRADE_STEP};
 use crate::environment::{Environment, sleep, timeout};
+use crate::records;
 
 /// The time limit for each hop of a new connection, including its TLS handshake.
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -47,11 +49,19 @@ async fn greet<E: Environment>(
     connection: &mut Connection<E::Stream>,
     hello: &Hello,
 ) -> io::Result<()> {
-    connection.send(hello).await?;
-    connection
-        .receive::<Response<()>>()
-        .await?
-        .map_err(io::Error::other)
+    let envelope = Hello::Protocol {
+        number: PROTOCOL,
+        hello: records::encode(hello).into(),
+    };
+    connection.send(&envelope).await?;
+    match connection.receive::<Response<()>>().await {
+        // A node up to protocol 21 cannot decode the envelope.
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(io::Error::new(
+            error.kind(),
+            format!("the node closed the connection; if it runs an older release, {UPGRADE_STEP}"),
+        )),
+        response => response?.map_err(io::Error::other),
+    }
 }
 
 /// Connects to the node at `address`, and copies bytes between it and `client` until either of them closes.

@@ -2,7 +2,7 @@
 
 use kalam_model::{
     AllUsersCommand, AllUsersJob, ApplyResult, JobProgress, JobStep, OutboxRecord, Rejection,
-    Timestamp, VersionedFeature,
+    Timestamp,
 };
 use kalam_store::Batch;
 use kalam_store::all_users_jobs::{self, JOBS, STATEMENTS, STEPS, user_group};
@@ -127,7 +127,6 @@ fn start(batch: &mut Batch, mut job: AllUsersJob, statement: Vec<u8>) -> Result<
     }
     job.number = jobs.last().map_or(0, |newest| newest.number + 1);
     job.progress = JobProgress::default();
-    batch.use_feature(VersionedFeature::AllUsersJobs)?;
     JOBS.put(batch, &job.id, &job);
     STATEMENTS.put(batch, &job.id, &statement);
     Ok(())

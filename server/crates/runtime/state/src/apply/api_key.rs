@@ -1,6 +1,6 @@
 //! Applies the commands that create and drop API keys.
 
-use kalam_model::{ApiKey, ApplyResult, Rejection, UserId, VersionedFeature};
+use kalam_model::{ApiKey, ApplyResult, Rejection, UserId};
 use kalam_store::{Batch, system_records};
 
 use super::ddl::missing;
@@ -22,7 +22,6 @@ pub(super) fn create(batch: &mut Batch, key: &ApiKey) -> Result<ApplyResult, App
     if keys.len() >= ApiKey::COUNT_MAX {
         return Err(Rejection::ListFull.into());
     }
-    batch.use_feature(VersionedFeature::ExternalCredentials)?;
     system_records::API_KEYS.put(batch, &key.id, key);
     Ok(ApplyResult::Done)
 }

@@ -5,7 +5,7 @@ use kalam_model::connector::{
     SourcePosition, SourceStep,
 };
 use kalam_model::topic::{Operation, Payload, StartPosition, TopicDef, TopicRejection};
-use kalam_model::{ApplyResult, Rejection, TableKind, Timestamp, VersionedFeature};
+use kalam_model::{ApplyResult, Rejection, TableKind, Timestamp};
 use kalam_store::connectors::{self, CONNECTOR_COUNTER, CONNECTORS, SOURCE_POSITIONS};
 use kalam_store::topic::{consumer_progress, extent};
 use kalam_store::{Batch, system_records};
@@ -151,10 +151,6 @@ impl Applier {
                 .table_by_number(table)
                 .ok_or(Rejection::Stale)?;
         }
-        batch.use_feature(VersionedFeature::Connectors)?;
-        if def.schedule().is_some() {
-            batch.use_feature(VersionedFeature::Schedules)?;
-        }
         CONNECTORS.put(batch, &def.id, def);
         self.topic_of(def)?
             .map_or(Ok(()), |topic| self.check_upsert_sinks(batch, topic))
@@ -178,7 +174,7 @@ pub(super) fn advance_source(batch: &mut Batch, step: &SourceStep) -> Result<boo
     let is_next = connectors::is_current(batch, &step.source, step.number, step.revision)?
         && connectors::source_position(batch, step.number, step.to.partition)?.next == step.from;
     if is_next {
-        connectors::put_source_position(batch, step.number, &step.to)?;
+        connectors::put_source_position(batch, step.number, &step.to);
     }
     Ok(is_next)
 }
@@ -239,5 +235,6 @@ fn move_source(
         leader_epoch: None,
         ..old
     };
-    Ok(connectors::put_source_position(batch, source, &moved)?)
+    connectors::put_source_position(batch, source, &moved);
+    Ok(())
 }

@@ -4,7 +4,7 @@
 
 use kalam_model::{
     Constraint, ConstraintRule, IndexDef, IndexNumber, IndexState, Rejection, TableDef,
-    TableOptions, VersionedFeature,
+    TableOptions,
 };
 use kalam_store::{Batch, cluster_records};
 
@@ -38,9 +38,7 @@ pub(super) fn dependable_indexes(
 ) -> Result<Vec<IndexDef>, kalam_store::Error> {
     let mut indexes = Vec::from_iter(table.indexes.iter().map(|index| IndexDef::clone(index)));
     for index in &mut indexes {
-        if index.state == IndexState::Rebuilding
-            && cluster_records::supports(batch, VersionedFeature::RebuildingParentIndexes)?
-        {
+        if index.state == IndexState::Rebuilding && !cluster_records::predates(batch, 15)? {
             index.state = IndexState::Ready;
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kalam_model::connector::ConnectorKind;
 use kalam_model::{
     ApplyResult, ConstraintRule, DefinitionChange, IndexDef, Namespace, NamespaceDef, Rejection,
-    TableDef, TableId, TableKind, TableNumber, Timestamp, VersionedFeature, ViewDef,
+    TableDef, TableId, TableKind, TableNumber, Timestamp, ViewDef,
 };
 use kalam_store::connectors::CONNECTORS;
 use kalam_store::{Batch, system_records, widens};
@@ -132,7 +132,7 @@ impl Applier {
             index.table = number;
             stored.push(Arc::new(store_new_index(batch, index)?));
         }
-        store_table(batch, &table)?;
+        store_table(batch, &table);
         let catalog = self.change_catalog();
         catalog.put_table_version(table.clone());
         catalog.put_indexes(number, stored);
@@ -173,13 +173,8 @@ impl Applier {
         if table.replaces_hidden_key_of(&stored.def) {
             add_primary_key::take_index(batch, stored, table)?;
         }
-        if table.policies.is_some() {
-            batch.use_feature(VersionedFeature::Policies)?;
-        }
-        if self.catalog.has_uuid_memberships(table) {
-            batch.use_feature(VersionedFeature::UuidUsers)?;
-        }
-        store_table(batch, table)
+        store_table(batch, table);
+        Ok(())
     }
 
     pub(super) fn drop_table(
@@ -220,15 +215,6 @@ impl Applier {
                 name: view.id.to_string(),
             }
             .into());
-        }
-        if !view.bindings.is_empty() {
-            batch.use_feature(VersionedFeature::BoundViews)?;
-        }
-        if let Some(written) = &view.written {
-            batch.use_feature(VersionedFeature::CallsPerRow)?;
-            if written.reads_settings {
-                batch.use_feature(VersionedFeature::SettingsInViews)?;
-            }
         }
         system_records::VIEWS.put(batch, &view.id, &view);
         self.change_catalog().put_view(view);
@@ -293,11 +279,9 @@ fn assign_number(table: &mut TableDef, number: TableNumber) {
     }
 }
 
-pub(super) fn store_table(batch: &mut Batch, table: &TableDef) -> Result<(), ApplyError> {
-    batch.use_features(kalam_sql::table_features(table).into_iter())?;
+pub(super) fn store_table(batch: &mut Batch, table: &TableDef) {
     system_records::TABLES.put(batch, &table.id, table);
     system_records::TABLE_HISTORY.put(batch, &(table.number, table.schema_version), table);
-    Ok(())
 }
 
 /// Deletes the records of a table that are stored under its number.

@@ -2,9 +2,7 @@
 //! differ between releases (I2). This module rejects a change that a concurrent one has made incomplete.
 
 use kalam_model::routine::{ResultRow, ReturnType};
-use kalam_model::{
-    ApplyResult, DefinitionChange, Rejection, RoutineDef, TableId, VersionedFeature,
-};
+use kalam_model::{ApplyResult, DefinitionChange, Rejection, RoutineDef, TableId};
 use kalam_store::Batch;
 use kalam_store::system_records::{NAMESPACES, ROUTINES};
 
@@ -27,11 +25,6 @@ impl Applier {
             ROUTINES.delete(batch, id);
         }
         for routine in &change.routines {
-            batch.use_feature(if routine.is_extended {
-                VersionedFeature::ExtendedRoutines
-            } else {
-                VersionedFeature::Routines
-            })?;
             ROUTINES.put(batch, &routine.id, routine);
         }
         let next = self.catalog.with_change(change);
@@ -41,11 +34,9 @@ impl Applier {
         }
         for one in &change.enums {
             let namespace = next.namespace(&one.id.namespace).ok_or(Rejection::Stale)?;
-            batch.use_feature(VersionedFeature::DeclaredTypes)?;
             NAMESPACES.put(batch, &namespace.name, namespace);
         }
         if !change.extensions.is_empty() {
-            batch.use_feature(VersionedFeature::Extensions)?;
             for namespace in next.namespaces() {
                 NAMESPACES.put(batch, &namespace.name, namespace);
             }

@@ -2,7 +2,7 @@
 //! through the outbox.
 
 use kalam_model::topic::TopicCommand;
-use kalam_model::{ApplyResult, Command, MetaCommand, TableNumber, VersionedFeature};
+use kalam_model::{ApplyResult, Command, MetaCommand, TableNumber};
 use kalam_store::{Batch, cluster_records};
 
 use super::Applier;
@@ -85,7 +85,7 @@ fn follow_ups_of(batch: &Batch, command: &Command) -> Result<Vec<Command>, Error
         Command::Meta(
             MetaCommand::PurgeUser { id, .. } | MetaCommand::DropAndPurgeUser { id, .. },
         ) => {
-            let has_markers = cluster_records::supports(batch, VersionedFeature::Purges)?;
+            let has_markers = !cluster_records::predates(batch, 13)?;
             let marker = has_markers.then(|| Command::MarkPurged { user: id.clone() });
             marker
                 .into_iter()

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use kalam_model::{
     AnalyzerVersion, ApplyResult, IndexDef, IndexEntry, IndexMethod, IndexNumber, IndexOrigin,
     IndexState, Rejection, Row, RowKey, Scope, SeqId, SeqRange, TableDef, TableKind, TableNumber,
-    Value, VersionedFeature,
+    Value,
 };
 use kalam_store::index::{
     self, COMMAND_POSTINGS_MAX, IndexEntries, TEXT_BYTES_MAX, VALUES_BYTES_MAX, markers,
@@ -77,10 +77,6 @@ impl Applier {
             .filter(|def| def.method.analyzer().is_some() && def.analyzer_version != version)
             .ok_or(Rejection::Stale)?;
         def.analyzer_version = version;
-        batch.use_feature(match version {
-            AnalyzerVersion::V1 | AnalyzerVersion::V2 => VersionedFeature::RevisedAnalyzer,
-            AnalyzerVersion::V3 => VersionedFeature::CorrectedExpressions,
-        })?;
         system_records::INDEXES.put(batch, &(table, index), &def.unbuilt());
         self.effects.has_index_work = true;
         self.publish_indexes(batch, table)
@@ -99,7 +95,6 @@ impl Applier {
             state: IndexState::Rebuilding,
             ..ready.ok_or(Rejection::Stale)?
         };
-        batch.use_feature(VersionedFeature::IndexRebuilds)?;
         system_records::INDEXES.put(batch, &(table, index), &def);
         self.effects.has_index_work = true;
         self.publish_indexes(batch, table)
@@ -125,7 +120,6 @@ impl Applier {
         if name != def.name && self.catalog.index(&table.def.id.namespace, &name).is_some() {
             return Err(Rejection::Exists { name }.into());
         }
-        batch.use_feature(VersionedFeature::Constraints)?;
         system_records::INDEXES.put(
             batch,
             &key,
@@ -174,7 +168,6 @@ pub(super) fn store_new_index(
 ) -> Result<IndexDef, ApplyError> {
     let number = system_records::next_number(batch, system_records::TABLE_COUNTER)?;
     index.number = IndexNumber(u32::try_from(number).expect("index numbers fit into 32 bits"));
-    batch.use_features(index.features())?;
     system_records::INDEXES.put(batch, &(index.table, index.number), &index);
     Ok(index)
 }
@@ -389,7 +382,7 @@ impl<'a> IndexWriter<'a> {
     }
 
     /// Adds the entries of a row version, and defers the postings that exceed the budget. An index with analyzer version 1
-    /// rejects them instead, because it may be in a cluster below level 9.
+    /// rejects them instead, as the members that applied the entry before their upgrade did.
     pub fn add(
         &mut self,
         batch: &mut Batch,

@@ -11,14 +11,17 @@ use kalam_store::{Batch, raft_groups};
 use super::ApplyError;
 use super::ddl::missing;
 
+/// Up to this protocol, members of different releases shared a cluster, so one member's upgrade did not move the cluster.
+const LAST_MIXED_PROTOCOL: u32 = 21;
+
 pub(super) fn apply(batch: &mut Batch, command: MemberCommand) -> Result<ApplyResult, ApplyError> {
     let cluster = CLUSTER
         .get(batch, &EmptyKey)?
         .ok_or_else(|| missing(&"cluster"))?;
     let members = MEMBERS.all(batch)?;
     let changed = match command {
-        MemberCommand::Join { level, .. } | MemberCommand::Update { level, .. }
-            if level < cluster.level =>
+        MemberCommand::Join { protocol, .. } | MemberCommand::Update { protocol, .. }
+            if protocol < cluster.protocol =>
         {
             return Err(Rejection::Stale.into());
         }
@@ -34,7 +37,7 @@ pub(super) fn apply(batch: &mut Batch, command: MemberCommand) -> Result<ApplyRe
                     id,
                     address,
                     api_address,
-                    level: cluster.level,
+                    protocol: cluster.protocol,
                     state,
                     settings: MemberSettings::default(),
                 },
@@ -43,7 +46,7 @@ pub(super) fn apply(batch: &mut Batch, command: MemberCommand) -> Result<ApplyRe
         MemberCommand::Join {
             address,
             api_address,
-            level,
+            protocol,
             token,
             replaces,
         } => {
@@ -54,7 +57,7 @@ pub(super) fn apply(batch: &mut Batch, command: MemberCommand) -> Result<ApplyRe
                     id,
                     address,
                     api_address,
-                    level,
+                    protocol,
                     state,
                     settings: MemberSettings::default(),
                 },
@@ -64,11 +67,21 @@ pub(super) fn apply(batch: &mut Batch, command: MemberCommand) -> Result<ApplyRe
         MemberCommand::Update {
             id,
             api_address,
-            level,
+            protocol,
         } => {
+            if protocol > cluster.protocol.max(LAST_MIXED_PROTOCOL) {
+                CLUSTER.put(
+                    batch,
+                    &EmptyKey,
+                    &ClusterDef {
+                        protocol,
+                        ..cluster
+                    },
+                );
+            }
             vec![Member {
                 api_address,
-                level,
+                protocol,
                 ..find(&members, id)?
             }]
         }
@@ -104,14 +117,21 @@ pub(super) fn apply(batch: &mut Batch, command: MemberCommand) -> Result<ApplyRe
             raft_groups::put_placement(batch, &changed);
             Vec::new()
         }
-        MemberCommand::RaiseLevel => {
+        MemberCommand::RaiseProtocol => {
             let joined = members.iter().filter(|member| member.is_joined());
-            let level = joined
-                .map(|member| member.level)
+            let protocol = joined
+                .map(|member| member.protocol)
                 .min()
                 .unwrap_or_default()
-                .max(cluster.level);
-            CLUSTER.put(batch, &EmptyKey, &ClusterDef { level, ..cluster });
+                .max(cluster.protocol);
+            CLUSTER.put(
+                batch,
+                &EmptyKey,
+                &ClusterDef {
+                    protocol,
+                    ..cluster
+                },
+            );
             Vec::new()
         }
         MemberCommand::FinishForming => {

@@ -102,7 +102,7 @@ impl Applier {
             // A user group accepts only `Mark`, and must not read the members.
             M::Member(_) if !self.group.is_main() => Ok(ApplyResult::Done),
             M::Member(command) => {
-                // A higher cluster level can allow a newer analyzer.
+                // An upgraded cluster may have outdated indexes.
                 self.effects.has_index_work = true;
                 members::apply(batch, command)
             }

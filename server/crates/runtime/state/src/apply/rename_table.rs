@@ -5,9 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use kalam_model::{
-    ApplyResult, IndexState, Rejection, TableDef, TableId, VersionedFeature, ViewDef,
-};
+use kalam_model::{ApplyResult, IndexState, Rejection, TableDef, TableId, ViewDef};
 use kalam_store::{Batch, system_records};
 
 use super::ddl::store_table;
@@ -39,9 +37,8 @@ impl Applier {
         }
         self.check_topics_fit(&table)?;
         policy_dependencies::check_rename(&self.catalog, old)?;
-        batch.use_feature(VersionedFeature::Renames)?;
         system_records::TABLES.delete(batch, &old.id);
-        store_table(batch, &table)?;
+        store_table(batch, &table);
         let from = old.id.clone();
         self.rename_returned_table(batch, &from, &table.id);
         let catalog = self.change_catalog();

@@ -2,9 +2,7 @@
 //! The same command drops the old table.
 
 use kalam_model::connector::ConnectorKind;
-use kalam_model::{
-    ApplyResult, Rejection, TableDef, TableNumber, TableReplacement, VersionedFeature,
-};
+use kalam_model::{ApplyResult, Rejection, TableDef, TableNumber, TableReplacement};
 use kalam_store::connectors::CONNECTORS;
 use kalam_store::{Batch, Reader, system_records};
 
@@ -63,13 +61,12 @@ impl Applier {
         {
             return Err(Rejection::Stale.into());
         }
-        batch.use_feature(VersionedFeature::StagingTables)?;
         system_records::TABLES.delete(batch, &staging.def.id);
         delete_numbered_records(batch, change.old)?;
         for def in versions() {
             let indexes = constraint_dependencies::dependable_indexes(batch, stored(def.number)?)?;
             constraint_dependencies::check_definition(&next, def, &Vec::from_iter(&indexes))?;
-            store_table(batch, def)?;
+            store_table(batch, def);
         }
         *self.change_catalog() = next;
         Ok(ApplyResult::Done)

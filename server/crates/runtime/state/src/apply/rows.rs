@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 
 use kalam_model::{
     ChangeKind, IndexDef, Mutation, PendingSegment, RaftGroup, Rejection, Row, RowKey, Segment,
-    SeqId, SeqRange, TableKind, TableNumber, VersionedFeature, WriteOutcome,
+    SeqId, SeqRange, TableKind, TableNumber, WriteOutcome,
 };
 use kalam_store::hot_tier::StoredVersion;
 use kalam_store::key_encoding::KEY_BYTES_MAX;
 use kalam_store::stream_table::PackWriter;
 use kalam_store::{
-    Batch, Layouts, Reader as _, Slice, cold_tier, hot_tier, presence_records, row_codec,
-    stream_table,
+    Batch, Layouts, Slice, cold_tier, hot_tier, presence_records, row_codec, stream_table,
 };
 
 use super::index::IndexWriter;
@@ -75,12 +74,10 @@ impl<'a> SliceWriter<'a> {
     }
 
     /// Packs the new rows if this is a STREAM table. Call [`flush`](Self::flush) after the last mutation.
-    pub fn pack_rows(&mut self, batch: &mut Batch) -> Result<(), ApplyError> {
+    pub fn pack_rows(&mut self) {
         if self.layouts.current().kind == TableKind::Stream {
-            batch.use_feature(VersionedFeature::Packs)?;
             self.packs = Some((PackWriter::new(self.slice, self.ttl_seconds()), Vec::new()));
         }
-        Ok(())
     }
 
     /// Adds the unfinished pack to the batch.
@@ -178,14 +175,7 @@ impl<'a> SliceWriter<'a> {
         seq: SeqId,
     ) -> Result<Option<ChangeKind>, ApplyError> {
         let key = self.key(&row)?;
-        // A database in the format without segments has no bases either.
-        let reads_old_row =
-            self.detects_appends || self.needs_old_rows() || batch.may_have_segments();
-        let stored = if reads_old_row {
-            StoredVersion::get(batch, self.slice, old_seq)?
-        } else {
-            None
-        };
+        let stored = StoredVersion::get(batch, self.slice, old_seq)?;
         match &stored {
             Some(stored)
                 if row_codec::key_of(self.layouts, &stored.row)?.as_ref() == Some(&key) => {}
@@ -199,12 +189,8 @@ impl<'a> SliceWriter<'a> {
             Some(stored) => stored.delete_base(batch, self.slice),
             None => {}
         }
-        let old = if reads_old_row {
-            self.gained += u64::from(stored.is_none());
-            self.retire_version(batch, &key, old_seq, stored, cold_row, Some((seq, &row)))?
-        } else {
-            None
-        };
+        self.gained += u64::from(stored.is_none());
+        let old = self.retire_version(batch, &key, old_seq, stored, cold_row, Some((seq, &row)))?;
         debug_assert!(
             old_seq < seq,
             "I1: a version precedes the one that it replaces"

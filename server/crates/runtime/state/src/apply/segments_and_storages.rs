@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 use kalam_model::{
     ApplyResult, FileRecordChange, FileTask, OutboxRecord, PendingSegment, RaftGroup, Rejection,
     RowSizes, Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageDef, StorageKind, TableKind,
-    TableNumber, VersionedFeature,
+    TableNumber,
 };
 use kalam_store::cluster_records::Identity;
 use kalam_store::cold_tier::file_records::{self, Maintainer};
 use kalam_store::system_records::EmptyKey;
-use kalam_store::{Batch, Reader as _, Slice, Snapshot, cold_tier, raft_groups, system_records};
+use kalam_store::{Batch, Slice, Snapshot, cold_tier, raft_groups, system_records};
 
 use super::ddl::missing;
 use super::{Applier, ApplyError};
@@ -42,7 +42,6 @@ impl Applier {
         if is_taken || seqs.last > self.last_seq || !is_valid_segment_range(batch, &slice, seqs)? {
             return Err(Rejection::Stale.into());
         }
-        batch.use_feature(VersionedFeature::ColdTier)?;
         self.abandon_segments(batch, |other| *other == slice)?;
         self.last_seq = self.unique_seq_from(SeqId(self.last_seq.0 + 1));
         let pending = PendingSegment {
@@ -198,36 +197,33 @@ impl Applier {
         buckets.is_some_and(|buckets| buckets.contains(&directory.place.storage))
     }
 
-    /// Records work for the cold tier thread. A database that never had a segment has no files, so nothing is recorded
-    /// and older servers can still read it.
+    /// Records work for the cold tier thread.
     pub(super) fn request_file_work(&mut self, batch: &mut Batch, work: FileTask) {
         self.effects.may_lower_usage |=
             matches!(work, FileTask::Upload(_) | FileTask::AbandonedUpload(_));
-        if batch.may_have_segments() {
-            // The command needs its own sequence number. Otherwise its key could equal that of a record which the cold
-            // tier thread is processing and is about to delete.
-            self.last_seq = self.last_seq.max(SeqId(self.seq_before_command.0 + 1));
-            if work.directory().is_none() {
-                // Other groups may request the same task.
-                self.last_seq = self.unique_seq_from(self.last_seq);
-            }
-            let request = (work, self.last_seq);
-            let maintainers = match &self.cluster_buckets {
-                Some(buckets) => {
-                    file_records::maintainers_of(&request.0, |storage| buckets.contains(storage))
-                }
-                None => &[Maintainer::SingleNode],
-            };
-            for maintainer in maintainers {
-                if *maintainer == Maintainer::Leader && !self.group.is_main() {
-                    self.outgoing
-                        .push(OutboxRecord::FileTask(request.0.clone(), request.1));
-                } else {
-                    maintainer.tasks().put(batch, &request, &request);
-                }
-            }
-            self.effects.has_file_work = true;
+        // The command needs its own sequence number. Otherwise its key could equal that of a record which the cold
+        // tier thread is processing and is about to delete.
+        self.last_seq = self.last_seq.max(SeqId(self.seq_before_command.0 + 1));
+        if work.directory().is_none() {
+            // Other groups may request the same task.
+            self.last_seq = self.unique_seq_from(self.last_seq);
         }
+        let request = (work, self.last_seq);
+        let maintainers = match &self.cluster_buckets {
+            Some(buckets) => {
+                file_records::maintainers_of(&request.0, |storage| buckets.contains(storage))
+            }
+            None => &[Maintainer::SingleNode],
+        };
+        for maintainer in maintainers {
+            if *maintainer == Maintainer::Leader && !self.group.is_main() {
+                self.outgoing
+                    .push(OutboxRecord::FileTask(request.0.clone(), request.1));
+            } else {
+                maintainer.tasks().put(batch, &request, &request);
+            }
+        }
+        self.effects.has_file_work = true;
     }
 
     pub(super) fn change_file_records(
@@ -283,7 +279,6 @@ impl Applier {
         {
             return Err(Rejection::Stale.into());
         }
-        batch.use_feature(VersionedFeature::ColdTier)?;
         system_records::STORAGES.put(batch, &storage.id, storage);
         if let Some(buckets) = &mut self.cluster_buckets {
             buckets.remove(&storage.id);

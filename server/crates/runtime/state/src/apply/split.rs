@@ -8,13 +8,12 @@ use std::sync::Arc;
 
 use kalam_model::{
     ApplyResult, GroupId, GroupLayout, RaftGroup, Rejection, SLOTS, Scope, SeqId, TableNumber,
-    VersionedFeature,
 };
 use kalam_store::all_users_jobs::user_group;
 use kalam_store::system_records::{
     EmptyKey, INDEX_COPIES, LAST_SEQ, RESUME_FLOOR, SCHEMAS, STORAGES, TABLE_FLOORS,
 };
-use kalam_store::{Batch, Outbox, cluster_records, presence_records, purges, raft_groups, topic};
+use kalam_store::{Batch, Outbox, presence_records, purges, raft_groups, topic};
 
 use super::{Applier, ApplyError};
 
@@ -41,7 +40,6 @@ impl Applier {
         let layout = GroupLayout::split_into(user_groups).ok_or(Rejection::Stale)?;
         let buckets = self.cluster_buckets.as_ref().ok_or(Rejection::Stale)?;
         if self.layout.is_split()
-            || !cluster_records::supports(batch, VersionedFeature::Split)?
             || !STORAGES
                 .all(batch)?
                 .iter()
@@ -49,7 +47,6 @@ impl Applier {
         {
             return Err(Rejection::Stale.into());
         }
-        batch.use_feature(VersionedFeature::Split)?;
         raft_groups::LAYOUT.put(batch, &EmptyKey, &layout);
         for group in layout.user_groups() {
             self.copy_state_to(batch, group.data())?;

@@ -6,9 +6,7 @@ use kalam_model::topic::{
     AckedOffsets, GroupName, Incarnation, Message, Partition, Resolution, StartPosition,
     TopicCommand, TopicDef, TopicNumber, TopicRejection,
 };
-use kalam_model::{
-    ApplyResult, Rejection, TableDef, TableId, TableNumber, Timestamp, UserId, VersionedFeature,
-};
+use kalam_model::{ApplyResult, Rejection, TableDef, TableId, TableNumber, Timestamp, UserId};
 use kalam_sql::parse::topic::bind_condition;
 use kalam_store::topic::consumer_progress::{self, GroupPosition};
 use kalam_store::{Batch, hot_tier, system_records, topic};
@@ -52,17 +50,6 @@ impl Applier {
         partition_of(&def, 0)?;
         self.check_sources(&def)?;
         self.check_upsert_sinks(batch, &def)?;
-        batch.use_feature(VersionedFeature::Topics)?;
-        for source in &def.sources {
-            let table = self
-                .catalog
-                .table_by_number(source.table)
-                .ok_or(Rejection::Stale)?;
-            batch.use_features(kalam_sql::source_features(source, &table.def))?;
-        }
-        if !def.attempts_max.is_empty() {
-            batch.use_feature(VersionedFeature::TopicWorkers)?;
-        }
         self.store_topic(batch, TopicDef::clone(&def));
         Ok(ApplyResult::Topic(def))
     }

@@ -10,7 +10,7 @@ use kalam_model::topic::{
 };
 use kalam_model::{
     ChangeKind, ColumnDef, Row, SeqId, TableDef, TableNumber, Timestamp, UserId, Value,
-    VersionedFeature, WriteCommand,
+    WriteCommand,
 };
 use kalam_sql::Predicate;
 use kalam_sql::parse::topic::bind_condition;
@@ -152,8 +152,6 @@ pub(super) struct MessageWriter {
     at: Timestamp,
     is_purge: bool,
     bytes: usize,
-    /// Whether any message is from a per-user table.
-    has_private: bool,
     /// The topics that received messages, without duplicates.
     pub(super) topics: Vec<TopicNumber>,
     /// If set, the messages are collected here instead of being appended.
@@ -201,10 +199,6 @@ impl MessageWriter {
                 ordering_key: bound_source.ordering_key(table, row),
                 retried_for: None,
             };
-            if !table.has_one_scope() && !std::mem::replace(&mut self.has_private, true) {
-                // An older server would deliver an administrator's rows to every service.
-                batch.use_feature(VersionedFeature::PrivateMessages)?;
-            }
             self.bytes += message.bytes();
             if message.payload.len() > TopicDef::MESSAGE_BYTES_MAX
                 || self.bytes > TopicDef::COMMAND_BYTES_MAX

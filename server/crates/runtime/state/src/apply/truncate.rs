@@ -3,7 +3,7 @@
 //! A truncation leaves no tombstones. It raises the slice's resume floor instead, so that every subscriber that has
 //! older rows resyncs (I6).
 
-use kalam_model::{IndexDef, Scope, SeqId, TableNumber, VersionedFeature};
+use kalam_model::{IndexDef, Scope, SeqId, TableNumber};
 use kalam_store::index::{IndexEntries, markers};
 use kalam_store::system_records::TRUNCATIONS;
 use kalam_store::{Batch, Slice, hot_tier, stream_table};
@@ -38,8 +38,6 @@ pub(super) fn truncate(
     seq: SeqId,
 ) -> Result<(), ApplyError> {
     clear_slice(batch, slice, indexes)?;
-    // An older server would ignore the floor, and let subscribers resume with rows that no longer exist.
-    batch.use_feature(VersionedFeature::Truncate)?;
     TRUNCATIONS.put(batch, &(slice.table(), slice.clone()), &seq);
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use kalam_model::{
     ApplyResult, ColumnId, FileTask, Rejection, Row, RowKey, Scope, TableDef, TableNumber, Upload,
-    UploadCommand, UploadId, UploadPlace, UploadState, UserId, Value, VersionedFeature, upload,
+    UploadCommand, UploadId, UploadPlace, UploadState, UserId, Value, upload,
 };
 use kalam_store::uploads::{self, Selection};
 use kalam_store::{Batch, Slice, cluster_records};
@@ -97,9 +97,7 @@ impl Applier {
     ) -> Result<(), ApplyError> {
         if let UploadState::Unattached { uploader } = &upload.state {
             let scope = &upload.place.directory.scope;
-            if *scope == Scope::Shared
-                && cluster_records::supports(batch, VersionedFeature::Purges)?
-            {
+            if *scope == Scope::Shared && !cluster_records::predates(batch, 13)? {
                 uploads::put_uploader(batch, &upload.place, uploader);
             }
             let user = uploads::charged_user(scope, uploader).clone();

@@ -2,7 +2,7 @@
 
 use kalam_model::{
     ApplyResult, Authentication, ProviderLink, RefreshFamily, Rejection, Timestamp, UserId,
-    UserRecord, VersionedFeature,
+    UserRecord,
 };
 use kalam_store::{Batch, system_records};
 
@@ -48,7 +48,6 @@ fn index_subject(
             let name = other.to_string();
             return Err(Rejection::Exists { name }.into());
         }
-        batch.use_feature(VersionedFeature::ExternalCredentials)?;
         system_records::SUBJECTS.put(batch, &key, &user.id);
     }
     Ok(())
@@ -153,25 +152,6 @@ impl Applier {
         index_email(batch, stored.as_ref(), user)?;
         if stored.is_some_and(|stored| stored.has_personal_data()) && !user.has_personal_data() {
             kalam_store::purges::mark_account_stale(batch, &user.id);
-        }
-        if user.is_email_verified || user.is_self_registered {
-            batch.use_feature(VersionedFeature::SelfServiceAccounts)?;
-        }
-        if user.denies_impersonation() {
-            // An older server would ignore the setting.
-            batch.use_feature(VersionedFeature::ImpersonationDenial)?;
-        }
-        if user.is_isolated {
-            batch.use_feature(VersionedFeature::SafeDefaults)?;
-        }
-        if user.default_table_type.is_some() {
-            batch.use_feature(VersionedFeature::DefaultTableType)?;
-        }
-        if user.authentication.is_imported() {
-            batch.use_feature(VersionedFeature::PasswordHashes)?;
-        }
-        if user.quota.is_some() {
-            batch.use_feature(VersionedFeature::Quotas)?;
         }
         system_records::USERS.put(batch, &user.id, user);
         self.effects.users.insert(user.id.clone());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kalam_model::topic::{Author, Operation};
 use kalam_model::{
     ApplyResult, Change, ChangeKind, FileTask, Mutation, OutboxRecord, Rejection, Scope, Segment,
-    SeqId, SliceDirectory, TableKind, TableNumber, TableWrite, VersionedFeature, WriteCommand,
+    SeqId, SliceDirectory, TableKind, TableNumber, TableWrite, WriteCommand,
 };
 use kalam_store::idempotent_requests::writer_records;
 use kalam_store::index::request_sweep;
@@ -88,9 +88,6 @@ impl Applier {
         references.verify(&*batch)?;
         let outcome = outcome(first, next);
         if let Some(request) = &command.request {
-            if request.expiring.is_some() {
-                batch.use_feature(VersionedFeature::ExpiringResponses)?;
-            }
             idempotent_requests::put(batch, request, command.time, outcome);
         }
         for table in streams {
@@ -219,7 +216,7 @@ impl Applier {
         target.detects_appends = pending.detects_appends;
         target.indexes.postings = pending.postings;
         if pending.packs_rows {
-            target.pack_rows(batch)?;
+            target.pack_rows();
         }
         if let [Mutation::InsertEncoded { rows }] = &mutations[..] {
             target.insert_encoded(batch, rows, next, next.0 - first.0)?;

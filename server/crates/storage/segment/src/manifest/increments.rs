@@ -26,13 +26,6 @@ type DeadRows = BTreeSet<(SeqId, SeqId)>;
 /// The JSON form of an increment: the sequence numbers of dead rows, by the name of the segment's file.
 type Document = BTreeMap<String, Vec<SeqId>>;
 
-/// The choice of whether [`Manifest::store`] may write an increment instead of the manifest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Increments {
-    Allowed,
-    Forbidden,
-}
-
 impl Manifest {
     /// Makes a directory's manifest and increments equal to this manifest. `files` are the names in the directory.
     pub async fn store(
@@ -40,12 +33,10 @@ impl Manifest {
         storage: &Storage,
         directory: &str,
         files: &[String],
-        increments: Increments,
     ) -> Result<(), Error> {
         let path = format!("{directory}/{}", file_names::MANIFEST);
         let stored = storage.get(&path).await?;
-        if increments == Increments::Allowed
-            && let Some(added) = stored.as_ref().and_then(|json| self.dead_rows_since(json))
+        if let Some(added) = stored.as_ref().and_then(|json| self.dead_rows_since(json))
             && store_increments(storage, directory, files, added).await?
         {
             return Ok(());

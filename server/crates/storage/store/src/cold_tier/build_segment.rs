@@ -12,7 +12,6 @@ use kalam_model::{
 use kalam_segment::{Storage, Writer, file_names};
 
 use super::read_segment::{bound_type, schema_of, seqs_of};
-use super::row_sizes;
 use crate::arrow_values::stored_values;
 use crate::error::Error;
 use crate::hot_tier::Direction;
@@ -71,7 +70,7 @@ impl SegmentBuilder {
                 Direction::Forward,
             )?,
             writer: Writer::new(schema_of(&table))?,
-            measured_with: row_sizes::are_needed(snapshot, &table)?.then(|| Arc::clone(layouts)),
+            measured_with: table.options.on_purge.map(|_| Arc::clone(layouts)),
             row_sizes: Vec::new(),
             pending,
             table,

@@ -7,19 +7,19 @@ use std::collections::BTreeSet;
 
 use kalam_model::{
     ReplacedFile, Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageLocation, TableDef,
-    TableNumber, Timestamp, VersionedFeature,
+    TableNumber, Timestamp,
 };
-use kalam_segment::manifest::{Increments, Manifest};
+use kalam_segment::manifest::Manifest;
 use kalam_segment::{Storage, file_names};
 
 use super::file_records::Maintainer;
 use super::read_segment::version_of;
 use crate::error::Error;
 use crate::key_encoding::Slice;
+use crate::raft_groups;
 use crate::row_layout::Layouts;
 use crate::snapshot::Snapshot;
 use crate::system_records::{self, DIRECTORIES};
-use crate::{cluster_records, raft_groups};
 
 /// Chooses the directory for a slice's new files. Pass the result to [`avoid_collision`], because the directory may be
 /// taken.
@@ -154,14 +154,8 @@ pub async fn write_manifest(
     }
     match layouts.filter(|_| !listed.is_empty()) {
         Some(layouts) => {
-            let increments =
-                if cluster_records::supports(snapshot, VersionedFeature::ManifestIncrements)? {
-                    Increments::Allowed
-                } else {
-                    Increments::Forbidden
-                };
             manifest(snapshot, &layouts, directory, segments)?
-                .store(storage, &location.folder, &files, increments)
+                .store(storage, &location.folder, &files)
                 .await?;
         }
         None => Manifest::remove(storage, &location.folder, &files).await?,

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use kalam_model::{
     Authentication, ConstraintRule, EnumType, FileTask, GroupId, NamespaceDef, ReplacedFile, Role,
     Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageLocation, TableDef, TableId,
-    TableNumber, TableOptions, Timestamp, UserId, UserRecord, Value, VersionedFeature,
+    TableNumber, TableOptions, Timestamp, UserId, UserRecord, Value,
 };
 use kalam_segment::manifest::Manifest;
 use kalam_segment::{FileOptions, block_on, file_names};
@@ -302,13 +302,8 @@ impl Recovery<'_> {
 
     fn put_tables(&self) -> Result<(), Error> {
         let mut batch = self.store.batch();
-        batch.use_feature(VersionedFeature::ColdTier)?;
         let enums = self.newest_enums();
         for def in self.tables.values().flat_map(|found| &found.versions) {
-            if def.policies.is_some() {
-                batch.use_feature(VersionedFeature::Policies)?;
-            }
-            batch.use_features(def.features())?;
             let types = def
                 .columns
                 .iter()
@@ -334,9 +329,6 @@ impl Recovery<'_> {
         }
         for found in self.tables.values() {
             let current = found.current();
-            if found.versions.iter().any(|def| def.id != current.id) {
-                batch.use_feature(VersionedFeature::Renames)?;
-            }
             // The rebuilt entries have the current key, so the data group must not replay its addition.
             if (found.versions.iter()).any(|old| current.replaces_hidden_key_of(old)) {
                 for def in &found.versions {

@@ -1,12 +1,9 @@
 //! Stores the size of each cold row of a SHARED table with an owner column, so that quotas need no segment file.
-//!
-//! An older server can ignore these records, so they do not raise the storage format.
 
 use std::ops::ControlFlow;
 
-use kalam_model::{RowSizes, Segment, SeqId, TableDef, VersionedFeature};
+use kalam_model::{RowSizes, Segment, SeqId, TableDef};
 
-use crate::cluster_records;
 use crate::db::{Family, Reader};
 use crate::error::Error;
 use crate::key_encoding::{self, Slice};
@@ -17,19 +14,13 @@ use crate::write_batch::Batch;
 /// belong to the main group, in which segment names are unique.
 const ROW_SIZES: Space<(SeqId, SeqId), RowSizes> = Space::new(172, "row sizes");
 
-/// Returns whether a new segment of the table gets records.
-pub fn are_needed(reader: &impl Reader, table: &TableDef) -> Result<bool, Error> {
-    Ok(table.options.on_purge.is_some()
-        && cluster_records::supports(reader, VersionedFeature::OwnedRowSizes)?)
-}
-
 /// Returns whether a segment lacks the records that rewriting it would add.
 pub fn are_missing(
     reader: &impl Reader,
     table: &TableDef,
     segment: &Segment,
 ) -> Result<bool, Error> {
-    Ok(are_needed(reader, table)? && find(reader, segment, segment.seqs.first)?.is_none())
+    Ok(table.options.on_purge.is_some() && find(reader, segment, segment.seqs.first)?.is_none())
 }
 
 /// Returns the first of a segment's records that ends at or after `seq`.

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use arrow::array::{ArrayRef, AsArray as _};
 use arrow::datatypes::Int64Type;
-use kalam_model::{DataType, ErrorCode, PendingSegment, Row, Timestamp, Value, VersionedFeature};
+use kalam_model::{DataType, ErrorCode, PendingSegment, Row, Timestamp, Value};
 use kalam_segment::{FileOptions, block_on, file_names};
 use kalam_testkit::short_or_long;
 use proptest::collection::vec;
@@ -85,7 +85,6 @@ impl Sample {
         let built = builder.finish(Timestamp(0)).unwrap().unwrap();
         let segment = block_on(built.store(&self.store.files().unwrap().local())).unwrap();
         commit(&self.store, |batch| {
-            batch.use_feature(VersionedFeature::ColdTier).unwrap();
             replace(batch, &self.slice, seqs, Some(&segment)).unwrap();
         });
         segment

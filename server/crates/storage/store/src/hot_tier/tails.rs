@@ -10,7 +10,7 @@
 
 use std::ops::{ControlFlow, Range};
 
-use kalam_model::{SeqId, VersionedFeature};
+use kalam_model::SeqId;
 
 use crate::db::{Family, Reader};
 use crate::error::Error;
@@ -99,7 +99,6 @@ impl StoredVersion {
             return Ok(base.tail_of(&row));
         }
         self.delete_base(batch, slice);
-        batch.use_feature(VersionedFeature::Appends)?;
         let pieces = Vec::from_iter(kept.into_iter().map(|value| value.new));
         let mut stored = Vec::with_capacity(1 + kept_bytes);
         stored.push(BASE);

@@ -5,7 +5,7 @@
 
 use std::ops::ControlFlow;
 
-use kalam_model::{IndexDef, IndexEntry, RowKey, SeqId, VersionedFeature};
+use kalam_model::{IndexDef, IndexEntry, RowKey, SeqId};
 
 use super::{IndexEntries, TEXT_BYTES_MAX, entries_of, entry_value, split_entry};
 use crate::db::{Family, Reader};
@@ -71,7 +71,6 @@ impl IndexEntries<'_> {
             if total as usize > SLICE_WEIGHT_MAX {
                 return Ok(false);
             }
-            batch.use_feature(VersionedFeature::Appends)?;
             set_weight(batch, self.slice, total)?;
         }
         let value = entry_value(seq, &key.0, &weight.to_be_bytes());

@@ -7,7 +7,6 @@ use kalam_model::{Row, RowKey, SeqId};
 
 use super::SliceReader;
 use super::scan_cold_tier::{self, SeqSelection};
-use crate::db::Reader as _;
 use crate::error::Error;
 
 /// The maximum number of rows to prefetch. `AHEAD_BYTES` limits their size.
@@ -97,9 +96,6 @@ impl Lookup {
         let SliceReader {
             snapshot, slice, ..
         } = &self.reader;
-        if !snapshot.may_have_segments() {
-            return Ok(Vec::new());
-        }
         let versions = Vec::from_iter(versions);
         // Listing segments needs an iterator, which costs several point reads.
         let Some(&oldest) = versions.iter().min() else {

@@ -4,7 +4,7 @@
 use std::ops::{ControlFlow, Range};
 
 use kalam_model::topic::{GroupName, Partition, TopicNumber};
-use kalam_model::{Timestamp, UserId, VersionedFeature};
+use kalam_model::{Timestamp, UserId};
 use serde::{Deserialize, Serialize};
 
 use super::consumer_progress::GroupPosition;
@@ -38,7 +38,6 @@ impl GroupPosition {
         attempts: &[(u64, u32)],
         (error, at): (&str, Timestamp),
     ) -> Result<(), Error> {
-        batch.use_feature(VersionedFeature::TopicWorkers)?;
         for &(offset, attempts) in attempts {
             if !self.has_acknowledged(batch, offset)?
                 && let Some(header) = header(batch, self.partition, offset)?

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use kalam_engine::recovery_warnings;
-use kalam_model::{
-    ApplyResult, MemberCommand, MemberId, Placement, PlacementChange, RaftGroup, VersionedFeature,
-};
+use kalam_model::{ApplyResult, MemberCommand, MemberId, Placement, PlacementChange, RaftGroup};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::cluster::overview::ClusterOverview;
@@ -20,7 +18,6 @@ pub(super) async fn run(
 ) -> Result<StatementResult, Error> {
     let engine = &env.state.engine;
     engine.cluster().ok_or(Error::SingleNode)?;
-    engine.require(VersionedFeature::GroupRecovery)?;
     // The CLUSTER LEAVE that precedes a recovery makes the leader change the group's placement too.
     loop {
         match attempt(env, group).await {

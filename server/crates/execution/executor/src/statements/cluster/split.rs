@@ -1,6 +1,6 @@
 //! CLUSTER SPLIT, which hands the users' rows to new Raft groups. Repeating it with the same number has no effect.
 
-use kalam_model::{ApplyResult, GroupLayout, MemberCommand, VersionedFeature};
+use kalam_model::{ApplyResult, GroupLayout, MemberCommand};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::output::result::StatementResult;
@@ -14,7 +14,6 @@ pub(super) async fn run(
 ) -> Result<StatementResult, Error> {
     let (engine, count) = (&env.state.engine, layout.user_groups().len());
     engine.cluster().ok_or(Error::SingleNode)?;
-    engine.require(VersionedFeature::Split)?;
     crate::statements::routines::check_split(env)?;
     env.state.backups.check_split()?;
     let split = MemberCommand::Split {

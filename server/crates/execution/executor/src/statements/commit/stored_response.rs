@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kalam_model::{ExpiringAnswer, RequestRecord, TableId, Timestamp, VersionedFeature};
+use kalam_model::{ExpiringAnswer, RequestRecord, TableId, Timestamp};
 use kalam_query::request::idempotency::{RequestKey, RequestSlots, WriteResult};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::names::{table_lookup, visibility};
@@ -17,7 +17,6 @@ const NOTICE: &str =
 
 /// Returns the record for the results of the unit's steps.
 pub(super) fn record(
-    env: &StatementEnv<'_>,
     unit: CommitUnit<'_>,
     (key, slots): (&RequestKey, RequestSlots),
     results: &[WriteResult],
@@ -25,10 +24,7 @@ pub(super) fn record(
     let mut record = key.record(slots.current, results);
     let steps = unit.steps().iter().zip(results);
     let ttls = Vec::from_iter(steps.map(|(step, result)| shortest_ttl_seconds(step, result)));
-    let engine = &env.state.engine;
-    if let Some(ttl_seconds) = ttls.iter().flatten().min()
-        && engine.supports(VersionedFeature::ExpiringResponses)
-    {
+    if let Some(ttl_seconds) = ttls.iter().flatten().min() {
         let lasting = Vec::from_iter(results.iter().zip(&ttls).map(|(result, ttl)| match ttl {
             Some(_) => without_rows(result),
             None => result.clone(),

@@ -3,7 +3,7 @@
 use kalam_engine::ReadView;
 use kalam_engine::cluster::BoxFuture;
 use kalam_model::connector::SourceStep;
-use kalam_model::{JobStep, Read, TableDef, VersionedFeature};
+use kalam_model::{JobStep, Read, TableDef};
 use kalam_query::prepared::statement_cache::StatementCache;
 use kalam_query::request::idempotency::WriteResult;
 use kalam_query::request::journal::Journal;
@@ -11,7 +11,7 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::{SealedWrites, WriteBudget, WriteSet};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::output::result::StatementResult;
-use kalam_sql::parse::transaction::{IsolationLevel, TransactionModes};
+use kalam_sql::parse::transaction::TransactionModes;
 use kalam_sql::statement::Statement;
 use kalam_store::LastSeqs;
 
@@ -112,28 +112,6 @@ impl<'a> CommitUnit<'a> {
 
     pub(super) const fn can_read_previews(self) -> bool {
         matches!(self, Self::Statement(_) | Self::Request { .. })
-    }
-
-    /// Returns the feature that the leader needs to run the unit.
-    pub(super) fn forwarding_feature(self) -> VersionedFeature {
-        match self {
-            Self::Request { modes, .. }
-                if modes.isolation == Some(IsolationLevel::Serializable) =>
-            {
-                VersionedFeature::ForwardedTransactions
-            }
-            Self::Session { journal, .. } if journal.has_input_rows() => {
-                VersionedFeature::ForwardedInputRows
-            }
-            Self::Session { .. } => VersionedFeature::ForwardedTransactions,
-            Self::Statement(_)
-            | Self::ForAllUsers { .. }
-            | Self::Source { .. }
-            | Self::Merged(_)
-            | Self::Schedule { .. }
-            | Self::Run(_)
-            | Self::Request { .. } => VersionedFeature::Replication,
-        }
     }
 
     /// Adds the step's number to an error that occurred inside a transaction.

@@ -603,5 +603,5 @@ fn set_options(env: &StatementEnv<'_>, def: &mut TableDef, new: &NewOptions) -> 
         return Err(Error::definition(&def.id, reason));
     }
     def.options = options;
-    owner_column::set(env, def, new)
+    owner_column::set(def, new)
 }

@@ -6,10 +6,7 @@ use kalam_engine::Table;
 use kalam_link_core::Value;
 use kalam_link_core::diagnostics::Severity;
 use kalam_model::TableDef;
-use kalam_model::{
-    ColumnDef, ColumnId, DataType, DeclaredType, DefinitionKind, Edition, TableKind,
-    VersionedFeature,
-};
+use kalam_model::{ColumnDef, ColumnId, DataType, DefinitionKind, Edition, TableKind};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::names::table_lookup;
@@ -39,7 +36,7 @@ pub(crate) fn define(
         initial: Value::Null,
         comment: None,
     };
-    resolve_declared(env, &mut column.declared)?;
+    super::enum_types::resolve(env, &mut column.declared)?;
     if let Some(default) = &new.default {
         set_default(env, &mut column, default, new.edition)?;
     }
@@ -52,27 +49,6 @@ pub(crate) fn define(
         column.edition = editions::choose(env, kind, new.edition, &name, |_| Ok(()))?;
     }
     Ok(column)
-}
-
-/// Completes the declared type of a column. Until a cluster is upgraded, a type that its older nodes accept is stored as
-/// they store it.
-pub(super) fn resolve_declared(
-    env: &StatementEnv<'_>,
-    declared: &mut Option<DeclaredType>,
-) -> Result<(), Error> {
-    if let Some(own) = declared
-        && !env.state.engine.supports(VersionedFeature::CharColumns)
-    {
-        own.keep_trailing_spaces();
-    }
-    if matches!(
-        declared,
-        Some(DeclaredType::Jsonb | DeclaredType::Synonym(_))
-    ) && !env.state.engine.supports(VersionedFeature::DeclaredTypes)
-    {
-        *declared = None;
-    }
-    super::enum_types::resolve(env, declared)
 }
 
 /// Fails if a table of this type cannot have the column.

@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use kalam_engine::Error::{Conflict, TableNotFound};
 use kalam_engine::{Catalog, Table};
-use kalam_model::{
-    DefinitionChange, EnumChange, EnumType, Policy, RoutineDef, TableDef, TableId, VersionedFeature,
-};
+use kalam_model::{DefinitionChange, EnumChange, EnumType, Policy, RoutineDef, TableDef, TableId};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 
@@ -99,30 +97,26 @@ impl<'a> ChangeBuilder<'a> {
     }
 
     async fn commit(mut self) -> Result<(), Error> {
-        let mut needs_atomic_command =
-            !self.change.expected_routines.is_empty() || !self.change.enums.is_empty();
-        for new in &self.change.tables {
-            let old = self.catalog.table_by_number(new.number);
-            let old = old.filter(|old| old.def.schema_version + 1 == new.schema_version);
-            let mut features = old.ok_or(Conflict)?.def.features().chain(new.features());
-            needs_atomic_command |=
-                features.any(|own| own.level() == VersionedFeature::Routines.level());
+        let change = &self.change;
+        if change.tables.is_empty()
+            && change.expected_routines.is_empty()
+            && change.enums.is_empty()
+        {
+            return Ok(());
         }
-        let engine = &self.env.state.engine;
+        for new in &change.tables {
+            let old = self.catalog.table_by_number(new.number);
+            old.filter(|old| old.def.schema_version + 1 == new.schema_version)
+                .ok_or(Conflict)?;
+        }
         self.add_dependents()?;
         negated_subqueries::check_change(
             self.env,
             &self.catalog,
             &self.catalog.with_change(&self.change),
         )?;
-        if needs_atomic_command || !self.change.expected_tables.is_empty() {
-            return Ok(engine.change_definitions(self.change).await?);
-        }
-        // Clusters at every level have this command.
-        for table in self.change.tables {
-            engine.alter_table(table).await?;
-        }
-        Ok(())
+        let engine = &self.env.state.engine;
+        Ok(engine.change_definitions(self.change).await?)
     }
 
     fn add_dependents(&mut self) -> Result<(), Error> {

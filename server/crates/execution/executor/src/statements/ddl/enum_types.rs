@@ -8,8 +8,7 @@ use std::sync::Arc;
 use kalam_engine::Catalog;
 use kalam_model::routine::ValueType;
 use kalam_model::{
-    Action, DeclaredType, EnumType, Namespace, TableDef, TableId, TableKind, VersionedFeature,
-    ViewDef,
+    Action, DeclaredType, EnumType, Namespace, TableDef, TableId, TableKind, ViewDef,
 };
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -45,7 +44,6 @@ pub(crate) async fn run(
     if !env.caller.may(permission) {
         return Err(Error::permission_denied("manage types"));
     }
-    env.state.engine.require(VersionedFeature::DeclaredTypes)?;
     let target = Vec::from_iter(names.iter().map(|name| full_name(env, name))).join(", ");
     let change = definition_change::run(env, |builder| match statement {
         TypeStatement::Create { name, labels } => create(env, builder, name, labels),

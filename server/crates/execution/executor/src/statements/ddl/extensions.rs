@@ -2,7 +2,7 @@
 
 use kalam_link_core::diagnostics::Severity;
 use kalam_model::object_name::DEFAULT_NAMESPACE;
-use kalam_model::{Action, DefinitionChange, Namespace, VersionedFeature};
+use kalam_model::{Action, DefinitionChange, Namespace};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::output::result::StatementResult;
@@ -79,7 +79,6 @@ async fn store(
     name: &str,
     namespace: Option<Namespace>,
 ) -> Result<(), Error> {
-    env.state.engine.require(VersionedFeature::Extensions)?;
     let change = DefinitionChange {
         extensions: [(name.to_owned(), namespace)].into(),
         ..DefinitionChange::default()

@@ -18,7 +18,6 @@ use kalam_query_runtime::output::result::StatementResult;
 use kalam_query_runtime::system::indexes;
 use kalam_sql::parse::index::{CreateIndex, IndexStatement, IndexedName};
 use kalam_sql::statement::{IfExists, TableRef};
-use kalam_store::index::supported_analyzer;
 
 use super::alter_table::ATTEMPTS_MAX;
 use super::{require_permission, tables};
@@ -56,8 +55,7 @@ async fn create(env: &StatementEnv<'_>, statement: &CreateIndex) -> Result<State
         let table = tables::target_table(env, &statement.table)?;
         let mut index = definition(&table, &mapped(env, &table, statement)?, env.now)?;
         if let Some(analyzer) = index.method.analyzer() {
-            let supported = supported_analyzer(&env.state.engine.store().snapshot())?;
-            index.analyzer_version = supported.min(analyzer.latest_version());
+            index.analyzer_version = analyzer.latest_version();
         }
         let catalog = env.state.engine.catalog();
         let namespace = &table.def.id.namespace;

@@ -9,7 +9,7 @@ use kalam_engine::{ReadView, RowSource, Table, TableRewrite};
 use kalam_link_core::quote;
 use kalam_model::{
     ColumnId, ConstraintKind, IndexDef, IndexState, Rejection, Row, SeqId, TableDef, TableKind,
-    TableOptions, Timestamp, Value, VersionedFeature, user_column,
+    TableOptions, Timestamp, Value, user_column,
 };
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::constraint_checks::check_row;
@@ -58,10 +58,6 @@ pub(super) fn obstacle(
         (
             has_old_names,
             "a table with a view from before RENAME COLUMN",
-        ),
-        (
-            !engine.supports(VersionedFeature::TableRewrites),
-            "a cluster that is not fully upgraded",
         ),
     ];
     Ok(obstacles

@@ -1,6 +1,6 @@
 //! Gives the counters of columns the names and the starts of PostgreSQL's sequences.
 
-use kalam_model::{Sequence, SerialCounter, TableDef, VersionedFeature};
+use kalam_model::{Sequence, SerialCounter, TableDef};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_sql::statement::{NewColumn, NewIdentity, SequenceChange, TableRef};
@@ -15,12 +15,6 @@ pub(super) fn define(
     new: &NewColumn,
 ) -> Result<(), Error> {
     match &new.identity {
-        // During an upgrade, the column is a plain serial column.
-        Some(identity)
-            if identity.start == 1 && !env.state.engine.supports(VersionedFeature::Sequences) =>
-        {
-            Ok(())
-        }
         Some(identity) => own(env, def, index, identity.sequence.as_ref(), Some(identity)),
         None => Ok(()),
     }

@@ -144,7 +144,7 @@ fn definition(
     for (index, new) in statement.columns.iter().enumerate() {
         sequences::define(env, &mut def, index, new)?;
     }
-    owner_column::set(env, &mut def, &statement.options)?;
+    owner_column::set(&mut def, &statement.options)?;
     owner_column::check(&def)?;
     column_definition::check_expressions(env, None, &mut def)?;
     Ok(def)

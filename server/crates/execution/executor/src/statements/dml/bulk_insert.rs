@@ -2,9 +2,7 @@
 //! code of an ordinary INSERT, in one reused row.
 
 use kalam_engine::Table;
-use kalam_model::{
-    EncodedRows, EncodedRowsBuilder, Mutation, PolicyPurpose, Row, VersionedFeature,
-};
+use kalam_model::{EncodedRows, EncodedRowsBuilder, Mutation, PolicyPurpose, Row};
 use kalam_query::prepared::dml_plan::{Insert, check_not_generated};
 use kalam_query::request::input_rows::InputRows;
 use kalam_query::request::statement_env::StatementEnv;
@@ -35,8 +33,7 @@ pub(super) async fn try_insert(
         && table.routine_defaults().is_empty()
         && !def.has_serial_column()
         && !def.has_file_column()
-        && def.options.owner_column.is_none()
-        && env.state.engine.supports(VersionedFeature::EncodedInserts);
+        && def.options.owner_column.is_none();
     if is_suitable
         && let Ok(policies) = RequiredPolicies::of(env, def, &[PolicyPurpose::Insert]).await
         && let Some(rows) = encode(env, (table, plan), &policies, input, write_set.budget())

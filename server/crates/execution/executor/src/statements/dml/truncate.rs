@@ -1,7 +1,7 @@
 //! Evaluates TRUNCATE. It reads no rows, so it is rejected wherever a delete depends on the row.
 
 use kalam_engine::Table;
-use kalam_model::{TriggerEvent, VersionedFeature};
+use kalam_model::TriggerEvent;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::{SliceId, WriteSet};
 use kalam_query_runtime::Error;
@@ -37,7 +37,6 @@ pub(super) fn evaluate(
             hint: Some("repeat DELETE … LIMIT, which fires the trigger for each row".to_owned()),
         });
     }
-    env.state.engine.require(VersionedFeature::Truncate)?;
     write_set.truncate(id)?;
     let result = env.message(format!("Table '{name}' truncated"));
     Ok(PendingResult::from_result(result))

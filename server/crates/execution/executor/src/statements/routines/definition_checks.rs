@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use kalam_model::{
     ErrorCode, RoutineDef, TableDef, TableId, TriggerDef, TriggerEvent, TriggerTiming,
-    VersionedFeature,
 };
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -59,9 +58,6 @@ fn check_body(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<bool, Error> {
         }
         program => program?,
     };
-    if program.uses.dynamic_sql.is_some() {
-        env.state.engine.require(VersionedFeature::DynamicSql)?;
-    }
     check(env, Change::Routine(&Arc::new(def.clone()), &program.uses))?;
     Ok(def.has_extended_signature() || program.uses.is_extended)
 }

@@ -13,7 +13,7 @@ use kalam_sql::statement::Conversion;
 use kalam_sql::{ColumnScope, TYPE_CHANGE_HINT, ast, coerce, defined_type, element_type};
 
 use super::{comparisons, follow_column_changes, next_version};
-use crate::statements::ddl::{column_definition, show_tables};
+use crate::statements::ddl::{column_definition, enum_types, show_tables};
 
 /// Returns whether a change of type needs new values or new keys.
 pub(super) fn needs_rewrite(
@@ -63,7 +63,7 @@ pub(super) fn convert(
     mut new_type: ColumnType,
     using: Option<&Conversion>,
 ) -> Result<(TableDef, kalam_sql::Expr), Error> {
-    column_definition::resolve_declared(env, &mut new_type.declared)?;
+    enum_types::resolve(env, &mut new_type.declared)?;
     let at = dml_plan::column(name, table)?;
     let (old, mut def) = (&table.def.columns[at], next_version(env, table));
     let narrows_float = (old.data_type, new_type.data_type) == (DataType::Double, DataType::Float);
@@ -107,7 +107,7 @@ fn type_without_rewrite(
     column: &ColumnDef,
     mut new_type: ColumnType,
 ) -> Result<ColumnType, Error> {
-    column_definition::resolve_declared(env, &mut new_type.declared)?;
+    enum_types::resolve(env, &mut new_type.declared)?;
     if let Some(own) = &mut new_type.declared
         && !column.declared.as_ref().is_some_and(DeclaredType::has_char)
     {

@@ -17,7 +17,6 @@ use kalam_link_core::ErrorCode;
 use kalam_model::IndexOrigin;
 use kalam_model::{
     Constraint, ConstraintRule, ConstraintState, ForeignKey, IndexDef, IndexState, TableNumber,
-    VersionedFeature,
 };
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -40,8 +39,6 @@ pub(super) async fn add(
     reference: &TableRef,
     new: &NewConstraint,
 ) -> Result<String, Error> {
-    let engine = &env.state.engine;
-    engine.require(VersionedFeature::Constraints)?;
     for _ in 0..ATTEMPTS_MAX {
         let table = tables::target_table(env, reference)?;
         let mut rollback = Rollback::default();

@@ -3,7 +3,7 @@
 use kalam_engine::{Catalog, Table};
 use kalam_model::{
     ColumnId, ConstraintRule, DefinitionKind, ForeignKey, IndexDef, IndexMethod, IndexOrigin,
-    OnDelete, TableDef, TableKind, VersionedFeature,
+    OnDelete, TableDef, TableKind,
 };
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
@@ -39,11 +39,11 @@ pub(super) fn rule(
         NewRule::ForeignKey(key) => {
             let id = table_lookup::table_id(&env.namespace, &key.parent);
             if id.as_ref() == Some(&table.def.id) {
-                return foreign_key(env, table, table, key);
+                return foreign_key(table, table, key);
             }
             let parent =
                 table_lookup::visible_table(catalog, env.caller, &env.namespace, &key.parent)?;
-            foreign_key(env, table, &parent, key)
+            foreign_key(table, &parent, key)
         }
         NewRule::PrimaryKey(_) | NewRule::Unique(_) => {
             Err(Error::internal("a key was defined as a rule"))
@@ -119,7 +119,6 @@ fn index(
 }
 
 fn foreign_key(
-    env: &StatementEnv<'_>,
     child: &Table,
     parent: &Table,
     new: &NewForeignKey,
@@ -161,10 +160,7 @@ fn foreign_key(
     let columns = Vec::from_iter(pairs.iter().map(|pair| pair.0));
     let defined = ForeignKey {
         on_delete: action(child, &columns, &new.on_delete)?,
-        on_update: new
-            .on_update
-            .clone()
-            .filter(|_| env.state.engine.supports(VersionedFeature::UpdateActions)),
+        on_update: new.on_update.clone(),
         columns,
         parent: parent.def.number,
         deferral: new.deferral,

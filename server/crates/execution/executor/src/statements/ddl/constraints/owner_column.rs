@@ -3,7 +3,7 @@
 use kalam_engine::Table;
 use kalam_model::OwnerCheck;
 use kalam_model::user_column::can_name_user;
-use kalam_model::{IndexDef, IndexOrigin, OnPurge, TableDef, TableKind, VersionedFeature};
+use kalam_model::{IndexDef, IndexOrigin, OnPurge, TableDef, TableKind};
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -16,15 +16,10 @@ use crate::statements::ddl::{indexes, tables};
 const DEFAULT: &str = "CURRENT_USER()";
 
 /// Applies a statement's options. Call [`check`] afterwards.
-pub(crate) fn set(
-    env: &StatementEnv<'_>,
-    def: &mut TableDef,
-    new: &NewOptions,
-) -> Result<(), Error> {
+pub(crate) fn set(def: &mut TableDef, new: &NewOptions) -> Result<(), Error> {
     def.options.owner_check = new.owner_check.unwrap_or(def.options.owner_check);
     match &new.owner_column {
         Some(Some(name)) => {
-            env.state.engine.require(VersionedFeature::OwnerColumns)?;
             let position = dml_plan::column(name, &Table::of(def.clone()))?;
             let column = &mut def.columns[position];
             if def.options.owner_check.is_caller() {

@@ -94,7 +94,6 @@ pub(crate) fn recompiled(
 ) -> Result<Policy, Error> {
     checked(
         env,
-        table,
         expanded(env, catalog, table, policy.clone(), [None, None])?,
     )
 }
@@ -115,7 +114,7 @@ pub(crate) fn check_stored(
         }
     }
     match policy.expansion.is_empty() {
-        true => checked(env, table, policy.clone()).map(drop),
+        true => checked(env, policy.clone()).map(drop),
         false => recompiled(env, catalog, table, policy).map(drop),
     }
 }
@@ -175,10 +174,10 @@ fn compiled(
         // The expansion reports the errors of the forms that cannot be compiled without it.
         let mode = match unexpanded(env, table, policy.clone(), clauses) {
             Ok(basic) if !bypasses && has_subquery(&basic) => {
-                checked(env, table, basic)?;
+                checked(env, basic)?;
                 SubqueryMode::Auto
             }
-            Ok(basic) => return checked(env, table, basic),
+            Ok(basic) => return checked(env, basic),
             Err(_) if bypasses => SubqueryMode::Bypass,
             Err(_) => SubqueryMode::Invoker,
         };
@@ -188,7 +187,7 @@ fn compiled(
     if has_default_mode {
         negated_subqueries::check_new(env, &policy)?;
     }
-    checked(env, table, policy)
+    checked(env, policy)
 }
 
 /// Returns the USING and the WITH CHECK condition, each with the operations that it applies to.
@@ -271,13 +270,9 @@ fn expanded(
     Ok(policy)
 }
 
-fn checked(env: &StatementEnv<'_>, table: &TableDef, policy: Policy) -> Result<Policy, Error> {
+fn checked(env: &StatementEnv<'_>, policy: Policy) -> Result<Policy, Error> {
     let (using, check) = (policy.using.as_ref(), policy.check.as_ref());
     check_clauses(policy.command, policy.is_restrictive, using, check)?;
-    // The caller creates a missing index before it stores the policy.
-    env.state
-        .engine
-        .require_all(kalam_sql::policy_features(&policy, table))?;
     match missing_index(&env.catalog(), &policy, MemberLookup::CurrentUser) {
         Some((table, column)) => Err(Error::PolicyIndex {
             policy: policy.name,
