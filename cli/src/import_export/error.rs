@@ -93,12 +93,8 @@ pub enum Error {
     TwoDelimiters { first: char, second: char },
     #[error("unknown encoding `{name}`")]
     UnknownEncoding { name: String },
-    #[error("line {line} is not valid UTF-8 and does not look like Windows-1252")]
-    UndetectedEncoding {
-        line: u64,
-        likely: &'static str,
-        word: String,
-    },
+    #[error("line {line} is not valid {encoding} text")]
+    InvalidText { line: u64, encoding: &'static str },
     #[error("{name} is not text: it is {kind}")]
     NotText { name: String, kind: &'static str },
     #[error("{name} changed while it was being read")]
@@ -215,11 +211,6 @@ impl SubcommandError for Error {
             Self::UnmatchedColumns { matched, .. } => format!(
                 "correct the names in the input, or skip the unmatched values with --columns {matched}"
             ),
-            Self::UndetectedEncoding { likely, word, .. } => {
-                format!(
-                    "specify the encoding: --encoding {likely} reads '{word}' there; use --encoding windows-1252 for Western European text"
-                )
-            }
             Self::NoSheet { sheets, .. } => format!("its sheets are {}", format_list(sheets)),
             other => other.fixed_hint()?.to_owned(),
         })
@@ -292,6 +283,9 @@ impl Error {
             }
             Self::NotFromPipe { .. } | Self::ResumeFromPipe => "save the input as a file first",
             Self::Changed { .. } => "import a copy that is not being written to, or pipe it in",
+            Self::InvalidText { .. } => {
+                "name the file's encoding with --encoding, such as windows-1252 for Western European CSV from Excel, or utf-16le"
+            }
             Self::UnknownEncoding { .. } => {
                 "common encodings are utf-8, utf-16le, windows-1252, macintosh, gbk and shift_jis"
             }

@@ -14,7 +14,7 @@ use super::file_format::Format;
 #[derive(clap::Args, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[command(next_help_heading = "Input format (detected by default)")]
 pub struct ReadOptions {
-    /// Text encoding: utf-8, utf-16le, windows-1252, shift_jis, …
+    /// Text encoding: utf-8, utf-16le, windows-1252, shift_jis, … [default: utf-8]
     #[arg(long, value_name = "NAME")]
     pub encoding: Option<String>,
     /// Number of lines to skip before the header

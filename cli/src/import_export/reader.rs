@@ -3,7 +3,6 @@
 //! An import reads the rows twice: first to infer the format of their values, then to send them.
 
 mod delimited;
-mod encoding;
 mod header;
 mod json;
 mod json_array;

@@ -9,8 +9,6 @@ use super::csv::Malformed;
 pub enum Rejection {
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    #[error("the row is not valid {encoding}; use --encoding to set the encoding")]
-    NotText { encoding: &'static str },
     #[error("the row is not a JSON object or array: {0}")]
     NotJson(#[from] serde_json::Error),
     #[error("{found} fields instead of {wanted}")]

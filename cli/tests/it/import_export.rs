@@ -295,7 +295,7 @@ async fn first_valid_ndjson_row_determines_the_columns() {
     )
     .await;
     let import = ["import", "in.ndjson", "--into", "io.t"];
-    let text = b"{\"id\":0,\n\n{\"\xff\":0}\n{}\n{\"id\":1}\n{\"id\":2}\n";
+    let text = b"{\"id\":0,\n\n{id:0}\n{}\n{\"id\":1}\n{\"id\":2}\n";
     std::fs::write(node.path("in.ndjson"), text).unwrap();
     let ran = node.run(&import);
     assert_eq!(ran.code, Some(1), "{ran:?}");

@@ -5,10 +5,11 @@ use std::cmp::Reverse;
 use std::io::BufRead;
 use std::ops::RangeInclusive;
 
-use super::encoding::{self, Decoder};
+use encoding_rs::Encoding;
+
 use super::header::{self, HeadRow, HeaderMatch};
 use super::rewind::{Replay, records_from};
-use super::text_stream::TextStream;
+use super::text_stream::{self, TextStream};
 use super::{Cell, Cells, ExpectedColumns, Input, InputMetadata, RawRow, Reader};
 use crate::import_export::convert::PointMeaning;
 use crate::import_export::csv::{self, Dialect, Field};
@@ -24,7 +25,7 @@ const DELIMITERS: [u8; 4] = *b",;\t|";
 /// A reader for CSV and TSV.
 pub struct DelimitedReader {
     records: Replay,
-    decoder: Decoder,
+    encoding: &'static Encoding,
     dialect: Dialect,
     options: CsvOptions,
     names: Vec<String>,
@@ -68,7 +69,7 @@ pub fn open(
     let (names, header_line) = header::resolve(&sample.rows, input, expected, notices)?;
     let (layout, name) = (sample.layout, input.location.to_string());
     Ok(DelimitedReader {
-        decoder: Decoder::new(text.encoding),
+        encoding: text.encoding,
         length: text.length,
         records: Replay::new(input, text, move |stream| {
             records_from(layout.records(stream, name.clone()))
@@ -188,7 +189,7 @@ impl HeadSample {
 
     fn read(head: &[u8], layout: Layout, input: &Input, expected: ExpectedColumns<'_>) -> Self {
         let row = |Record { line, bytes }| {
-            let text = encoding::decode_leniently(bytes);
+            let text = String::from_utf8_lossy(&bytes).into_owned();
             let fields = csv::fields(&text, layout.dialect);
             let fields: Result<_, _> = fields
                 .map(|field| field.map(|field| field.text.into_owned()))
@@ -262,22 +263,22 @@ fn declared_delimiter(head: &[u8]) -> Option<char> {
 
 impl Reader for DelimitedReader {
     fn next(&mut self) -> Result<Option<RawRow<'_>>, Error> {
-        let (line, decoded) = loop {
+        let line = loop {
             let Some(record) = self.records.next()? else {
                 return Ok(None);
             };
             let line = record.line;
-            let decoded = self.decoder.decode(record, &mut self.text);
+            self.text = text_stream::decode(record, self.encoding)?;
             // An empty line means NULL only if the input has a single column.
             if line > self.header_line && (!self.text.is_empty() || self.names.len() == 1) {
-                break (line, decoded);
+                break line;
             }
         };
         if !self.options.excel && self.escaped_formula_line.is_none() && self.has_escaped_formula()
         {
             self.escaped_formula_line = Some(line);
         }
-        let cells = decoded.and_then(|()| self.cells());
+        let cells = self.cells();
         Ok(Some(RawRow {
             line,
             input: &self.text,
@@ -287,7 +288,6 @@ impl Reader for DelimitedReader {
     }
 
     fn rewind(&mut self, notices: &mut Notices) -> Result<(), Error> {
-        self.decoder.decide(notices)?;
         if let Some(line) = self.escaped_formula_line {
             notices.note(format_args!(
                 "line {line} has an apostrophe before what looks like a formula, which is kept; use --excel to remove it"

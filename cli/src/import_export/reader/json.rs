@@ -4,17 +4,16 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::fmt;
 
-use encoding_rs::UTF_8;
+use encoding_rs::Encoding;
 use kalam_link::{DataType, Value};
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-use super::encoding::Decoder;
 use super::json_array::ArrayElements;
 use super::nan_and_infinity;
 use super::rewind::{Replay, records_from};
-use super::text_stream::{Stream, TextStream};
+use super::text_stream::{self, Stream, TextStream};
 use super::{Cell, Cells, ExpectedColumns, Input, InputMetadata, RawRow, Reader};
 use crate::import_export::error::Error;
 use crate::import_export::file_format::Format;
@@ -30,7 +29,7 @@ const LINES_BEFORE_ROW_MAX: u64 = 400_000;
 /// A reader for NDJSON and JSON arrays.
 pub struct JsonReader {
     records: Replay,
-    decoder: Decoder,
+    encoding: &'static Encoding,
     keys: Keys,
     /// The column names for rows that are arrays.
     in_order: Vec<String>,
@@ -59,7 +58,7 @@ pub fn open(input: &Input, expected: ExpectedColumns<'_>) -> Result<JsonReader, 
         LineEnd::Any
     };
     Ok(JsonReader {
-        decoder: Decoder::new(text.encoding.or(Some(UTF_8))),
+        encoding: text.encoding,
         keys: Keys::default(),
         in_order: expected.names(),
         name: name.clone(),
@@ -120,8 +119,8 @@ impl Reader for JsonReader {
             return Ok(None);
         };
         let line = record.line;
-        let decoded = self.decoder.decode(record, &mut self.text);
-        let cells = decoded.and_then(|()| cells(&self.text, &self.in_order, &mut self.keys));
+        self.text = text_stream::decode(record, self.encoding)?;
+        let cells = cells(&self.text, &self.in_order, &mut self.keys);
         if self.keys.are_too_many() {
             return Err(Error::TooManyKeys {
                 line,

@@ -1,16 +1,16 @@
-//! Opens a file or a pipe as a text stream. It decompresses the bytes, strips a byte order mark, and transcodes to
-//! UTF-8 if the encoding is known up front.
+//! Opens a file or a pipe as a text stream. It decompresses the bytes, and transcodes them to UTF-8.
 
 use std::io::{self, BufReader, Chain, Cursor, Read, Seek as _};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Encoding, UTF_8};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 
 use super::{Input, ReadMonitor};
 use crate::import_export::error::Error;
 use crate::import_export::file_format::Location;
+use crate::import_export::line_reader::Record;
 
 const READ_BUFFER_BYTES: usize = 256 << 10;
 /// The maximum number of bytes to read ahead for header detection.
@@ -33,8 +33,8 @@ pub struct TextStream {
     pub bytes: Lookahead,
     /// The file's length, or `None` for a pipe.
     pub length: Option<u64>,
-    /// The encoding from `--encoding` or from the first bytes, if known.
-    pub encoding: Option<&'static Encoding>,
+    /// The encoding of the byte order mark, or else of `--encoding`, or else UTF-8.
+    pub encoding: &'static Encoding,
 }
 
 impl TextStream {
@@ -53,16 +53,15 @@ impl TextStream {
             let name = input.location.to_string();
             return Err(Error::NotText { name, kind });
         }
-        let (marked, mark_bytes) = Encoding::for_bom(signature).unzip();
-        let encoding = marked.or(input.options.encoding()?).or(match signature {
-            [1..=255, 0, _, 0, ..] => Some(UTF_16LE),
-            [0, 1..=255, 0, _, ..] => Some(UTF_16BE),
-            _ => None,
-        });
-        bytes.head.drain(..mark_bytes.unwrap_or(0));
-        if encoding.is_some_and(|encoding| encoding != UTF_8) {
+        let (marked, chosen) = (Encoding::for_bom(signature), input.options.encoding()?);
+        let (encoding, mark_bytes) = marked.unwrap_or((chosen.unwrap_or(UTF_8), 0));
+        bytes.head.drain(..mark_bytes);
+        if encoding != UTF_8 {
             let mut decoder = DecodeReaderBytesBuilder::new();
-            bytes = Lookahead::new(decoder.encoding(encoding).build(bytes.into_stream()));
+            bytes = Lookahead::new(decoder.encoding(Some(encoding)).build(bytes.into_stream()));
+        }
+        if chosen != Some(UTF_8) {
+            check_head(bytes.lines(1).map_err(unreadable)?, encoding)?;
         }
         Ok(Self {
             bytes,
@@ -70,6 +69,46 @@ impl TextStream {
             encoding,
         })
     }
+}
+
+/// Returns the text of a record, unless the input had bytes there that are invalid in its `encoding`.
+pub fn decode(
+    Record { line, bytes }: Record,
+    encoding: &'static Encoding,
+) -> Result<String, Error> {
+    // Transcoding has replaced such bytes with U+FFFD.
+    let is_valid = |text: &String| encoding == UTF_8 || !text.contains(char::REPLACEMENT_CHARACTER);
+    let text = String::from_utf8(bytes).ok().filter(is_valid);
+    text.ok_or_else(|| Error::InvalidText {
+        line,
+        encoding: encoding.name(),
+    })
+}
+
+/// Checks the first lines, so that a wrong encoding is not reported as a wrong header.
+fn check_head(head: &[u8], encoding: &'static Encoding) -> Result<(), Error> {
+    // UTF-16 without a byte order mark can be valid UTF-8, but it has a zero byte beside each line ending.
+    let first_line = head
+        .iter()
+        .take_while(|byte| !b"\r\n".contains(byte))
+        .count();
+    if head.iter().take(first_line + 2).any(|byte| *byte == 0) {
+        return Err(Error::InvalidText {
+            line: 1,
+            encoding: encoding.name(),
+        });
+    }
+    let lines = head.split_inclusive(|byte| *byte == b'\n');
+    for (line, bytes) in (1..).zip(lines.filter(|bytes| bytes.ends_with(b"\n"))) {
+        decode(
+            Record {
+                line,
+                bytes: bytes.to_vec(),
+            },
+            encoding,
+        )?;
+    }
+    Ok(())
 }
 
 fn open_location(location: &Location) -> io::Result<(Bytes, Option<u64>)> {

@@ -65,19 +65,30 @@ async fn tsv_needs_no_quoting() {
 }
 
 #[tokio::test]
-async fn utf_16_and_windows_1252_are_detected() {
+async fn utf_16_needs_a_byte_order_mark_or_the_option() {
     let table = Table::with(INVOICE_COLUMNS);
     let rows = without_header(INVOICES);
-    for text in [INVOICES.to_owned(), format!("\u{feff}{INVOICES}")] {
-        for order in [u16::to_le_bytes, u16::to_be_bytes] {
-            let bytes: Vec<u8> = text.encode_utf16().flat_map(order).collect();
-            table.import("in.csv", bytes).succeeds_with_rows(rows);
-        }
+    for name in ["utf-16le", "utf-16be"] {
+        let order = if name == "utf-16le" {
+            u16::to_le_bytes
+        } else {
+            u16::to_be_bytes
+        };
+        let encode = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(order));
+        table
+            .import(
+                "in.csv --encoding gbk",
+                encode(&format!("\u{feff}{INVOICES}")),
+            )
+            .succeeds_with_rows(rows);
+        table
+            .import(&format!("in.csv --encoding {name}"), encode(INVOICES))
+            .succeeds_with_rows(rows);
+        table
+            .import("in.csv", encode("invoice_id\n1\n"))
+            .fails("line 1 is not valid UTF-8")
+            .prints("--encoding");
     }
-    table
-        .import("in.csv", WINDOWS_1252.encode(INVOICES).0)
-        .succeeds_with_rows(rows)
-        .prints("Windows-1252 (line 2: 'Bäckerei')");
 }
 
 #[tokio::test]
@@ -86,7 +97,7 @@ async fn other_encodings_must_be_specified() {
     let table = Table::with("id INT PRIMARY KEY, v TEXT");
     for (encoding, word) in [
         (WINDOWS_1251, "Нижний Новгород"),
-        (WINDOWS_1251, "Иван"),
+        (WINDOWS_1252, "Bäckerei"),
         (WINDOWS_1250, "Wałęsa"),
         (MACINTOSH, "Zoë Müller café"),
         (GBK, "北京市朝阳区"),
@@ -99,10 +110,10 @@ async fn other_encodings_must_be_specified() {
             .import(&format!("in.csv --encoding {}", encoding.name()), &bytes)
             .succeeds_with_rows(without_header(&text));
     }
+    let valid: String = (0..50_000).map(|id| format!("{id},é\n")).collect();
     table
-        .import("in.csv", b"id,v\n1,\xff\n2,\xc3\xa9\n")
-        .fails_with_rows("2,é\n")
-        .prints("line 2: the row is not valid UTF-8");
+        .import("in.csv", [b"id,v\n", valid.as_bytes(), b"-1,\xff"].concat())
+        .fails("line 50002 is not valid UTF-8");
     table
         .import("in.csv --encoding gbk", b"id,v\n1,\xff\n")
         .fails("not valid GBK");

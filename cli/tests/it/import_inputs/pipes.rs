@@ -51,7 +51,7 @@ async fn last_row_can_decide_the_format_of_all_rows() {
     let expected = format!("{}3000,2024-04-13,0.5,café\n", rows(",2024-03-04,1234.0,a"));
     for arguments in ["in.csv", "- --format csv"] {
         table
-            .import(arguments, [text.as_bytes(), b"\xe9\n"].concat())
+            .import(arguments, format!("{text}é\n"))
             .succeeds_with_rows(&expected);
     }
 }
