@@ -266,7 +266,7 @@ async fn settings(client: &Client, address: &str) -> Vec<Finding> {
     findings
 }
 
-/// Evaluates the rows of a system table, unless the server is too old to have that table.
+/// Evaluates the rows of a system table.
 async fn check_rows(
     client: &Client,
     check: &'static str,
@@ -275,7 +275,6 @@ async fn check_rows(
 ) -> Option<Finding> {
     match client.query(sql, &[]).await {
         Ok(response) => evaluate(response.results.first()?.rows.as_deref()?),
-        Err(error) if error.code() == Some("TABLE_NOT_FOUND") => None,
         Err(error) => {
             let message = format!("not checked: {}", with_causes(&error));
             Some(Finding::warn(check, message, format!("run {sql}")))

@@ -132,9 +132,7 @@ export class Consumer<T> {
     this.#isPolling = true;
     try {
       for (const message of await this.#group.poll<T>(this.#from, free))
-        if (this.#isStopping)
-          // An older server does not know the clause, and has no attempt limits.
-          this.#nack(message, message.maxAttempts ? "UNHANDLED" : "");
+        if (this.#isStopping) this.#nack(message, "UNHANDLED");
         else if (this.#hasFreeHandler(message.user)) this.#begin(message);
         else this.#nack(message, `DELAY ${POSTPONED_SECONDS} UNHANDLED`);
     } catch (error) {

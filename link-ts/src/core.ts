@@ -98,7 +98,7 @@ export type CoreEvent =
   | { type: "failed"; code: string; message: string }
   | { type: "refused"; code: string; message: string }
   /** The highest complete `sync`. There is no number if the server does not support it. */
-  | { type: "synced"; number?: number }
+  | { type: "synced"; number: number }
   /** An event of offline mode, which `offline/events.ts` declares. */
   | { type: "outbox" }
   /** The response to a statement sent over the WebSocket. It is empty if the connection was lost. */
@@ -112,7 +112,7 @@ export type CoreEvent =
 
 /** The response to a statement sent over the WebSocket. */
 export interface SocketResponse extends Envelope {
-  /** The state of the statement's interactive transaction. An older server omits it. */
+  /** The state of the statement's interactive transaction, if it belongs to one. */
   transaction?: "open" | "failed" | "closed";
 }
 

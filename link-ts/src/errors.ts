@@ -59,7 +59,7 @@ export class KalamError extends Error {
    * `COMMIT_UNKNOWN` means that a transaction or an outbox write may have committed. For a transaction, `cause` has the
    * reason.
    *
-   * `UNSUPPORTED` means that WebSocket is unavailable, WebAssembly is blocked, or the server is too old.
+   * `UNSUPPORTED` means that WebSocket is unavailable, or WebAssembly is blocked.
    *
    * `PROTOCOL` means that this client version does not understand the response.
    *

@@ -62,7 +62,6 @@ export class InteractiveTransactions {
     const release = this.#connection.hold(() => {});
     try {
       await attempt.connect();
-      // An older server ignores the id, so nothing else is sent before the response to BEGIN.
       await attempt.begin(begin);
       const result = await body(attempt.send);
       await attempt.send("COMMIT", undefined, {});
@@ -166,11 +165,6 @@ class Attempt {
         code: "DISCONNECTED",
         message: "the transaction's connection was lost",
         retryable: true,
-      });
-    if (!response.transaction)
-      throw new KalamError({
-        code: "UNSUPPORTED",
-        message: "the server does not support interactive transactions",
       });
     this.#isOpen = response.transaction !== "closed";
     return checkEnvelope(response);

@@ -154,7 +154,7 @@ export class Queries<D = any> {
     if (/^\s*undo\b/i.test(sql))
       await this.#context.queues?.settled(options ?? {});
     return this.#call(
-      ...this.#forUser(sql, encoded, total, options),
+      ...this.#forUser(sql, encoded, total),
       isOrdered(sql),
       options,
     );
@@ -255,13 +255,7 @@ export class Queries<D = any> {
     const { sql, hasExecute } = inTransaction(
       statements,
       (one) => {
-        const [sql, own] = this.#forUser(
-          one,
-          encoded,
-          values.length,
-          options,
-          true,
-        );
+        const [sql, own] = this.#forUser(one, encoded, values.length, true);
         if (own !== encoded) params = own;
         return sql;
       },
@@ -487,7 +481,6 @@ export class Queries<D = any> {
     sql: string,
     params: string | undefined,
     total: number,
-    options?: QueryOptions,
     isChecked = false,
   ): [string, string | undefined] {
     if (!this.#impersonation) return [sql, params];
@@ -497,8 +490,6 @@ export class Queries<D = any> {
     if (statement === undefined)
       throw invalid("impersonation requires one complete statement");
     if (
-      // An older client may have used the id for this statement, and the server compares the SQL of a retry.
-      options?.requestId ||
       total >= USER_PARAMETER_MAX ||
       !/^(select|with|insert|update|delete|call)\b/i.test(statement) ||
       !(isChecked || renumbered(statement, 0, total))

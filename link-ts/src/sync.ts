@@ -1,7 +1,7 @@
 // Waits until the live queries of a connection reflect all earlier commits.
 import { type Connection, disconnected } from "./connection.js";
 import type { CoreEvent } from "./core.js";
-import { KalamError, unlessAborted } from "./errors.js";
+import { type KalamError, unlessAborted } from "./errors.js";
 
 /** The request survives reconnects. It fails when the client gives up or is disconnected. */
 export async function syncQueries(
@@ -12,15 +12,7 @@ export async function syncQueries(
   const synced = new Promise<void>((resolve, reject) => {
     let number = Number.POSITIVE_INFINITY;
     const listener = (event: CoreEvent) => {
-      if (event.type !== "synced") return;
-      if (event.number === undefined)
-        reject(
-          new KalamError({
-            code: "UNSUPPORTED",
-            message: "the server does not support `sync`",
-          }),
-        );
-      else if (event.number >= number) resolve();
+      if (event.type === "synced" && event.number >= number) resolve();
     };
     const check = (failure?: KalamError) => {
       if (failure || connection.isClosedByApp)

@@ -146,7 +146,6 @@ export interface ConsumeRow {
   op: string;
   table_id: string;
   attempt: number;
-  /** The incarnation, which older servers do not send. */
   incarnation?: string;
   ordering_key?: string | null;
   max_attempts?: number | null;

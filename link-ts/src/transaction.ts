@@ -50,9 +50,7 @@ export function inTransaction(
 /** Renumbers the error of a transaction of `count` statements: the server also counts BEGIN and COMMIT. */
 export function withoutBegin(error: unknown, count: number): unknown {
   if (!(error instanceof KalamError)) return error;
-  // An older server has the number only in its message.
-  const sent =
-    error.statement ?? Number(/^Statement (\d+)/.exec(error.message)?.[1]);
+  const sent = error.statement ?? 0;
   const statement = sent > 1 && sent - 1 <= count ? sent - 1 : undefined;
   const message = error.message.replace(
     `Statement ${sent}`,

@@ -40,7 +40,7 @@ export type DataType =
 export interface Field {
   name: string;
   data_type: DataType;
-  /** The type of the elements, if the column is an array. Older servers do not send it. */
+  /** The type of the elements, if the column is an array. */
   element_type?: DataType;
   /** The zero-based position of the column in a row. */
   index: number;

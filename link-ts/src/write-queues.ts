@@ -131,7 +131,7 @@ class Queue {
       }
       const outcomes = (response?.json as BatchResponse)?.outcomes?.length ?? 0;
       this.#core
-        .finish(response?.status ?? 0, outcomes, performance.now())
+        .finish(response?.status ?? 0, outcomes)
         .forEach((number, index) => {
           this.#settle(number, () => read(index));
         });
@@ -142,17 +142,16 @@ class Queue {
   /** Sends the oldest writes. Resolves to `undefined` if there are none. */
   async #send(token: string | undefined): Promise<RawResponse | undefined> {
     for (;;) {
-      const action = this.#core.nextAction(token, performance.now());
+      const action = this.#core.nextAction(token);
       if (!action) return undefined;
-      const path = { B: WRITES_PATH, S: "/v1/api/sql" }[action.charAt(0)];
-      if (path) {
+      if (action.startsWith("{")) {
         // A signal slows `fetch` down, and is only needed if all writes of the request can be aborted.
         const [first] = this.calls.values();
         this.#request = first?.isAbortable ? new AbortController() : undefined;
         const signal = this.#request?.signal;
         return this.#http.post({
-          path,
-          body: action.slice(1),
+          path: WRITES_PATH,
+          body: action,
           token,
           signal,
           write: this.#write,

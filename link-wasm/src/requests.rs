@@ -327,21 +327,19 @@ impl WriteQueue {
         self.0.cancel(whole(write))
     }
 
-    /// Returns nothing, the number of a write whose user has changed, or a letter and a body: `B` for a batch, and `S` for a
-    /// single write.
+    /// Returns nothing, the number of a write whose user has changed, or the JSON body of a batch.
     #[wasm_bindgen(js_name = nextAction)]
-    pub fn next_action(&mut self, token: Option<String>, now: f64) -> String {
+    pub fn next_action(&mut self, token: Option<String>) -> String {
         use write_queue::QueueAction as Action;
-        match self.0.next_action(token.as_deref(), Millis(whole(now))) {
+        match self.0.next_action(token.as_deref()) {
             Action::Idle => String::new(),
             Action::UserChanged(write) => write.to_string(),
-            Action::SendBatch(body) => "B".to_owned() + &body,
-            Action::SendSingle(body) => "S".to_owned() + &body,
+            Action::SendBatch(body) => body,
         }
     }
 
-    pub fn finish(&mut self, status: u16, outcomes: usize, now: f64) -> Vec<f64> {
-        let done = self.0.finish(status, outcomes, Millis(whole(now)));
+    pub fn finish(&mut self, status: u16, outcomes: usize) -> Vec<f64> {
+        let done = self.0.finish(status, outcomes);
         done.into_iter().map(number).collect()
     }
 }

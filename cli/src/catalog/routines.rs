@@ -32,11 +32,7 @@ pub async fn read(client: &Client) -> Result<Vec<Routine>, kalam_link::Error> {
         FROM information_schema.routines r \
         LEFT JOIN information_schema.parameters p USING (specific_schema, specific_name) \
         ORDER BY routine_schema, routine_name, ordinal_position";
-    let results = match client.query(sql, &[]).await {
-        // The server is older than routines.
-        Err(error) if error.code() == Some("TABLE_NOT_FOUND") => return Ok(Vec::new()),
-        response => response?.results,
-    };
+    let results = client.query(sql, &[]).await?.results;
     let rows = Vec::from_iter(results.into_iter().filter_map(|one| one.rows).flatten());
     Ok(rows
         .chunk_by(|a, b| a.get(..2) == b.get(..2))

@@ -355,7 +355,7 @@ pub fn backup_bucket(findings: &[Vec<Json>]) -> Option<Finding> {
     ))
 }
 
-/// Reports the earlier periods that continuous backups cannot restore. An older server does not find them.
+/// Reports the earlier periods that continuous backups cannot restore.
 pub fn backup_gaps(stats: &[Vec<Json>]) -> Option<Finding> {
     Some(match stat(stats, "backup_gaps")? {
         "" => Finding::ok("backup gaps", "none"),
@@ -371,7 +371,7 @@ fn stat<'a>(stats: &'a [Vec<Json>], name: &str) -> Option<&'a str> {
     stats.iter().find(|row| row[0] == name)?[1].as_str()
 }
 
-/// Reports the delivery of account mail from the rows of `system.stats`. An older server does not count mails.
+/// Reports the delivery of account mail from the rows of `system.stats`.
 pub fn mail(stats: &[Vec<Json>]) -> Option<Finding> {
     let stat = |name: &str| stat(stats, name);
     let (retrying, discarded) = (stat("mails_retrying")?, stat("mails_discarded")?);

@@ -5,9 +5,8 @@ use std::fmt::Write as _;
 use kalam_link::core::parents_first::SelfReferences;
 use kalam_link::core::quote;
 use kalam_link::core::value::FieldFlag;
-use kalam_link::{Client, ErrorCode, Field, Json, json};
+use kalam_link::{Client, Field, Json, json};
 
-use super::arrow_batches;
 use super::error::Error;
 use super::row_source::Params;
 use crate::catalog::name_pattern::NamePattern;
@@ -66,25 +65,13 @@ impl TargetTable {
         })
     }
 
-    /// Returns whether this is a STREAM table on a server that accepts Arrow input.
+    /// Returns whether this is a STREAM table, the only type that accepts Arrow input.
     pub async fn takes_arrow(&self, client: &Client) -> Result<bool, Error> {
         let (namespace, name) = self.names();
         let sql = format!("SHOW TABLES IN {}", quote::identifier(&namespace));
         let tables = query_rows(client, &sql, &[]).await?;
         let is_stream = |row: &Vec<Json>| row.get(1..3) == Some(&[json!(name), json!("STREAM")]);
-        let empty = self
-            .columns
-            .chunks(1)
-            .find_map(|one| arrow_batches::encode(one, &[]));
-        let Some(empty) = empty.filter(|_| tables.iter().any(is_stream)) else {
-            return Ok(false);
-        };
-        match client.insert_arrow(namespace, name).send(empty).await {
-            // An older server does not have the route, and a proxy may not forward it.
-            Err(kalam_link::Error::UnexpectedAnswer { .. }) => Ok(false),
-            Err(error) if error.code() == Some(ErrorCode::NotFound.as_str()) => Ok(false),
-            outcome => Ok(outcome.map(|_| true)?),
-        }
+        Ok(tables.iter().any(is_stream))
     }
 
     /// Returns the namespace and the name, without quotes.

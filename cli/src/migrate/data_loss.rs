@@ -39,15 +39,7 @@ impl DataLossCheck {
     pub async fn new(history: &History<'_>, migrations: &[Migration]) -> Result<Self, Error> {
         let sql = "SELECT routine_schema, routine_name, routine_definition FROM information_schema.routines
             WHERE routine_definition IS NOT NULL";
-        let mut routines = Routines::new(match history.rows(sql).await {
-            // An older server has no routines.
-            Err(Error::Link(error))
-                if matches!(error.code(), Some("TABLE_NOT_FOUND" | "INVALID_SQL")) =>
-            {
-                Vec::new()
-            }
-            rows => rows?,
-        });
+        let mut routines = Routines::new(history.rows(sql).await?);
         let (mut copies, mut risks) = (PartialCopies::default(), BTreeMap::new());
         for migration in migrations {
             for (number, step) in (1..).zip(&migration.steps) {

@@ -109,9 +109,6 @@ pub enum Error {
     /// COMMIT was sent, but the server has neither confirmed nor rejected it. Read the data to find out whether the transaction has committed.
     #[error("COMMIT was not confirmed, so the transaction may or may not have committed")]
     CommitUnknown,
-    /// The server is an older version, whose transactions cannot span requests.
-    #[error("the server does not support interactive transactions")]
-    TransactionsUnsupported,
     /// The topic passed to [`Client::consume`](crate::Client::consume) is not a SQL name.
     #[error("invalid topic name: `{0}`")]
     TopicName(String),
@@ -172,7 +169,6 @@ impl Error {
             | Self::Query(_)
             | Self::TransactionLost
             | Self::CommitUnknown
-            | Self::TransactionsUnsupported
             | Self::TopicName(_)
             | Self::UploadContent(_)
             | Self::Closed => None,
@@ -212,9 +208,6 @@ impl Error {
     pub fn hint(&self) -> Option<&str> {
         match self {
             Self::Server { error, .. } => error.hint.as_deref(),
-            Self::TransactionsUnsupported => {
-                Some("upgrade the server, or send the whole BEGIN … COMMIT block in one request")
-            }
             _ => None,
         }
     }

@@ -238,7 +238,7 @@ impl Append {
                 Ok(Some(count)) => return Ok(count),
                 Ok(None) => {}
                 Err(error) if is_temporary(&error) => return Err(error),
-                // The server lacks the route, or cannot batch the statement.
+                // The server cannot batch the statement.
                 Err(_) => self.is_batched = false,
             }
         }

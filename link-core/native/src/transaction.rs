@@ -56,8 +56,7 @@ impl Client {
         Ok(transaction)
     }
 
-    /// Starts a transaction with a BEGIN statement that a user has typed. The request must have no other statement,
-    /// because an older server would run it outside a transaction.
+    /// Starts a transaction with a BEGIN statement that a user has typed.
     #[doc(hidden)]
     pub async fn begin_with_request(
         &self,
@@ -126,11 +125,10 @@ impl Transaction {
         let is_commit = has_commit(&request.sql);
         let closed = Some(TransactionState::Closed);
         let (result, state) = match shared.client.request_in(shared.id, request).await {
-            Ok((response, Some(state), text)) => {
+            Ok((response, state, text)) => {
                 *response_text = Some(text);
-                (accept(response), Some(state))
+                (accept(response), state)
             }
-            Ok((_, None, _)) => (Err(Error::TransactionsUnsupported), closed),
             Err(Error::Query(QueryError::NotSent)) => (Err(Error::TransactionLost), closed),
             Err(Error::Query(QueryError::Interrupted)) if !is_commit => {
                 (Err(Error::TransactionLost), closed)

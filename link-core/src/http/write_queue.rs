@@ -2,9 +2,8 @@
 //! batch. The driver sends the requests, and passes each outcome to its caller.
 
 use crate::auth::Token;
-use crate::json::{Object, field};
+use crate::json::Object;
 use crate::statements::{Piece, pieces, split};
-use crate::time::Millis;
 
 /// The route of a batch.
 pub const WRITES_PATH: &str = "/v1/api/writes";
@@ -14,9 +13,6 @@ const BATCH_WRITES_MAX: usize = 128;
 
 /// The size after which a batch takes no further write.
 pub const BATCH_BYTES_MAX: usize = 1_000_000;
-
-/// How long a queue assumes that a server without batches has not been upgraded.
-const FALLBACK_MS: u64 = 60_000;
 
 /// Returns whether `sql` is one statement that can write rows. Only such a statement joins a queue by itself.
 #[must_use]
@@ -51,9 +47,6 @@ pub struct WriteQueue {
     suspects: usize,
     /// The user of the last token, while the queue is busy.
     user: Option<String>,
-    /// The time until which writes go to `/v1/api/sql`, because the server has no batches.
-    fallback_until: Millis,
-    is_fallback: bool,
 }
 
 /// A write that has no outcome yet.
@@ -75,8 +68,6 @@ pub enum QueueAction {
     UserChanged(u64),
     /// Post `body` to [`WRITES_PATH`], and then call [`WriteQueue::finish`].
     SendBatch(String),
-    /// Likewise, but post it to `/v1/api/sql`.
-    SendSingle(String),
 }
 
 impl WriteQueue {
@@ -89,8 +80,6 @@ impl WriteQueue {
             sent: 0,
             suspects: 0,
             user: None,
-            fallback_until: Millis(0),
-            is_fallback: false,
         }
     }
 
@@ -120,7 +109,7 @@ impl WriteQueue {
     }
 
     /// Returns the action for the oldest writes. Call it again with the new token if the server has rejected `token`.
-    pub fn next_action(&mut self, token: Option<&str>, now: Millis) -> QueueAction {
+    pub fn next_action(&mut self, token: Option<&str>) -> QueueAction {
         self.sent = 0;
         self.writes.retain(|write| !write.is_cancelled);
         self.user = token.and_then(Token::subject_of);
@@ -131,17 +120,8 @@ impl WriteQueue {
             }
             user.clone_from(&self.user);
         }
-        let Some(first) = self.writes.first() else {
+        if self.writes.is_empty() {
             return QueueAction::Idle;
-        };
-        self.is_fallback = now < self.fallback_until;
-        if self.is_fallback {
-            self.sent = 1;
-            let mut body = Object::extending(&first.request);
-            if let (Some(writer), None) = (&self.writer, field(&first.request, "request_id")) {
-                body.text("request_id", &format!("{writer}-{}", first.number));
-            }
-            return QueueAction::SendSingle(body.end());
         }
         let writer = self.writer.as_ref().map(|id| {
             let mut writer = Object::new();
@@ -163,7 +143,7 @@ impl WriteQueue {
     ///
     /// Returns the numbers of the writes that are done. Without outcomes, the request's result is that of each of them. If
     /// no request is in flight, the driver could not get a token, which fails all writes.
-    pub fn finish(&mut self, status: u16, outcomes: usize, now: Millis) -> Vec<u64> {
+    pub fn finish(&mut self, status: u16, outcomes: usize) -> Vec<u64> {
         let sent = std::mem::take(&mut self.sent);
         let done = match (status, outcomes) {
             _ if sent == 0 => self.writes.len(),
@@ -173,10 +153,6 @@ impl WriteQueue {
                 outcomes.min(sent)
             }
             (_, 1..) => outcomes.min(sent),
-            (404 | 405, _) if !self.is_fallback => {
-                self.fallback_until = now.plus_ms(FALLBACK_MS);
-                0
-            }
             (400 | 413, _) if sent > 1 => {
                 self.suspects = sent;
                 0
@@ -226,7 +202,6 @@ mod tests {
     #[cfg(target_arch = "wasm32")]
     use wasm_bindgen_test::wasm_bindgen_test as test;
 
-    const NOW: Millis = Millis(1);
     /// Tokens whose subjects are `a` and `b`.
     const TOKENS: [&str; 2] = ["e30.eyJzdWIiOiJhIn0.c", "e30.eyJzdWIiOiJiIn0.c"];
 
@@ -239,7 +214,7 @@ mod tests {
     }
 
     fn next_batch(queue: &mut WriteQueue) -> Vec<u64> {
-        let QueueAction::SendBatch(body) = queue.next_action(Some(TOKENS[0]), NOW) else {
+        let QueueAction::SendBatch(body) = queue.next_action(Some(TOKENS[0])) else {
             panic!("no batch");
         };
         let writes = items(&body, "writes").into_iter();
@@ -275,7 +250,7 @@ mod tests {
         let mut queue = queue_of(&[1, 2_000_000, 1]);
         for number in 1..=3 {
             assert_eq!(next_batch(&mut queue), [number]);
-            assert_eq!(queue.finish(200, 1, NOW), [number]);
+            assert_eq!(queue.finish(200, 1), [number]);
         }
     }
 
@@ -283,23 +258,11 @@ mod tests {
     fn writes_without_an_outcome_are_sent_again() {
         let mut queue = queue_of(&[1; 4]);
         next_batch(&mut queue);
-        assert_eq!(queue.finish(409, 2, NOW), [1, 2]);
+        assert_eq!(queue.finish(409, 2), [1, 2]);
         assert_eq!(next_batch(&mut queue), [3, 4]);
-        assert_eq!(queue.finish(400, 0, NOW), [0; 0]);
+        assert_eq!(queue.finish(400, 0), [0; 0]);
         assert_eq!(next_batch(&mut queue), [3]);
-        assert_eq!(queue.finish(400, 0, NOW), [3]);
-    }
-
-    #[test]
-    fn an_older_server_gets_single_writes_with_request_ids() {
-        let mut queue = queue_of(&[1, 1]);
-        next_batch(&mut queue);
-        assert_eq!(queue.finish(404, 0, NOW), [0; 0]);
-        let single = QueueAction::SendSingle(r#"{"sql":"x","request_id":"w-1"}"#.to_owned());
-        assert_eq!(queue.next_action(Some(TOKENS[0]), NOW), single);
-        assert_eq!(queue.finish(404, 0, NOW), [1]);
-        let later = queue.next_action(Some(TOKENS[0]), NOW.plus_ms(FALLBACK_MS));
-        assert!(matches!(later, QueueAction::SendBatch(_)));
+        assert_eq!(queue.finish(400, 0), [3]);
     }
 
     #[test]
@@ -307,9 +270,9 @@ mod tests {
         let mut queue = queue_of(&[1]);
         next_batch(&mut queue);
         queue.push("{}".to_owned());
-        queue.finish(200, 1, NOW);
+        queue.finish(200, 1);
         assert_eq!(
-            queue.next_action(Some(TOKENS[1]), NOW),
+            queue.next_action(Some(TOKENS[1])),
             QueueAction::UserChanged(2)
         );
         queue.push("{}".to_owned());

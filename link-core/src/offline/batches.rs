@@ -188,13 +188,6 @@ impl Batches {
                 );
                 self.unsendable = Some((batch.first, too_large));
             }
-            (404 | 405, _) => {
-                let unsupported = error(
-                    "UNSUPPORTED",
-                    "the server must be upgraded before it accepts the outbox",
-                );
-                self.back_off(unsupported, now, outputs);
-            }
             (_, Some(failure)) => self.back_off(failure.to_owned(), now, outputs),
             (_, None) => {
                 let unexpected = error(

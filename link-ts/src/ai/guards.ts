@@ -6,7 +6,6 @@ import { BY_KEY, isUnfinished, MESSAGES, type MessageRow } from "./rows.js";
 
 const MARK = "conversation_changed";
 const REASON = "another device has changed the conversation";
-const ASSERT = "assert_true";
 const FAILURE = `'${MARK}: ${REASON}'`;
 
 /** The first statement of a guarded transaction. Without it, a concurrent insert can pass a guard. */
@@ -75,30 +74,9 @@ export function guard(
   table = MESSAGES,
 ): TransactionStatement {
   return [
-    `SELECT ${ASSERT}(${condition}, ${FAILURE}) FROM ${table} WHERE ${filter}`,
+    `SELECT assert_true(${condition}, ${FAILURE}) FROM ${table} WHERE ${filter}`,
     params,
   ];
-}
-
-/** Returns whether an error shows that the server is of 0.1.0 and has no `assert_true`, or that an application's function hides it. */
-export function lacksAssertions(cause: unknown): boolean {
-  return (
-    cause instanceof KalamError &&
-    ["INVALID_SQL", "UNSUPPORTED"].includes(cause.code) &&
-    cause.message.includes(ASSERT)
-  );
-}
-
-/** Rewrites a guard for such a server, so that it fails by an invalid cast. Other statements are unchanged. */
-export function withoutAssertion(
-  statement: TransactionStatement,
-): TransactionStatement {
-  if (typeof statement === "string") return statement;
-  const [sql, params = []] = statement;
-  const cast = sql
-    .replace(`${ASSERT}(`, "CAST(CASE WHEN ")
-    .replace(`, ${FAILURE})`, ` THEN '0' ELSE ${FAILURE} END AS INT)`);
-  return [cast, params];
 }
 
 /** Returns the error that the application sees for a failed guard, or `undefined` for any other failure. */

@@ -8,7 +8,7 @@ type Edit =
   | [path: Key[], value: unknown]
   | [path: Key[], text: string, keepsStart: number, keepsEnd: number];
 
-/** A line of the log. Earlier clients pass it to the AI SDK, which ignores an object with an unknown `type`. */
+/** A line of the log. */
 export interface Splice {
   type: "splice";
   /** The `draftKey` of both chunks. */

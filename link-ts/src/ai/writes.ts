@@ -11,9 +11,7 @@ import {
   asConflict,
   expectTail,
   expectUnchanged,
-  lacksAssertions,
   SERIALIZABLE,
-  withoutAssertion,
 } from "./guards.js";
 import type { Step } from "./intents.js";
 import { patchesOf } from "./patches.js";
@@ -33,9 +31,6 @@ const QUEUED_LENGTH_MAX = 100_000;
 const UNFINISHED = "(status IN ('waiting', 'running'))";
 /** The steps whose effect depends on rows that they do not write. */
 const READING = ["expectTail", "expectUnchanged", "seed"];
-
-/** The clients whose server has no `assert_true`. */
-const withOlderServer = new WeakSet<KalamClient>();
 
 type Columns = (message: UIMessage) => Row | Promise<Row>;
 
@@ -80,29 +75,20 @@ export class ChatWrites {
     /** The step of each statement. */
     const owners: (Step | undefined)[] = [];
     const client = this.#client;
-    const usesCasts = withOlderServer.has(client);
     const sent = this.#queue.then(async () => {
       const { statements, patches } = await this.#build(
         steps,
         mayBeNew,
         owners,
       );
-      const supported = usesCasts
-        ? statements.map(withoutAssertion)
-        : statements;
       if (client.outbox)
-        return client.outbox.transaction(supported, { patches });
-      await client.transaction(supported);
+        return client.outbox.transaction(statements, { patches });
+      await client.transaction(statements);
     });
     this.#queue = sent.catch(() => {});
     try {
       await (await sent)?.committed();
     } catch (cause) {
-      if (!usesCasts && lacksAssertions(cause)) {
-        withOlderServer.add(client);
-        if (client.outbox) client.outbox.dismiss((await sent)?.id ?? "");
-        return this.commit(steps, mayBeNew);
-      }
       const conflict = asConflict(cause);
       const { retryable, statement } = Object(cause);
       const culprit = owners[statement - 1];

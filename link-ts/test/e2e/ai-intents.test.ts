@@ -138,36 +138,6 @@ test("only one of two concurrent regenerations succeeds", async () => {
   ]);
 });
 
-test.each([true, false])(
-  "guards work on a server without `assert_true` (outbox: %s)",
-  async (hasOutbox) => {
-    const original = fetch;
-    const spy = vi.spyOn(globalThis, "fetch").mockImplementation((url, init) =>
-      original(url, {
-        ...init,
-        body: String(init?.body).replaceAll("assert_true", "assert_true_later"),
-      }),
-    );
-    onTestFinished(() => spy.mockRestore());
-    work();
-    const id = `older-${hasOutbox}`;
-    const laptop = await startDevice(id, hasOutbox);
-    await laptop.chat.sendMessage({ text: "one" });
-    const first = laptop.chat.lastMessage?.id;
-    await laptop.chat.regenerate();
-    const phone = await open(id);
-    expect(linesOf(phone.chat.messages)).toEqual(["one", "About one"]);
-    expect(phone.chat.lastMessage?.id).not.toBe(first);
-    expect(laptop.hook.state().error).toBeUndefined();
-    expect(laptop.client.outbox?.rejected ?? []).toEqual([]);
-
-    await Promise.all([laptop.chat.regenerate(), phone.chat.regenerate()]);
-    const errors = () =>
-      [laptop.hook, phone].flatMap(({ state }) => state().error ?? []);
-    await eventually(errors).toMatchObject([CONFLICT]);
-  },
-);
-
 test("a second result of a tool does not replace the first", async () => {
   work();
   const late = await startDevice("results", false);

@@ -188,24 +188,3 @@ test("a commit without a response is not repeated", async () => {
   ).rejects.toMatchObject({ code: "COMMIT_UNKNOWN", retryable: false });
   expect(await ids()).toEqual([1]);
 });
-
-test("an older server receives nothing after BEGIN", async () => {
-  const sockets = new FakeSockets();
-  const { WebSocket } = sockets;
-  const client = createClient({
-    url: server.url,
-    auth: Auth.jwt("token"),
-    WebSocket,
-  });
-  const running = client.transaction((tx) => tx.query("DELETE FROM t"));
-  const socket = await sockets.next();
-  await until(() => socket.onmessage !== null, "a listener");
-  socket.onopen?.({} as never);
-  await until(() => socket.sent.length === 1, "the credentials");
-  socket.accept();
-  await until(() => socket.sent.length === 2, "BEGIN");
-  socket.say({ type: "query_result", id: "1", status: "success", results: [] });
-  await expect(running).rejects.toMatchObject({ code: "UNSUPPORTED" });
-  expect(socket.sent).toHaveLength(2);
-  await client.disconnect();
-});

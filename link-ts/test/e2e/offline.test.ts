@@ -218,7 +218,7 @@ test("rejected writes are rolled back and kept with their data, and later writes
   ]);
 });
 
-test("the outbox waits for an older server, an expired session and the right user", async () => {
+test("the outbox waits for a missing route, an expired session and the right user", async () => {
   const [device, other] = [await Device.start(), await Device.start()];
   const page = await device.openTab({ signedIn: other.user });
   await page.evaluate("add(1, 'a')");
@@ -236,7 +236,7 @@ test("the outbox waits for an older server, an expired session and the right use
   await again.evaluate(
     `login.password = "${server.password}", client.connect()`,
   );
-  await becomes(again, "outbox.error?.code", "UNSUPPORTED");
+  await becomes(again, "outbox.error?.code", "PROTOCOL");
   expect([device.titles(), other.titles()]).toEqual(["", ""]);
   await again.unrouteAll();
   await again.evaluate("dispatchEvent(new Event('online')), outbox.flush()");

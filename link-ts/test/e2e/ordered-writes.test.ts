@@ -113,19 +113,6 @@ test("reads and unordered writes pass a slow write, and an aborted write is not 
   expect(await bodyOf(20)).toBe("b");
 });
 
-test("a server without batches gets the writes one at a time", async () => {
-  const { paths, fetch } = recording(async (path) =>
-    path === "writes" ? new Response("", { status: 404 }) : undefined,
-  );
-  const client = connect({ fetch });
-  await Promise.all([
-    client.insert("notes", { id: 30, body: "" }),
-    ...LETTERS.map((letter) => client.query(APPEND, [30, letter])),
-  ]);
-  expect(await bodyOf(30)).toBe(LETTERS.join(""));
-  expect(paths).toEqual(["writes", "sql", ...LETTERS.map(() => "sql")]);
-});
-
 test("the writes behind a failed one are not all sent again for each failure", async () => {
   let sent = 0;
   const error = { code: "RATE_LIMIT_EXCEEDED", message: "" };

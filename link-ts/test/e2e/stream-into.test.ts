@@ -335,7 +335,7 @@ test("concurrent streams share their requests", async () => {
 });
 
 test.each<[string, Interceptor]>([
-  ["a server without the route", async () => new Response("", { status: 404 })],
+  ["a gateway's 404", async () => new Response("", { status: 404 })],
   ["the rate limit", async () => new Response("", { status: 429 })],
   [
     "a flush",

@@ -30,8 +30,7 @@ pub async fn advance_serials(
         let sql = format!("ALTER TABLE {table} ALTER COLUMN {column} RESTART AFTER {used}");
         match client.query(sql.as_str(), &[]).await {
             Ok(_) => {}
-            // An older server does not know the statement.
-            Err(error) if matches!(error.code(), Some("PERMISSION_DENIED" | "INVALID_SQL")) => Notices::new(bar.clone()).warn(format_args!(
+            Err(error) if error.code() == Some("PERMISSION_DENIED") => Notices::new(bar.clone()).warn(format_args!(
                 "the counter of `{name}` was not advanced ({error}), so an INSERT may get an imported number; have an administrator run: {sql}"
             )),
             Err(error) => return Err(error.into()),

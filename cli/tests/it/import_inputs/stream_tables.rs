@@ -28,12 +28,12 @@ fn check(columns: &str, file: &str, content: &str) -> u64 {
         .lines()
         .filter(|line| line.starts_with("kalamdb_http_requests_total"));
     let line = lines.find(|line| line.contains("/rows") && line.contains("2xx"));
-    line.unwrap().rsplit_once(' ').unwrap().1.parse().unwrap()
+    line.map_or(0, |line| line.rsplit_once(' ').unwrap().1.parse().unwrap())
 }
 
 #[tokio::test]
-async fn batches_are_sent_as_arrow_after_an_empty_one() {
-    assert_eq!(check(INVOICE_COLUMNS, "in.csv", INVOICES), 2);
+async fn batches_are_sent_as_arrow() {
+    assert_eq!(check(INVOICE_COLUMNS, "in.csv", INVOICES), 1);
 }
 
 #[tokio::test]
@@ -49,6 +49,6 @@ async fn a_batch_with_a_default_is_sent_as_sql() {
     let rows = "{\"id\": 1}\n{\"id\": 2, \"n\": 1}\n";
     assert_eq!(
         check("id INT PRIMARY KEY, n INT DEFAULT 7", "in.jsonl", rows),
-        1
+        0
     );
 }

@@ -37,7 +37,7 @@ pub struct Event {
     pub timestamp_ms: u64,
     /// The delivery attempt. It starts at 1 and increases with each redelivery to the group.
     pub attempt: u32,
-    /// Distinguishes the consumer group from dropped groups of the same name. `None` without a group, and from older servers.
+    /// Distinguishes the consumer group from dropped groups of the same name. `None` without a group.
     pub incarnation: Option<u64>,
     /// A hash of the value in the source's ordering column. Messages of one user with the same key are handled in order.
     pub ordering_key: Option<u64>,

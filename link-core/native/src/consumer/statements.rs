@@ -113,9 +113,7 @@ impl Group {
             if let Err(Ok(events)) = sender.send(group.consume(limit).await) {
                 for event in events {
                     let MessageId { partition, offset } = MessageId::of(&event);
-                    // An older server does not know the clause, and has no attempt limits.
-                    let clause = event.max_attempts.map_or("", |_| "UNHANDLED");
-                    let rest = format!("{partition} OFFSETS ({offset}) {clause}");
+                    let rest = format!("{partition} OFFSETS ({offset}) UNHANDLED");
                     // If the NACK fails, the lease expires after a minute anyway.
                     let _ = group.send("NACK", &rest, None, Duration::ZERO).await;
                 }

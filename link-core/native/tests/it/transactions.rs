@@ -109,19 +109,6 @@ async fn a_commit_with_an_unknown_outcome_is_not_retried() {
 }
 
 #[tokio::test]
-async fn an_older_server_receives_nothing_after_begin() {
-    let mut server = Server::start().await;
-    let client = client(&server);
-    let running = spawn(&client, TransactionOptions::default());
-    let mut peer = server.ready().await;
-    respond(&mut peer, BEGIN, "", Json::Null).await;
-    let result = running.await.unwrap();
-    assert!(matches!(result, Err(Error::TransactionsUnsupported)));
-    let ((), next) = tokio::join!(client.close(), async move { peer.next().await });
-    assert_eq!(next, None);
-}
-
-#[tokio::test]
 async fn a_dropped_transaction_is_rolled_back() {
     let mut server = Server::start().await;
     let client = client(&server);
