@@ -12,7 +12,7 @@ use kalam_link::Client;
 use super::plan::{Plan, Stage, Subject, SubjectKind, WRITE_COMMANDS, split_command};
 use super::report::{Report, is_rejection};
 use super::review::Review;
-use super::target::{Target, execute, query};
+use super::target::{Target, execute};
 use crate::error::Error;
 
 /// The subjects by name.
@@ -43,9 +43,6 @@ pub(super) async fn grant(
     close_tables(target.client, &tables).await?;
     for stage in [Stage::Access, Stage::Binding] {
         target.run_stage(plan, stage, report).await?;
-    }
-    for table in &tables {
-        find_recursion(target.client, table, report).await?;
     }
     // Each repetition has a doubt about one more table.
     while !open_tables(target.client, &graph, &tables, report).await? {
@@ -129,27 +126,6 @@ fn closing_policy(subject: &Subject) -> String {
         Some((command, table)) => format!("\"{command} closed by kalam import\" ON {table}"),
         None => format!("\"Closed by kalam import\" ON {}", subject.name),
     }
-}
-
-/// Records a doubt for a policy that fails with infinite recursion in PostgreSQL. KalamDB turns off its `security_invoker` instead.
-async fn find_recursion(
-    client: &Client,
-    table: &Subject,
-    report: &mut Report,
-) -> Result<(), Error> {
-    let sql = format!("SHOW POLICIES FOR TABLE {}", table.name);
-    for result in query(client, &sql).await?.results {
-        for row in result.rows.iter().flatten() {
-            let names = result.schema.iter().map(|field| field.name.as_str());
-            let row = BTreeMap::from_iter(names.zip(row));
-            let name = row["policy_name"];
-            if row["security_invoker"] == false && table.policies.iter().any(|own| name == own) {
-                let doubt = format!("the policy {name} is recursive, and would see all rows");
-                report.doubt(&table.name, doubt);
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Returns false if KalamDB has rejected the opening of a table, on which an opened table may depend.

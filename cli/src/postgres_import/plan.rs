@@ -47,8 +47,6 @@ pub(super) struct Subject {
     pub uses: Vec<String>,
     /// The subjects that it accesses with the caller's permissions. A table also has those of its commands.
     pub reads: Vec<String>,
-    /// The names of a table's policies in the source.
-    pub policies: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]

@@ -125,8 +125,7 @@ UNION ALL
   FROM cascades JOIN triggers ON child = ANY(subjects) WHERE tgfoid IN (SELECT routine FROM mentions WHERE definer IS NULL)
 )
 SELECT json_build_object('name', name, 'object', object, 'kind', kind, 'is_granted', is_granted, 'grant', opening, 'doubts', coalesce(reasons, '{}'),
-  'reads', coalesce(reads, '{}'), 'uses', coalesce(uses, '{}'),
-  'policies', ARRAY(SELECT polname FROM policies WHERE table_name = name))::text
+  'reads', coalesce(reads, '{}'), 'uses', coalesce(uses, '{}'))::text
 FROM subjects LEFT JOIN (SELECT subject, array_remove(array_agg(DISTINCT doubt), NULL) FROM doubts GROUP BY 1) d (name, reasons) USING (name)
 LEFT JOIN (SELECT subject, array_agg(used ORDER BY used) FROM edges GROUP BY 1) e (name, uses) USING (name)
 LEFT JOIN (

@@ -16,7 +16,7 @@ async fn docs(client: &mut PgClient) -> Value {
 }
 
 #[tokio::test]
-async fn subqueries_apply_row_level_security_without_the_checks_that_recurse() {
+async fn subqueries_apply_row_level_security() {
     let (node, mut root) = start(TABLES).await;
     node.create_user("alice", "user").await;
     let mut alice = PgClient::open(&node, "alice").await;
@@ -31,12 +31,6 @@ async fn subqueries_apply_row_level_security_without_the_checks_that_recurse() {
             json!([[1]]),
             "",
         ),
-        (
-            "CREATE POLICY cycle ON teams USING (id IN (SELECT team FROM docs WHERE author = auth.uid()))",
-            json!([[1], [2]]),
-            "policy 'p' on `default.docs` apply only the row filters",
-        ),
-        ("DROP POLICY cycle ON teams", json!([[1]]), ""),
         (negate.as_str(), json!([[2], [3]]), ""),
         (
             "DROP POLICY active ON teams",
@@ -86,8 +80,8 @@ async fn the_meaning_is_stored_with_the_policy() {
         .await;
     assert_eq!(docs(&mut alice).await, json!([[1]]));
 
-    // A policy that recurses does not prevent others from reading its table.
-    root.ok("CREATE POLICY mates ON teams USING (id IN (SELECT id FROM teams WHERE owner = auth.uid()));
+    // A policy that reads its own table does not prevent others from reading its table.
+    root.ok("CREATE POLICY mates ON teams USING (id IN (SELECT id FROM teams WHERE owner = auth.uid())) WITH (security_invoker = false);
         ALTER POLICY p ON docs USING (team IN (SELECT id FROM teams)) WITH (security_invoker = true)").await;
     assert_eq!(docs(&mut alice).await, json!([[1], [2], [3]]));
     node.stop().await;

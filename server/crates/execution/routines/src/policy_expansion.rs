@@ -72,8 +72,8 @@ enum Mode {
     ApplyPolicies,
     /// Applies policies, but no access levels.
     Auto,
-    /// Like [`Self::Auto`], without the AND operands that have a subquery. It cannot recurse.
-    RowFilters,
+    /// The mode of a stored policy with [`PolicyExpansion::is_recursive`].
+    AutoUnlessRecursive,
 }
 
 /// A table whose columns a text can name.
@@ -109,6 +109,7 @@ impl<'a> Expander<'a> {
             used: PolicyExpansion {
                 security_invoker: mode.security_invoker,
                 is_auto: mode.is_auto,
+                is_recursive: mode.is_recursive,
                 ..PolicyExpansion::default()
             },
             aliases: BTreeMap::new(),
@@ -138,7 +139,7 @@ impl<'a> Expander<'a> {
         self.policy_condition(table, &table.id.name, condition, Mode::of(&self.used))
     }
 
-    /// Like [`Self::condition`], but [`Mode::Auto`] becomes [`Mode::RowFilters`] if PostgreSQL would report infinite recursion.
+    /// Like [`Self::condition`], but [`Mode::AutoUnlessRecursive`] bypasses all policies if PostgreSQL would report infinite recursion.
     fn policy_condition(
         &mut self,
         def: &'a TableDef,
@@ -146,7 +147,7 @@ impl<'a> Expander<'a> {
         condition: Expr,
         mode: Mode,
     ) -> Result<Expr, Error> {
-        if mode != Mode::Auto || self.trial.is_some() {
+        if mode != Mode::AutoUnlessRecursive || self.trial.is_some() {
             return self.condition(def, alias, condition, mode);
         }
         let mut attempt = self.clone();
@@ -161,28 +162,7 @@ impl<'a> Expander<'a> {
         }
         // A change to any of these tables can end the recursion.
         self.used.tables = attempt.used.tables;
-        self.used.is_recursive |= self.depth == 0;
-        self.condition(def, alias, condition, Mode::RowFilters)
-    }
-
-    /// Returns the AND operands of a condition that have no subquery, also after their functions are inlined.
-    fn row_filters(&self, def: &'a TableDef, alias: &str, condition: Expr) -> Result<Expr, Error> {
-        let expanded = self
-            .clone()
-            .condition(def, alias, condition, Mode::BypassPolicies)?;
-        let is_subquery = |expr: &Expr| {
-            matches!(
-                expr,
-                Expr::InSubquery { .. } | Expr::Exists { .. } | Expr::Subquery(_)
-            )
-        };
-        let operands = kalam_sql::conjuncts(&expanded).into_iter();
-        let filters = operands.filter(|one| !walk::any_expression(*one, is_subquery));
-        let mut filters = Vec::from_iter(filters.cloned().map(nested));
-        if filters.is_empty() {
-            filters.push(Expr::value(ast::Value::Boolean(true)));
-        }
-        Ok(balanced(filters, &BinaryOperator::And))
+        self.condition(def, alias, condition, Mode::BypassPolicies)
     }
 
     /// Returns whether expanding the SELECT policies of a table would recurse, and records that in the trial.
@@ -257,7 +237,7 @@ impl<'a> Expander<'a> {
     ) -> Result<Vec<Expr>, Error> {
         let def = table.def;
         self.used.tables.insert(def.id.clone());
-        if mode != Mode::RowFilters && self.recurses(def) {
+        if self.recurses(def) {
             return Err(kalam_sql::Error::invalid_with_hint(
                 format!("infinite recursion in the SELECT policies of `{}`", def.id),
                 "read the table in a SECURITY DEFINER function, or add WITH (security_invoker = false)",
@@ -275,11 +255,8 @@ impl<'a> Expander<'a> {
             if let Some(using) = &policy.using {
                 let written = kalam_sql::parse_expr(&with_qualified_tables(using)?)?;
                 let outer = std::mem::replace(&mut self.edition, using.edition);
-                let condition = if mode == Mode::RowFilters {
-                    self.row_filters(def, &table.alias, written)
-                } else {
-                    self.policy_condition(def, &table.alias, written, Mode::of(&policy.expansion))
-                };
+                let condition =
+                    self.policy_condition(def, &table.alias, written, Mode::of(&policy.expansion));
                 self.edition = outer;
                 list.push(match using.edition == outer {
                     true => nested(condition?),
@@ -301,7 +278,9 @@ impl<'a> Expander<'a> {
 
 impl Mode {
     fn of(policy: &PolicyExpansion) -> Self {
-        if policy.is_auto {
+        if policy.is_recursive {
+            Self::AutoUnlessRecursive
+        } else if policy.is_auto {
             Self::Auto
         } else if policy.is_invoker() {
             Self::ApplyPolicies
@@ -410,10 +389,7 @@ impl<'a> Rewriter<'a, '_> {
         if let SetExpr::Select(select) = &mut *query.body
             && !select.from.is_empty()
             && let Some(table) = self.tables.pop()
-            && matches!(
-                self.mode,
-                Mode::ApplyPolicies | Mode::Auto | Mode::RowFilters
-            )
+            && !matches!(self.mode, Mode::Qualify | Mode::BypassPolicies)
         {
             let mut conditions = self.expander.read_conditions(&table, self.mode)?;
             conditions.extend(select.selection.take().map(nested));

@@ -51,7 +51,8 @@ pub struct PolicyExpansion {
     /// 18 and cluster level 15.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_auto: bool,
-    /// Whether a condition of such a policy bypasses other policies instead, because they would recurse.
+    /// Whether a condition of such a policy bypasses other policies if they would recurse. Only a policy that was stored in a
+    /// cycle before format 24 has it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_recursive: bool,
 }

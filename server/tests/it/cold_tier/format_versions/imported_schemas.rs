@@ -36,7 +36,7 @@ async fn i11_each_feature_of_format_21_upgrades_the_database() {
             21,
         ),
         (
-            "CREATE POLICY p ON t USING (name IN (SELECT name FROM t WHERE id = auth.uid())) EDITION 2",
+            "CREATE POLICY p ON t USING (name IN (SELECT name FROM t WHERE id = auth.uid())) EDITION 2 WITH (security_invoker = false)",
             21,
         ),
         (

@@ -129,7 +129,7 @@ CREATE FUNCTION app.clear() RETURNS void LANGUAGE sql SECURITY DEFINER AS 'DELET
 CREATE FUNCTION app.is_clean(body text) RETURNS boolean LANGUAGE plpgsql AS $$ BEGIN RETURN body <> 'spam'; END $$;
 ALTER TABLE app.posts ADD CONSTRAINT is_clean CHECK (app.is_clean(body));
 
--- closed: is recursive
+-- closed: infinite recursion
 CREATE POLICY circle ON app.posts AS RESTRICTIVE USING (room IN (SELECT room FROM app.posts WHERE author = auth.uid()));
 
 -- closed: applies to only some users

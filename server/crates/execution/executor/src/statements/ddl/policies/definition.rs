@@ -123,6 +123,7 @@ fn set_mode(policy: &mut Policy, mode: Option<SubqueryMode>) {
     if let Some(mode) = mode {
         policy.expansion.security_invoker = Some(mode != SubqueryMode::Bypass);
         policy.expansion.is_auto = mode == SubqueryMode::Auto;
+        policy.expansion.is_recursive = false;
     }
 }
 

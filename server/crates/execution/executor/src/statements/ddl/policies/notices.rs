@@ -56,11 +56,6 @@ pub(super) fn warnings(catalog: &Catalog) -> BTreeSet<String> {
     for table in catalog.tables().map(|table| &table.def) {
         for policy in table.each_policy() {
             let subject = format!("policy '{}' on `{}`", policy.name, table.id);
-            if policy.expansion.is_recursive {
-                warnings.insert(format!(
-                    "the subqueries of {subject} apply only the row filters of their tables' policies, because the membership checks would recurse: break the cycle with a SECURITY DEFINER function, or choose WITH (security_invoker = false)"
-                ));
-            }
             for inner in unreadable_tables(catalog, policy) {
                 warnings.insert(format!("in {subject}, {}", always_satisfied(inner)));
             }

@@ -113,7 +113,9 @@ pub(super) fn policy(def: &TableDef, policy: &Policy) -> Result<String, Error> {
             sql += &format!("\n  {clause} ({text}){edition}");
         }
     }
-    if policy.expansion.is_auto {
+    if policy.expansion.is_recursive {
+        sql += "\n  WITH (security_invoker = false)";
+    } else if policy.expansion.is_auto {
         sql += "\n  WITH (security_invoker = auto)";
     } else if let Some(value) = policy.expansion.security_invoker {
         sql += &format!("\n  WITH (security_invoker = {value})");
