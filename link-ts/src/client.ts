@@ -21,7 +21,6 @@ import type { LiveQuery } from "./live-query.js";
 import { globalFetch, type Platform } from "./platform.js";
 import { Presence } from "./presence.js";
 import { Queries, type QueryContext } from "./query-methods.js";
-import { newRequestId } from "./request-id.js";
 import { allowForHiddenResend } from "./resend.js";
 import { writeWithRetry } from "./retry.js";
 import { requestBody, runQuery } from "./run-query.js";
@@ -41,7 +40,6 @@ import type {
   EndOptions,
   LiveOptions,
   QueryAnswer,
-  QueryOptions,
   ReconnectOptions,
   Row,
   RowChanges,
@@ -74,10 +72,6 @@ export interface ClientOptions extends RegisteredFormats {
   url: string | string[];
   /** The credentials, or a function that returns them. Defaults to `Auth.none()`. */
   auth?: AuthKind | AuthProvider;
-  /** @deprecated Use `auth: Auth.basic(user, password)`. Ignored if `auth` is set. */
-  username?: string;
-  /** @deprecated Use `auth: Auth.basic(user, password)`. */
-  password?: string;
   /** The namespace for unqualified table names, in queries and live queries. Defaults to `default`. */
   namespace?: string;
   /**
@@ -144,7 +138,11 @@ export class KalamClient<D = any> extends Queries<D> {
     const http = new Http(urls, options.fetch ?? globalFetch, {
       loadCore: load,
     });
-    const tokens = new TokenSource(http, authOf(options), platform.cancelsIo);
+    const tokens = new TokenSource(
+      http,
+      options.auth ?? { kind: "none" },
+      platform.cancelsIo,
+    );
     const queues = new WriteQueues(http, tokens);
     // A successful request proves that the credentials are valid.
     const recover = (envelope: Envelope) => {
@@ -328,21 +326,6 @@ export class KalamClient<D = any> extends Queries<D> {
    */
   connectAs(user: string): KalamClient<D> {
     return this.#connectAs(user);
-  }
-
-  /**
-   * Runs one statement on behalf of `user`, always with a request id.
-   *
-   * @deprecated Use `as(user).query`.
-   */
-  async executeAs(
-    user: string,
-    sql: string,
-    params?: readonly unknown[],
-    options?: QueryOptions,
-  ): Promise<QueryAnswer> {
-    const requestId = options?.requestId ?? newRequestId();
-    return this.as(user).query(sql, params, { ...options, requestId });
   }
 
   /**
@@ -566,14 +549,6 @@ export class KalamClient<D = any> extends Queries<D> {
   onError(listener: (error: KalamError) => void): () => void {
     return listen(this.#connection.onError, listener);
   }
-}
-
-function authOf(options: ClientOptions): AuthKind | AuthProvider {
-  if (options.auth) return options.auth;
-  const { username, password } = options;
-  return username === undefined
-    ? { kind: "none" }
-    : { kind: "basic", user: username, password: password ?? "" };
 }
 
 function listen<F>(listeners: Set<F>, listener: F): () => void {

@@ -121,7 +121,7 @@ export class Subscriptions {
           this.#qualified(sql),
           params,
           options.batchSize ?? options.batch_size,
-          options.lastRows ?? options.last_rows,
+          options.lastRows,
           options.from,
         ),
       ),

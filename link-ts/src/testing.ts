@@ -39,9 +39,7 @@ export interface TestServerOptions {
  * ```
  */
 export interface TestClientOptions
-  extends Partial<
-    Omit<ClientOptions, "url" | "auth" | "username" | "password">
-  > {
+  extends Partial<Omit<ClientOptions, "url" | "auth">> {
   /** The role of the account, if the call creates it. Defaults to `user`. */
   role?: "user" | "service" | "dba";
   /** The verified email address of the account, if the call creates it. */

@@ -185,10 +185,8 @@ export interface SubscribeOptions {
   lastRows?: number;
   /** Resumes after this sequence number, so that only later changes are delivered. Takes precedence over `lastRows`. */
   from?: number;
-  /** @deprecated Use `batchSize`. */
+  /** The same as `batchSize`, which takes precedence. */
   batch_size?: number;
-  /** @deprecated Use `lastRows`. */
-  last_rows?: number;
   signal?: AbortSignal;
 }
 

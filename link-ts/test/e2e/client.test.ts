@@ -198,18 +198,16 @@ describe("queries", () => {
     await client.query(
       "CREATE TABLE chat.own (id BIGINT PRIMARY KEY) WITH (TYPE='USER')",
     );
-    await client.executeAs("al'ice", "INSERT INTO own VALUES ($1);\n", [1n], {
+    await client.as("al'ice").query("INSERT INTO own VALUES ($1);\n", [1n], {
       namespace: "chat",
     });
-    const counted = await client.executeAs(
-      "al'ice",
-      "SELECT count(*) AS n FROM chat.own -- all of them",
-    );
+    const counted = await client
+      .as("al'ice")
+      .query("SELECT count(*) AS n FROM chat.own -- all of them");
     expect(counted.rows()).toEqual([{ n: 1n }]);
     const alice = createClient({
       url: server.url,
-      username: "al'ice",
-      password: "Secret-123!",
+      auth: Auth.basic("al'ice", "Secret-123!"),
     });
     expect((await alice.query("SELECT id FROM chat.own")).rows()).toEqual([
       { id: 1n },

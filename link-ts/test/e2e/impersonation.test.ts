@@ -118,6 +118,4 @@ test("a write through `as` is recorded only if it has a request id or a browser 
       .insert("notes", { id: id + 2n }, { ordered });
     expect(isRecorded()).toBe(true);
   }
-  await service.executeAs("ada", "INSERT INTO notes (id) VALUES (13)");
-  expect(isRecorded()).toBe(true);
 });

@@ -229,15 +229,15 @@ test("impersonation accepts only one complete statement", async () => {
     "SELECT 1 /* a",
     "-- SELECT 1",
   ])
-    await expect(client.executeAs("alice", sql)).rejects.toMatchObject({
+    await expect(client.as("alice").query(sql)).rejects.toMatchObject({
       code: "INVALID_INPUT",
     });
-  await client.executeAs("al'ice", "SELECT ')' -- (\n, (1); -- one");
+  await client.as("al'ice").query("SELECT ')' -- (\n, (1); -- one");
   await client.as("al'ice").query("SELECT 1");
   // The user must not become the value of a missing parameter.
   await client.as("al'ice").query("SELECT $1");
   expect(sent).toEqual([
-    "EXECUTE AS USER 'al''ice' (SELECT ')' -- (\n, (1))",
+    "EXECUTE AS USER $1 (SELECT ')' -- (\n, (1))",
     "EXECUTE AS USER $1 (SELECT 1)",
     "EXECUTE AS USER 'al''ice' (SELECT $1)",
   ]);

@@ -173,17 +173,6 @@ test("examples compile", () => {
   expect(errors).toEqual([]);
 });
 
-test("`subscribe` is not marked as deprecated", () => {
-  const page = readFileSync(
-    join(directory, "../docs/sdk/javascript-api.md"),
-    "utf8",
-  );
-  const entryOf = (name: string) =>
-    page.split("\n").find((line) => line.startsWith(`- \`${name}`));
-  expect(entryOf("executeAs(")).toContain("*deprecated:*");
-  expect(entryOf("subscribe<T>(table")).not.toContain("deprecated");
-});
-
 test("the API reference is current, and lists every export and every public class member", () => {
   const path = join(directory, "../docs/sdk/javascript-api.md");
   const program = ts.createProgram(entries, options);
