@@ -172,7 +172,7 @@ export class ChatFiles {
   }
 }
 
-/** Returns whether a part or a chunk is a file. A `reasoning-file` of AI SDK 7 has the same fields. */
+/** Returns whether a part or a chunk is a file. A `reasoning-file` has the same fields. */
 export function isFile<P extends { type: string }>(
   part: P,
 ): part is P & FileUIPart {

@@ -4,7 +4,7 @@ import { unlessAborted } from "../errors.js";
 import type { ChatHandler, ChatOutput } from "./handler.js";
 import { isResetStep } from "./splices.js";
 
-/** The finish reasons of an incomplete answer. `interrupted` is new in AI SDK 7. */
+/** The finish reasons of an incomplete answer. */
 const INCOMPLETE: unknown[] = ["error", "interrupted"];
 /** The finish reasons with which gateways and model servers report a failure, such as `network_error`. */
 const RAW_FAILURE = /error|fail|abort|cancel|interrupt|timeout|insufficient/i;

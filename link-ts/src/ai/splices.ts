@@ -26,7 +26,7 @@ export function draftKey(chunk: UIMessageChunk): string | undefined {
   return `${transient ? "transient " : ""}${type} ${id}`;
 }
 
-/** Returns whether the chunk removes the parts of its step. Only AI SDK 7 has this type. */
+/** Returns whether the chunk removes the parts of its step. */
 export function isResetStep({ type }: UIMessageChunk): boolean {
   return String(type) === "reset-step";
 }

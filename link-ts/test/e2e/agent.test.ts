@@ -8,8 +8,7 @@ import {
   Client,
   StreamableHTTPClientTransport,
 } from "@modelcontextprotocol/client";
-import * as ai7 from "ai";
-import * as ai6 from "ai-6";
+import * as ai from "ai";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { type RunOptions, startRun, undoRun } from "../../dist/agent.js";
 import type { KalamClient } from "../../dist/node.js";
@@ -246,7 +245,7 @@ function scriptedModel(calls: { tools?: unknown; prompt: unknown }[]) {
         input,
       };
       const chunks = isFirst ? [use, finish] : [finish];
-      return { stream: ai6.simulateReadableStream({ chunks }) };
+      return { stream: ai.simulateReadableStream({ chunks }) };
     },
   };
 }
@@ -270,7 +269,7 @@ test.runIf(isLong)(
     const call = { toolCallId: "example", toolName: "sql" };
     const input = { sql: "INSERT INTO app.tasks (title) VALUES ('Bread')" };
     const output = { type: "json", value: { changed: 1 } } as const;
-    const { toolResults } = await ai7.generateText({
+    const { toolResults } = await ai.generateText({
       model,
       tools,
       toolChoice: "required",
@@ -293,7 +292,7 @@ test("the README's example changes a task, and undoes that", async () => {
   const { service, user, db, titles } = await newUser();
   const [example = ""] = blocksOf("README.md", "ts");
   const printed = await runProgram(example, server, {
-    modules: { ai: ai7, "kalam-link/agent": { startRun, undoRun } },
+    modules: { ai, "kalam-link/agent": { startRun, undoRun } },
     ...{ model: scriptedModel([]), service, user, client: db },
   });
   expect(printed).toEqual([["undone"]]);
@@ -302,10 +301,7 @@ test("the README's example changes a task, and undoes that", async () => {
   expect(journal.rows()).toEqual([{ status: "undone" }]);
 });
 
-test.each([
-  [6, ai6],
-  [7, ai7],
-])("the guide has 20 lines, and works with AI SDK %i", async (_, ai) => {
+test("the guide has 20 lines, and works", async () => {
   const { service, user, db, titles } = await newUser();
   const [route = "", page = ""] = blocksOf(GUIDE, "ts");
   const added = `${blocksOf(GUIDE, "sh")[0]}${route}${page}`;

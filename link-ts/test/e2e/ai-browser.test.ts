@@ -15,7 +15,6 @@ import {
   storedRows,
   withoutIds,
 } from "../support/ai-chat.js";
-import { alias } from "../support/ai-sdk.js";
 import { clientFactories } from "../support/clients.js";
 import { launch, newProfile, Pages } from "../support/pages.js";
 import type { TestServer } from "../support/server.js";
@@ -30,7 +29,6 @@ beforeAll(async () => {
     entryPoints: [join(import.meta.dirname, source)],
     outfile: join(server.folder, name),
     bundle: true,
-    alias,
   });
   await build({ ...bundle("../react/ai-page.tsx", "page.js"), format: "esm" });
   await build({

@@ -3,7 +3,7 @@ import { Chat } from "@ai-sdk/react";
 import type { UIMessage } from "ai";
 import type { KalamClient } from "kalam-link";
 import { KalamChatTransport } from "kalam-link/ai";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, test } from "vitest";
 import {
   chatSuite,
   eventually,

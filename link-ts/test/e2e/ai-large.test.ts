@@ -18,7 +18,6 @@ import {
   storedRows,
 } from "../support/ai-chat.js";
 import { generate, LARGE } from "../support/ai-model.js";
-import { isAiSdk7 } from "../support/ai-sdk.js";
 import { Device } from "../support/chat-simulation/device.js";
 import { byForm, isLong } from "../support/form.js";
 import { until } from "../support/server.js";
@@ -320,24 +319,21 @@ test.each(["the device", "the next answer"])(
   },
 );
 
-test.runIf(isAiSdk7)(
-  "a large `reasoning-file` is stored in `ai.files`",
-  async () => {
-    const { mediaType, url } = FILE;
-    work(() =>
-      simulateReadableStream<UIMessageChunk>({
-        chunks: [{ type: "reasoning-file", mediaType, url }, ...TEXT],
-      }),
-    );
-    const { chat, client } = await open("thought");
-    await chat.sendMessage({ text: "think" });
-    expect(urlOf((await storedMessages(client, "thought")).slice(1))).toMatch(
-      /^kalam-file:/,
-    );
-    const link = await fetch(urlOf(chat.messages.slice(1)));
-    expect(btoa(await link.text())).toBe(LARGE);
-  },
-);
+test("a large `reasoning-file` is stored in `ai.files`", async () => {
+  const { mediaType, url } = FILE;
+  work(() =>
+    simulateReadableStream<UIMessageChunk>({
+      chunks: [{ type: "reasoning-file", mediaType, url }, ...TEXT],
+    }),
+  );
+  const { chat, client } = await open("thought");
+  await chat.sendMessage({ text: "think" });
+  expect(urlOf((await storedMessages(client, "thought")).slice(1))).toMatch(
+    /^kalam-file:/,
+  );
+  const link = await fetch(urlOf(chat.messages.slice(1)));
+  expect(btoa(await link.text())).toBe(LARGE);
+});
 
 test("files survive `RESTORE USER`", async () => {
   const prompts = recordPrompts("restored");

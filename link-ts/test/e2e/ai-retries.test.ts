@@ -12,7 +12,6 @@ import {
   withoutIds,
 } from "../support/ai-chat.js";
 import { generate } from "../support/ai-model.js";
-import { isAiSdk7 } from "../support/ai-sdk.js";
 import { contentOf } from "../support/chat-simulation/oracle.js";
 import { startMockModel } from "../support/mock-model.js";
 
@@ -59,24 +58,21 @@ test("a retry continues after the last tool result", async () => {
   expect(runs()).toBe(1);
 });
 
-test.runIf(isAiSdk7)(
-  "an answer that a gateway ends with an error is retried",
-  async () => {
-    const gateway = await startMockModel();
-    const model = createOpenAI({ baseURL: gateway.url, apiKey: "key" }).chat(
-      "test",
-    );
-    work(() => streamText({ model, prompt: "Go", maxRetries: 0 }), {
-      onError: () => {},
-    });
-    const { chat, client, statuses } = await open("gateway");
-    void chat.sendMessage({ text: "Go" });
-    (await gateway.call("Go")).send("Hal").end("error");
-    (await gateway.call("Go", 1)).send("Whole").end("eos");
-    await eventually(statuses).toBe("done,done");
-    expect((await storedRows(client, "gateway"))[1]?.text).toBe("Whole");
-  },
-);
+test("an answer that a gateway ends with an error is retried", async () => {
+  const gateway = await startMockModel();
+  const model = createOpenAI({ baseURL: gateway.url, apiKey: "key" }).chat(
+    "test",
+  );
+  work(() => streamText({ model, prompt: "Go", maxRetries: 0 }), {
+    onError: () => {},
+  });
+  const { chat, client, statuses } = await open("gateway");
+  void chat.sendMessage({ text: "Go" });
+  (await gateway.call("Go")).send("Hal").end("error");
+  (await gateway.call("Go", 1)).send("Whole").end("eos");
+  await eventually(statuses).toBe("done,done");
+  expect((await storedRows(client, "gateway"))[1]?.text).toBe("Whole");
+});
 
 test("an approved tool runs once", async () => {
   const runs = failAfterTool(1);
@@ -171,46 +167,43 @@ test.each([
   expect((await storedRows(db, id))[0]?.chunks).toBe("");
 });
 
-test.runIf(isAiSdk7)(
-  "`reset-step` discards a step's drafts and tool results, also before a retry",
-  async () => {
-    const draft = (end: string) => ({
-      type: "data-draft",
-      id: "a",
-      data: "word ".repeat(99) + end,
-    });
-    const discarded = [
-      { type: "start-step" },
-      draft("1"),
-      ...LOG,
-      { type: "reset-step" },
-    ];
-    const source = {
-      type: "source-url",
-      sourceId: "a",
-      url: "https://example.invalid/",
-    };
-    work(
-      ({ attempt }) => {
-        const rest =
-          attempt === 1
-            ? []
-            : [draft("2"), source, draft("3"), { type: "finish" }];
-        return simulateReadableStream({
-          chunks: [...discarded, ...rest] as UIMessageChunk[],
-        });
-      },
-      { onError: () => {} },
-    );
-    const { chat, client, statuses } = await open("reset");
-    void chat.sendMessage({ text: "hello" });
-    await eventually(statuses).toBe("done,done");
-    const stored = await storedMessages(client, "reset");
-    expect(stored[1]?.parts).toEqual([
-      { type: "step-start" },
-      draft("3"),
-      source,
-    ]);
-    await eventually(() => chat.messages).toEqual(stored);
-  },
-);
+test("`reset-step` discards a step's drafts and tool results, also before a retry", async () => {
+  const draft = (end: string) => ({
+    type: "data-draft",
+    id: "a",
+    data: "word ".repeat(99) + end,
+  });
+  const discarded = [
+    { type: "start-step" },
+    draft("1"),
+    ...LOG,
+    { type: "reset-step" },
+  ];
+  const source = {
+    type: "source-url",
+    sourceId: "a",
+    url: "https://example.invalid/",
+  };
+  work(
+    ({ attempt }) => {
+      const rest =
+        attempt === 1
+          ? []
+          : [draft("2"), source, draft("3"), { type: "finish" }];
+      return simulateReadableStream({
+        chunks: [...discarded, ...rest] as UIMessageChunk[],
+      });
+    },
+    { onError: () => {} },
+  );
+  const { chat, client, statuses } = await open("reset");
+  void chat.sendMessage({ text: "hello" });
+  await eventually(statuses).toBe("done,done");
+  const stored = await storedMessages(client, "reset");
+  expect(stored[1]?.parts).toEqual([
+    { type: "step-start" },
+    draft("3"),
+    source,
+  ]);
+  await eventually(() => chat.messages).toEqual(stored);
+});

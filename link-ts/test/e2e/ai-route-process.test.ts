@@ -12,7 +12,6 @@ import {
   startChatServer,
   storedMessages,
 } from "../support/ai-chat.js";
-import { alias } from "../support/ai-sdk.js";
 import { contentOf } from "../support/chat-simulation/oracle.js";
 
 test("an open device recovers the answer of a killed route, and its tool does not run again", async () => {
@@ -20,7 +19,7 @@ test("an open device recovers the answer of a killed route, and its tool does no
   onTestFinished(() => server.dispose());
   const outfile = join(server.folder, "route.cjs");
   const entryPoints = [join(import.meta.dirname, "../support/ai-route.ts")];
-  await build({ entryPoints, outfile, bundle: true, alias, platform: "node" });
+  await build({ entryPoints, outfile, bundle: true, platform: "node" });
   async function startRoute(closedGate: string) {
     const child = fork(outfile, [server.url, PASSWORD, closedGate], {
       execArgv: [],

@@ -1,8 +1,7 @@
 // Tests `transaction` with a function: commits, retries, savepoints and lost connections.
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
-import { Auth, createClient, type Queries } from "../../dist/node.js";
+import type { Queries } from "../../dist/node.js";
 import { clientFactories } from "../support/clients.js";
-import { FakeSockets } from "../support/fake-sockets.js";
 import { FaultyProxy } from "../support/proxy.js";
 import { TestServer, until } from "../support/server.js";
 

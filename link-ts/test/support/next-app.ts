@@ -6,12 +6,6 @@ import { Project } from "./project.js";
 
 type Files = Record<string, string>;
 
-/** The newest AI SDK that supports this Node version. */
-const AI_SDK =
-  Number.parseInt(process.versions.node, 10) >= 22
-    ? { ai: "7", "@ai-sdk/react": "4", "@ai-sdk/openai": "4" }
-    : { ai: "6", "@ai-sdk/react": "3", "@ai-sdk/openai": "3" };
-
 const TSCONFIG = {
   compilerOptions: {
     strict: true,
@@ -35,7 +29,9 @@ export async function createNextApp(packages: Files = {}) {
       react: "19",
       "react-dom": "19",
       zod: "4",
-      ...AI_SDK,
+      ai: "7",
+      "@ai-sdk/react": "4",
+      "@ai-sdk/openai": "4",
       ...packages,
     },
     devDependencies: {

@@ -3,7 +3,6 @@ import type { UIMessageChunk } from "ai";
 import { expect, test, vi } from "vitest";
 import { checkpointOf, compact } from "../../src/ai/compaction.js";
 import { chunkEncoder, type MessageRow } from "../../src/ai/rows.js";
-import { isAiSdk7 } from "../support/ai-sdk.js";
 import { contentOf } from "../support/chat-simulation/oracle.js";
 
 const STEP = { type: "start-step" } as const;
@@ -78,28 +77,25 @@ test("the text before the last result is kept as finished, and the text after it
   ]);
 });
 
-test.runIf(isAiSdk7)(
-  "a steering message after the last result is kept",
-  async () => {
-    const steering: UIMessageChunk = {
-      type: "steering-message",
-      id: "s",
-      parts: [{ type: "text", text: "Shorter" }],
-    };
-    const chunks = [
-      STEP,
-      call("one"),
-      result("one"),
-      steering,
-      STEP,
-      ...text("After"),
-    ];
-    expect((await checkpoint(chunks))?.parts.slice(1)).toMatchObject([
-      { state: "output-available" },
-      steering,
-    ]);
-  },
-);
+test("a steering message after the last result is kept", async () => {
+  const steering: UIMessageChunk = {
+    type: "steering-message",
+    id: "s",
+    parts: [{ type: "text", text: "Shorter" }],
+  };
+  const chunks = [
+    STEP,
+    call("one"),
+    result("one"),
+    steering,
+    STEP,
+    ...text("After"),
+  ];
+  expect((await checkpoint(chunks))?.parts.slice(1)).toMatchObject([
+    { state: "output-available" },
+    steering,
+  ]);
+});
 
 test("parallel calls without a result are dropped, and a failed call is kept", async () => {
   const failure = {
