@@ -173,6 +173,19 @@ async fn a_link_is_revoked_with_the_service_that_requested_the_token() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_link_is_revoked_with_the_api_key_that_requested_it() {
+    let (node, ..) = start(USER_TABLE, &[]).await;
+    let mut root = FileClient::of(&node, "root").await;
+    let created = root.sql("CREATE API KEY 'k' FOR 'root'").await;
+    root.0.token = created[0][2].as_str().unwrap().to_owned();
+    let link = root.link(&root.insert(1, b"one").await, "").await;
+    assert_eq!(TestResponse::of(node.get(&link)).await.status, 200);
+    node.sql_ok("root", "DROP API KEY 'k'").await;
+    assert_eq!(TestResponse::of(node.get(&link)).await.status, 401);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i16_a_readable_file_can_be_copied_to_another_table_and_outlives_its_source() {
     let schema = format!(
         "{USER_TABLE}; CREATE USER TABLE closed (id INT PRIMARY KEY, f FILE) WITH (WRITE_LEVEL = 'SERVICE');

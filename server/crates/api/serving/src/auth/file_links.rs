@@ -22,7 +22,7 @@ struct LinkClaims {
     file: UploadId,
     #[serde(rename = "as", default, skip_serializing_if = "Option::is_none")]
     as_user: Option<String>,
-    /// The service that requested the user's token, if any.
+    /// The API key that requested the link, or the service that requested the user's token, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     grantor: Option<Grantor>,
 }
@@ -30,7 +30,7 @@ struct LinkClaims {
 impl Auth {
     pub fn sign_link(
         &self,
-        Authenticated { user, method, .. }: &Authenticated,
+        requester @ Authenticated { user, method, .. }: &Authenticated,
         as_user: Option<String>,
         file: UploadId,
         seconds: u64,
@@ -44,7 +44,8 @@ impl Auth {
             as_user,
             grantor: match method {
                 AuthMethod::Token { verified, .. } => verified.claims.sponsor.clone(),
-                _ => None,
+                AuthMethod::Key(_) => Some(requester.as_grantor()),
+                AuthMethod::Password | AuthMethod::Provider { .. } => None,
             },
         };
         Ok(IssuedToken {
