@@ -1,5 +1,5 @@
-//! Parses the `Accept` header of `/v1/api/sql`. Response options are media type parameters, because older servers
-//! ignore those and browsers can send the header without CORS permission.
+//! Parses the `Accept` header of `/v1/api/sql`. Response options are media type parameters, because browsers
+//! can send the header without CORS permission.
 
 use axum::http::HeaderMap;
 use axum::http::header::ACCEPT;
