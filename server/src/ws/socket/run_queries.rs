@@ -137,6 +137,7 @@ impl Socket {
             Box::new(SocketCredentials {
                 auth: Arc::clone(auth),
                 user_version: identity.user_version,
+                role: identity.caller.role,
                 session: self.session.clone(),
                 grantor: self.grantor.clone(),
             })

@@ -83,7 +83,7 @@ enum AuthMethod {
 impl Authenticated {
     #[inline]
     pub fn caller(&self) -> Caller {
-        Caller::new(self.user.id.clone(), self.user.role)
+        Caller::of(&self.user)
     }
 
     /// Returns the expiry of the API key that this authentication depends on, if any.

@@ -167,7 +167,7 @@ pub enum Error {
 
     #[error(transparent)]
     Topic(#[from] TopicRejection),
-    #[error("permission denied: consume topics")]
+    #[error("permission denied: consume topics, which needs a service with GRANT IMPERSONATION")]
     MayNotConsume,
     #[error("permission denied: to {0}, a service needs GRANT IMPERSONATION")]
     NeedsImpersonationGrant(&'static str),

@@ -121,7 +121,7 @@ impl Auth {
 
 fn identity(user: &UserRecord, expires_at: Option<Timestamp>) -> Identity {
     Identity {
-        caller: Caller::new(user.id.clone(), user.role),
+        caller: Caller::of(user),
         user_version: user.version,
         expires_at,
     }

@@ -206,17 +206,20 @@ pub(crate) async fn impersonate_for_tables(
     }
     // Non-administrators get the same error for a missing account and for one that they may not impersonate.
     let account = match account {
-        Some(account) if users.may_impersonate(env.caller, &account)? => account,
+        Some(account) if env.caller.may_impersonate(&account) => account,
         _ => {
             env.audit("EXECUTE_AS", user, "denied").await?;
-            return Err(if users.is_isolated(env.caller)? {
+            let own = users.get(&env.caller.user)?;
+            return Err(if own.is_some_and(|own| own.is_isolated) {
                 kalam_engine::Error::NeedsImpersonationGrant("act for another account").into()
             } else {
                 Error::permission_denied(format!("execute as user '{user}'"))
             });
         }
     };
-    let impersonated = env.caller.acting_as(account.id.clone(), account.role);
+    let impersonated = env
+        .caller
+        .acting_as(account.id.clone(), account.effective_role());
     let inside = StatementEnv {
         caller: &impersonated,
         ..env.clone()

@@ -59,6 +59,7 @@ fn row(user: UserRecord, engine: &Engine, now: Timestamp) -> Vec<Value> {
         true => "denied",
         false => "allowed",
     });
+    let can_impersonate = user.effective_role() >= Role::Service;
     let link = user.authentication.link();
     vec![
         text(user.id.as_str()),
@@ -81,6 +82,6 @@ fn row(user: UserRecord, engine: &Engine, now: Timestamp) -> Vec<Value> {
         optional_text(user.default_table_type),
         optional_time(user.purged_at),
         optional_text(user.uses_own_rows.then_some("own")),
-        Value::Boolean(user.role >= Role::Service && !user.is_isolated),
+        Value::Boolean(can_impersonate),
     ]
 }

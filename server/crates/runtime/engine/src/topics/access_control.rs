@@ -24,11 +24,9 @@ impl<'a> ConsumerPermissions<'a> {
         let users = engine.users();
         let active = |id: &UserId| users.active(id)?.ok_or(Error::MayNotConsume);
         let account = active(&caller.user)?;
-        let consumer = Caller::new(account.id.clone(), account.role);
+        let consumer = Caller::of(&account);
         let may_impersonate = match &caller.actor {
-            Some(id) => {
-                users.may_impersonate(&Caller::new(id.clone(), active(id)?.role), &account)?
-            }
+            Some(id) => Caller::of(&*active(id)?).may_impersonate(&account),
             None => true,
         };
         if !may_impersonate || !consumer.may(Action::Consume) {
@@ -56,8 +54,6 @@ impl<'a> ConsumerPermissions<'a> {
     /// remain until it is purged.
     pub(super) fn may_read_rows_of(&self, owner: &UserId) -> Result<bool, Error> {
         let account = self.users.get(owner)?;
-        account.map_or(Ok(false), |account| {
-            self.users.may_impersonate(&self.consumer, &account)
-        })
+        Ok(account.is_some_and(|account| self.consumer.may_impersonate(&account)))
     }
 }

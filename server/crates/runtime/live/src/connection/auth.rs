@@ -217,7 +217,10 @@ impl Conn {
             return;
         };
         match account {
-            Some(account) if account.user_version == identity.user_version => {
+            Some(account)
+                if account.user_version == identity.user_version
+                    && account.caller.role == identity.caller.role =>
+            {
                 identity.caller = account.caller;
             }
             _ => self.close_revoked("the account has changed"),
