@@ -255,7 +255,8 @@ async fn load(mut jobs: Vec<LoadJob>, limiter: Arc<LoadLimiter>) -> TaskOutcome 
     {
         return TaskOutcome::Unavailable(error.to_string());
     }
-    let turn = jobs[0].turn().await;
+    let (turn, cpu) = (jobs[0].turn(), jobs[0].cpu_share());
+    let turn = (turn.await, cpu.turn().await);
     // The load ends with its first large query, because a second reservation could wait for the first.
     let (mut memory, mut rejected, mut admitted) = (None, Vec::new(), 0);
     while memory.is_none() && admitted < jobs.len() {
@@ -279,7 +280,7 @@ async fn load(mut jobs: Vec<LoadJob>, limiter: Arc<LoadLimiter>) -> TaskOutcome 
     let running_permit = permit(&limiter.running).await;
     drop(admission);
     let load = tokio::task::spawn_blocking(move || {
-        let _held = (started_permit, memory, turn);
+        let _held = (cpu.timer(), started_permit, memory, turn);
         let running_permit = Cell::new(Some(running_permit));
         let runtime = Handle::current();
         let pause = |while_paused: &mut dyn FnMut()| {

@@ -371,6 +371,8 @@ settings! {
         guest_live_memory_bytes: usize = kalam_engine::live::AccountLimits::GUEST.live_memory_bytes,
         /// Replaces `limits.live_time_per_user_ms` for guests.
         guest_live_time_ms: usize = kalam_engine::live::AccountLimits::GUEST.live_time_ms,
+        /// Replaces `limits.cpu_percent_per_user` for guests.
+        guest_cpu_percent: usize = kalam_engine::live::AccountLimits::GUEST.cpu_percent,
         /// How long an idle guest stays signed in before it is purged. The time is at least `jwt.access_seconds`.
         guest_days: u16 = 30,
         /// Procedure that runs as the user at each sign-in, as `namespace.name`.
@@ -452,6 +454,9 @@ settings! {
         live_memory_per_user_bytes: usize = kalam_engine::live::AccountLimits::USER.live_memory_bytes,
         /// Time per second in which a node evaluates one account's live query filters on changes; 0 means no limit.
         live_time_per_user_ms: usize = kalam_engine::live::AccountLimits::USER.live_time_ms,
+        /// Percentage of the cores for the [expensive work](limits.md#cpu-time) of one account with the role `user`, while other
+        /// accounts are active; 0 means no limit, also for its large commits.
+        cpu_percent_per_user: usize = kalam_engine::live::AccountLimits::USER.cpu_percent,
         /// Maximum number of rows in a result.
         result_rows_max: u64 = kalam_executor::Limits::default().result_rows_max,
         /// Maximum total size of a request's results.

@@ -27,6 +27,7 @@ use arrow::record_batch::RecordBatch;
 use futures::{FutureExt, Stream, StreamExt, stream};
 use kalam_backup::{Backups, ExportOptions, Exports, UserRestores};
 use kalam_engine::cluster::UserRows;
+use kalam_engine::live::{CpuShare, CpuTurn};
 use kalam_engine::{Engine, IdGenerator};
 use kalam_link_core::http::SqlRequest;
 use kalam_model::object_name::DEFAULT_NAMESPACE;
@@ -371,6 +372,19 @@ impl Executor {
         )
         .await;
         age.map_err(|error| error.to_server_error())
+    }
+
+    /// Waits until the caller's share of the CPU time allows another request. Hold the turn during the request.
+    #[inline]
+    async fn cpu_turn(&self, caller: &Caller) -> Result<(CpuShare, CpuTurn), Error> {
+        let cpu = self.state.engine.cpu_share(&caller.user)?;
+        cpu.note_request();
+        if !cpu.is_busy() {
+            return Ok((cpu, CpuTurn::default()));
+        }
+        let wait_max = Duration::from_millis(self.state.limits.statement_timeout_ms);
+        let turn = Box::pin(tokio::time::timeout(wait_max, cpu.turn())).await;
+        Ok((cpu, turn.map_err(|_| Error::CpuShareUsed)?))
     }
 
     /// Waits for the memory to parse and plan a request.

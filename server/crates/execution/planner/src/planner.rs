@@ -24,7 +24,6 @@ use kalam_query_runtime::{
     QualifiedColumn,
 };
 use kalam_sql::{ParameterType, text_search_call};
-use tokio_util::sync::PollSemaphore;
 
 use crate::datafusion_session::{query_runtime, restart_mode, session_template, statement_session};
 use crate::from_datafusion::{dialect_error, execution_error, optimizer_error};
@@ -156,9 +155,16 @@ impl DataFusionPlanner {
         target: PlanTarget,
     ) -> Result<PlannedQuery, Error> {
         let runtime = query_runtime(&mut state, &task.resources)?;
+        let threads = task.executing_threads();
         let handle = cancellation::CancellationHandle {
             token: task.resources.token.clone(),
-            threads: PollSemaphore::new(task.executing_threads()),
+            threads: Box::new(move || -> cancellation::PollThread {
+                let mut own = threads.clone();
+                Box::new(move |context| {
+                    own.poll_turn(context)
+                        .map(|turn| Box::new(turn) as Box<dyn std::any::Any>)
+                })
+            }),
             guard: Arc::clone(&task.registration) as _,
         };
         state.config_mut().set_extension(Arc::new(handle));

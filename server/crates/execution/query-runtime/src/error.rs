@@ -285,6 +285,11 @@ pub enum Error {
         /// Whether the message can show values that the routine's author has not chosen to show.
         may_reveal_values: bool,
     },
+    #[error(
+        "the account has used up its share of the CPU time (`limits.cpu_percent_per_user` or `accounts.guest_cpu_percent`): \
+         retry later"
+    )]
+    CpuShareUsed,
     #[error("the statement took longer than {limit_ms} ms")]
     Timeout { limit_ms: u64 },
     /// The query was cancelled. Operators also fail with this error after a timeout or a disconnect, but it never
@@ -506,7 +511,7 @@ impl Error {
             | Self::NullsPresent { .. }
             | Self::NoValueForRows { .. }
             | Self::ConflictTwice { .. } => ErrorCode::ConstraintViolation,
-            Self::TooManyWriters { .. } => ErrorCode::RateLimitExceeded,
+            Self::TooManyWriters { .. } | Self::CpuShareUsed => ErrorCode::RateLimitExceeded,
             Self::RequestReused { .. }
             | Self::WriterConflict
             | Self::Conflict

@@ -24,7 +24,7 @@ use kalam_engine::{Engine, ReadView};
 use kalam_model::{AuditRecord, Caller, Field, Row, TableId, Timestamp, ViewDef};
 use kalam_sql::{ParameterType, ast};
 use tokio::runtime::Handle;
-use tokio_util::sync::{CancellationToken, PollSemaphore};
+use tokio_util::sync::CancellationToken;
 
 use crate::cluster::node_ids::own_id;
 use crate::context::result_cache::ResultCache;
@@ -35,6 +35,7 @@ use crate::error::Error;
 use crate::limits::Limits;
 use crate::names::visibility;
 use crate::resources::memory_shares::OutputMemory;
+use crate::resources::thread_shares::ThreadTurns;
 use crate::resources::{QueryResources, ResourceUsage, RunMode, SharedResources};
 use crate::system;
 use crate::system::context::SystemContext;
@@ -161,9 +162,10 @@ impl QueryRunner {
             (self.resources).for_query(&caller.user, &registration.token, RunMode::Parallel);
         let memory = OutputMemory::new(Arc::clone(&resources.memory));
         let mut batches = create(memory, resources.token.clone());
-        let mut threads = PollSemaphore::new(self.resources.threads.of(&caller.user).executing);
+        let cpu = self.engine.cpu_share(&caller.user)?;
+        let mut threads = ThreadTurns::new(&self.resources.threads.of(&caller.user), cpu);
         let batches = Box::pin(stream::poll_fn(move |task| {
-            let _held = (&registration, ready!(threads.poll_acquire(task)));
+            let _held = (&registration, ready!(threads.poll_turn(task)));
             batches.poll_next_unpin(task)
         }));
         Ok(holding(self.start(batches, resources, context)?, cancel))

@@ -1,6 +1,8 @@
 //! [`Ledger`], which adds up what all connections of one account hold and use on this node. Other limits apply to one
 //! request, socket or subscription, so an account could multiply them. The engine's admission counts the account's disk space.
 
+pub(crate) mod cpu_share;
+
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -10,11 +12,16 @@ use kalam_model::{Role, UserId, UserRecord};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use cpu_share::{Activity, CpuDebt, CpuShare, Stopwatch};
+
 /// The limits of a service, as a multiple of those of a user.
 const USERS_PER_SERVICE: usize = 4;
 
 /// The period for which an account can use its filter time in advance.
 const BURST: Duration = Duration::from_secs(1);
+
+/// The weight of an expensive evaluation of a filter, because the changes of all other accounts wait for it.
+const LONG_FILTER_WEIGHT: u32 = 25;
 
 /// The interval at which a load checks whether the account's clients have read their frames.
 const UNSENT_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -27,6 +34,8 @@ pub struct AccountLimits {
     pub live_memory_bytes: usize,
     /// The time per second in which the expressions of live queries are evaluated on changes.
     pub live_time_ms: usize,
+    /// The percentage of all cores for expensive work, while other accounts are active.
+    pub cpu_percent: usize,
 }
 
 impl AccountLimits {
@@ -34,16 +43,19 @@ impl AccountLimits {
         connections: 0,
         live_memory_bytes: 0,
         live_time_ms: 0,
+        cpu_percent: 0,
     };
     pub const USER: Self = Self {
         connections: 1_000,
         live_memory_bytes: 256 << 20,
         live_time_ms: 100,
+        cpu_percent: 10,
     };
     pub const GUEST: Self = Self {
         connections: 64,
         live_memory_bytes: 32 << 20,
         live_time_ms: 20,
+        cpu_percent: 2,
     };
 
     const fn times(self, factor: usize) -> Self {
@@ -51,6 +63,8 @@ impl AccountLimits {
             connections: self.connections.saturating_mul(factor),
             live_memory_bytes: self.live_memory_bytes.saturating_mul(factor),
             live_time_ms: self.live_time_ms.saturating_mul(factor),
+            // A service works for many users, whose requests must not take turns.
+            cpu_percent: 0,
         }
     }
 }
@@ -64,6 +78,7 @@ pub struct Ledgers {
     connections_max: OnceLock<usize>,
     /// The connections of all accounts except administrators.
     connections: Arc<AtomicUsize>,
+    activity: Arc<Activity>,
     by_user: Mutex<HashMap<UserId, Arc<Ledger>>>,
 }
 
@@ -89,6 +104,7 @@ pub(crate) struct Ledger {
     filter_ns: AtomicU64,
     /// The time since `opened_at` at which the account will have earned the filter time that it has used.
     earned_at_ns: AtomicU64,
+    cpu: CpuDebt,
 }
 
 /// A kind of memory. They have separate totals, because each has another remedy.
@@ -162,6 +178,11 @@ impl Ledgers {
     }
 
     #[must_use]
+    pub fn cpu_share(&self, account: &UserRecord) -> CpuShare {
+        CpuShare(Some(self.ledger_of(account)))
+    }
+
+    #[must_use]
     pub fn usage_of(&self, user: &UserId) -> LedgerUsage {
         let by_user = self.by_user.lock();
         let ledger = by_user.get(user).filter(|ledger| ledger.is_in_use());
@@ -192,7 +213,8 @@ impl Ledgers {
         };
         let mut by_user = self.by_user.lock();
         let known = by_user.get(&account.id);
-        if let Some(ledger) = known.filter(|ledger| ledger.tier == tier && ledger.is_in_use()) {
+        if let Some(ledger) = known.filter(|ledger| ledger.tier == tier && ledger.limits == limits)
+        {
             return Arc::clone(ledger);
         }
         if by_user.len() == by_user.capacity() {
@@ -210,6 +232,7 @@ impl Ledgers {
             opened_at: Instant::now(),
             filter_ns: AtomicU64::new(0),
             earned_at_ns: AtomicU64::new(0),
+            cpu: CpuDebt::new(limits.cpu_percent, &self.activity),
         });
         by_user.insert(account.id.clone(), Arc::clone(&ledger));
         ledger
@@ -246,9 +269,12 @@ impl Ledger {
         earned_at.saturating_sub(now.duration_since(self.opened_at) + BURST)
     }
 
-    fn spend_time(&self, started: Instant) {
+    fn spend_time(&self, watch: Stopwatch) {
+        let started = watch.started;
         let spent_ns = started.elapsed().as_nanos() as u64;
         self.filter_ns.fetch_add(spent_ns, Ordering::Relaxed);
+        let long_time = self.cpu.long_time(watch).unwrap_or_default();
+        let spent_ns = spent_ns.max((long_time * LONG_FILTER_WEIGHT).as_nanos() as u64);
         let ms_per_second = self.limits.live_time_ms as u64;
         if let Some(earning_ns) = (spent_ns * 1_000).checked_div(ms_per_second) {
             let started_ns = started.duration_since(self.opened_at).as_nanos() as u64;
@@ -257,9 +283,10 @@ impl Ledger {
         }
     }
 
-    /// Returns whether the ledger must be kept. Reconnecting must not clear the filter time that the account owes.
+    /// Returns whether the ledger must be kept. Reconnecting must not clear the time that the account owes.
     fn is_in_use(self: &Arc<Self>) -> bool {
         Arc::strong_count(self) > 1
+            || !self.cpu.debt_at(Instant::now()).is_zero()
             || Duration::from_nanos(self.earned_at_ns.load(Ordering::Relaxed))
                 > self.opened_at.elapsed()
     }
@@ -357,7 +384,7 @@ impl Drop for MemoryCharge {
 
 /// A guard that charges the time until it is dropped to an account.
 #[derive(Default)]
-pub(crate) struct TimeCharge(Option<(Arc<Ledger>, Instant)>);
+pub(crate) struct TimeCharge(Option<(Arc<Ledger>, Stopwatch)>);
 
 impl TimeCharge {
     /// Charges the first of a feed's subscribers that has time left. Returns `None` if all have used up their time.
@@ -367,14 +394,16 @@ impl TimeCharge {
         let now = Instant::now();
         let payer =
             subscribers.find(|ledger| ledger.is_none_or(|own| own.time_behind(now).is_zero()))?;
-        Some(Self(payer.map(|ledger| (Arc::clone(ledger), now))))
+        Some(Self(
+            payer.map(|ledger| (Arc::clone(ledger), ledger.cpu.start())),
+        ))
     }
 }
 
 impl Drop for TimeCharge {
     fn drop(&mut self) {
-        if let Some((ledger, started)) = &self.0 {
-            ledger.spend_time(*started);
+        if let Some((ledger, watch)) = &self.0 {
+            ledger.spend_time(*watch);
         }
     }
 }

@@ -25,7 +25,7 @@
 //! | `system_table_subscriptions` | Polls the system tables that have subscribers. |
 //! | `routing` | Routes each commit to the feeds that it may affect, and re-executes derived feeds. |
 //! | `feed` | One query on one slice: its rows, policies, LIMIT window, frames and subscribers' queues. |
-//! | `ledger` | The totals of each account: connections, memory and the time of its filters. |
+//! | `ledger` | The totals of each account: connections, memory and CPU time. |
 //! | `parse_cache` | The parsed SQL of recent subscriptions. |
 //! | `seq_gaps` | The sequence numbers that this database has never assigned, from which no client may resume. |
 
@@ -44,6 +44,7 @@ pub use connection::{Conn, ConnOptions, Identity, Output};
 pub use feed::limit_window::check_limit;
 pub use feed::outbound_queue::{ConnQueue, Peer, QueueLimits};
 pub use feed::read_snapshot_or_changes::YieldFn;
+pub use ledger::cpu_share::{CpuShare, CpuTimer, CpuTurn, outside_workers};
 pub use ledger::{AccountLimits, ConnectionCharge, ConnectionLimit, LedgerUsage, Ledgers};
 pub use load_job::{LoadJob, LoadResult};
 pub use routing::derived::{

@@ -32,6 +32,7 @@ use crate::feed::read_snapshot_or_changes::{
     LoadError, LoadProgress, RowLoader, ScanControl, TableSnapshot, YieldFn,
 };
 use crate::feed::{Feed, Subscriber};
+use crate::ledger::cpu_share::CpuShare;
 use crate::ledger::{Ledger, Memory, MemoryCharge};
 use crate::routing::FeedRegistration;
 use crate::routing::derived::{DerivedFailure, MembershipReads};
@@ -315,6 +316,11 @@ impl LoadJob {
             }
             Some(ledger.load_turn().await)
         }
+    }
+
+    #[must_use]
+    pub fn cpu_share(&self) -> CpuShare {
+        CpuShare(self.client.queue.ledger().cloned())
     }
 
     /// Returns the user whose rows the job may read.

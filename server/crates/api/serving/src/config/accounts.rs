@@ -20,11 +20,13 @@ impl Config {
             connections: self.limits.connections_per_user,
             live_memory_bytes: self.limits.live_memory_per_user_bytes,
             live_time_ms: self.limits.live_time_per_user_ms,
+            cpu_percent: self.limits.cpu_percent_per_user,
         };
         let guest = AccountLimits {
             connections: self.accounts.guest_connections,
             live_memory_bytes: self.accounts.guest_live_memory_bytes,
             live_time_ms: self.accounts.guest_live_time_ms,
+            cpu_percent: self.accounts.guest_cpu_percent,
         };
         (user, guest)
     }

@@ -107,6 +107,7 @@ impl Executor {
     ) -> Result<RowOutcomes, Error> {
         let (engine, caller, request) = (&self.state.engine, &batch.caller, &batch.request);
         engine.catch_up(PERMISSIONS_AGE_MAX).await?;
+        let _turn = self.cpu_turn(caller).await?;
         let memory = self.admit(caller, request).await?;
         let meta = RequestMeta {
             x_request_id: Some(batch.x_request_id.as_str()),

@@ -1,5 +1,7 @@
 //! Runs the statements of a request in order: each on its own, as a transaction, or in the transaction of a session.
 
+use std::pin::pin;
+
 use kalam_engine::cluster::BoxFuture;
 use kalam_link_core::http::SqlRequest;
 use kalam_model::Caller;
@@ -26,6 +28,10 @@ impl Executor {
         request: &SqlRequest,
         meta: RequestMeta<'_>,
     ) -> Outcome {
+        let (cpu, _turn) = match self.cpu_turn(caller).await {
+            Ok(turn) => turn,
+            Err(error) => return Outcome::failure(&error),
+        };
         let memory = match self.admit(caller, request).await {
             Ok(memory) => memory,
             Err(error) => return Outcome::failure(&error),
@@ -44,8 +50,12 @@ impl Executor {
         };
         let (log, note) = (&self.slow_queries, FallbackNote::default());
         let mut timer = log.start(&caller.user, meta.x_request_id, &request.sql, &note);
-        let running = self.run_script(session, caller, &request, meta, &mut outcome, &mut timer);
-        if let Err(error) = running.await {
+        let ran = {
+            let (outcome, timer) = (&mut outcome, &mut timer);
+            let running = pin!(self.run_script(session, caller, &request, meta, outcome, timer));
+            cpu.run(running).await
+        };
+        if let Err(error) = ran {
             timer.fail(error.code());
             let error = error.with_original_param_numbers(expanded.as_ref());
             let (error, failed) = (error.to_server_error(), (&*request, timer.statements()));

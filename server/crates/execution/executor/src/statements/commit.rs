@@ -387,7 +387,7 @@ async fn propose(
     let write = async {
         Ok::<_, Error>(match env.meta.presence.filter(|_| writes_presence) {
             Some(presence) => Arc::clone(presence).write(command).await?,
-            None => engine.write(command).await?,
+            None => engine.write_for(&env.caller.user, command).await?,
         })
     };
     match env.pending_audit {

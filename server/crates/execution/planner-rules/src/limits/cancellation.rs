@@ -7,10 +7,11 @@
 use std::any::Any;
 use std::cell::RefCell;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use datafusion::common::{DataFusionError, Result};
-use tokio_util::sync::{CancellationToken, PollSemaphore};
+use tokio_util::sync::CancellationToken;
 
 use crate::error::Error;
 
@@ -22,11 +23,14 @@ thread_local! {
     static CURRENT: RefCell<Option<(CancellationToken, Instant)>> = const { RefCell::new(None) };
 }
 
+/// A function that waits for a thread, and returns a guard that occupies it.
+pub type PollThread = Box<dyn FnMut(&mut Context<'_>) -> Poll<Box<dyn Any>> + Send>;
+
 /// The session extension that gives a query's cancellation token and its share of the threads to its operators.
 pub struct CancellationHandle {
     pub token: CancellationToken,
-    /// The permits for threads, which all queries of one user share. A task holds one while it polls an operator.
-    pub threads: PollSemaphore,
+    /// The threads that all queries of one user share. A task occupies one while it polls an operator.
+    pub threads: Box<dyn Fn() -> PollThread + Send + Sync>,
     /// A value that the stream of every operator keeps alive, so it is dropped only after the last operator has stopped.
     pub guard: Arc<dyn Any + Send + Sync>,
 }

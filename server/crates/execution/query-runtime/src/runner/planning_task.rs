@@ -4,10 +4,10 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Instant;
 
+use kalam_engine::live::CpuShare;
 use kalam_model::Caller;
 use kalam_sql::ast;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 
 use super::QueryRunner;
 use super::execution::AbortOnDrop;
@@ -16,7 +16,7 @@ use crate::context::running_queries::Registration;
 use crate::context::statement_context::StatementContext;
 use crate::error::Error;
 use crate::resources::memory_shares::QueryMemory;
-use crate::resources::thread_shares::UserThreads;
+use crate::resources::thread_shares::{ThreadTurns, UserThreads};
 use crate::resources::{QueryResources, RunMode};
 
 /// The inputs of one query, owned so that they can move to a planning thread.
@@ -29,6 +29,7 @@ pub struct QueryInputs {
     /// The query threads.
     pub handle: Handle,
     threads: UserThreads,
+    cpu: CpuShare,
 }
 
 /// The inputs of a query, with the resources of one of its runs.
@@ -48,6 +49,7 @@ impl QueryInputs {
             handle: runner.handle()?,
             registration: Arc::new(runner.register(caller, context)),
             threads: runner.resources.threads.of(&caller.user),
+            cpu: runner.engine.cpu_share(&caller.user)?,
             runner: Arc::clone(runner),
             caller: caller.clone(),
             query: query.clone(),
@@ -70,7 +72,7 @@ impl QueryInputs {
         let planning = async move {
             let permit = Arc::clone(&self.threads.planning).acquire_owned().await;
             let mut planning = AbortOnDrop(self.handle.spawn_blocking(move || {
-                let _permit = permit;
+                let _held = (task.cpu.timer(), permit);
                 work(&*task.runner.planner, &task)
             }));
             (&mut planning.0).await
@@ -94,9 +96,9 @@ impl QueryInputs {
             .ok_or_else(|| self.timeout())
     }
 
-    /// Returns the permits for the threads on which the user's queries execute.
-    pub fn executing_threads(&self) -> Arc<Semaphore> {
-        Arc::clone(&self.threads.executing)
+    /// Returns the threads on which the user's queries execute.
+    pub fn executing_threads(&self) -> ThreadTurns {
+        ThreadTurns::new(&self.threads, self.cpu.clone())
     }
 
     /// Returns the account for memory that cannot be attributed to a query.

@@ -7,7 +7,7 @@ use std::future::poll_fn;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use tokio::runtime::{Handle, RuntimeFlavor};
+use kalam_engine::live::outside_workers;
 
 /// The size from which SQL text or input rows take milliseconds to parse and evaluate.
 const LONG_INPUT_BYTES: usize = 64 << 10;
@@ -46,12 +46,5 @@ pub async fn yield_between_keys(index: usize) {
     const BATCH_KEYS: usize = 1_024;
     if (index + 1).is_multiple_of(BATCH_KEYS) {
         tokio::task::yield_now().await;
-    }
-}
-
-fn outside_workers<T>(work: impl FnOnce() -> T) -> T {
-    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
-        _ => work(),
     }
 }

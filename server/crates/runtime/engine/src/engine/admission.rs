@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use kalam_live::Ledgers;
+use kalam_live::{CpuShare, Ledgers};
 use kalam_model::TableId;
 use kalam_model::{
-    Mutation, Quota, RaftGroup, Role, Scope, TableWrite, UserId, UserRecord, WriteCommand,
+    ApplyResult, Command, Mutation, Quota, RaftGroup, Role, Scope, TableWrite, UserId, UserRecord,
+    WriteCommand,
 };
 use kalam_state::Error;
 use kalam_state::cluster::UserRows;
@@ -132,6 +133,25 @@ impl Engine {
     #[must_use]
     pub const fn ledgers(&self) -> &Ledgers {
         &self.ledgers
+    }
+
+    pub fn cpu_share(&self, user: &UserId) -> Result<CpuShare, Error> {
+        let account = self.users.get(user)?;
+        Ok(account.map_or_else(CpuShare::default, |own| self.ledgers.cpu_share(&own)))
+    }
+
+    /// Works like [`write`](Self::write), and charges the write to the user whose statement has made it.
+    #[inline]
+    pub async fn write_for(
+        &self,
+        user: &UserId,
+        command: WriteCommand,
+    ) -> Result<ApplyResult, Error> {
+        let bytes = command.encoded_bytes();
+        if CpuShare::is_large_commit(bytes) {
+            self.cpu_share(user)?.charge_commit(bytes);
+        }
+        self.write_as(command, Command::Write).await
     }
 
     /// Returns the storage quota of an account, or `None` if it has none.

@@ -167,7 +167,8 @@ async fn propose(env: &StatementEnv<'_>, writes: Vec<TableWrite>) -> Result<Opti
         writes,
         ..WriteCommand::default()
     };
-    match engine.write(command).await.map_err(Error::from) {
+    let applied = engine.write_for(&env.caller.user, command).await;
+    match applied.map_err(Error::from) {
         Ok(ApplyResult::Written(_)) => Ok(None),
         Ok(ApplyResult::Rejected(rejection)) if rejection != Rejection::Stale => {
             let checked = check_retryable(rejection, env, None);

@@ -37,14 +37,14 @@ pub(super) fn execute(
     let query =
         query.ok_or_else(|| internal_datafusion_err!("the session has no cancellation handle"))?;
     let pool = Arc::clone(context.memory_pool());
-    let mut threads = query.threads.clone();
+    let mut poll_thread = (query.threads)();
     let mut batches = spilling::execute(operator, partition, context)?;
     let schema = batches.schema();
     let checked = stream::poll_fn(move |context| {
         let _thread = if cancellation::is_in_scope() {
             None
         } else {
-            ready!(threads.poll_acquire(context))
+            Some(ready!(poll_thread(context)))
         };
         let _memory = memory::enter(&pool);
         cancellation::scope(&query.token, || {

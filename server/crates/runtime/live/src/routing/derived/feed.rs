@@ -18,6 +18,7 @@ use super::turns::UserShare;
 use crate::feed::Subscriber;
 use crate::feed::outbound_queue::Event;
 use crate::ledger::TimeCharge;
+use crate::ledger::cpu_share::{CpuShare, CpuTurn};
 
 /// The maximum number of changes that wait for the task. With more, the query is re-executed instead.
 const CHANGES_MAX: usize = 1_024;
@@ -128,6 +129,12 @@ impl DerivedSubscriber {
         if was_empty || !is_result {
             self.notify();
         }
+    }
+}
+
+impl DerivedSubscriber {
+    pub(super) fn cpu_share(&self) -> CpuShare {
+        CpuShare(self.subscriber.queue.ledger().cloned())
     }
 }
 
@@ -308,12 +315,15 @@ impl DerivedFeed {
 
     /// Waits for the turn of any subscribed user. The first user to get a turn runs a shared query for all, so
     /// one user's other queries do not delay it.
-    pub(super) async fn next_turn(&self) -> (Arc<DerivedSubscriber>, OwnedSemaphorePermit) {
+    pub(super) async fn next_turn(
+        &self,
+    ) -> (Arc<DerivedSubscriber>, (OwnedSemaphorePermit, CpuTurn)) {
         loop {
             let mut turns = FuturesUnordered::new();
             for member in self.newest_users() {
                 turns.push(async move {
-                    let turn = member.share.turn().await;
+                    let cpu = member.cpu_share();
+                    let turn = (member.share.turn().await, cpu.turn().await);
                     (member, turn)
                 });
             }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -197,7 +198,12 @@ impl FeedTask {
             tokio::time::sleep_until((ended + pause).into()).await;
         }
         let (member, _turn) = feed.next_turn().await;
-        match registry.derived.turns.in_slot(self.execute(&member)).await {
+        let cpu = member.cpu_share();
+        let executed = {
+            let execution = pin!(self.execute(&member));
+            registry.derived.turns.in_slot(cpu.run(execution)).await
+        };
+        match executed {
             Ok(()) => self.has_timed_out = false,
             Err(Delivery::Failed(failure)) if failure.cause == FailureCause::OldSnapshot => {
                 self.last_run.1 = PAUSE_MIN;
