@@ -95,6 +95,10 @@ pub enum Error {
     UnknownEncoding { name: String },
     #[error("line {line} is not valid {encoding} text")]
     InvalidText { line: u64, encoding: &'static str },
+    #[error(
+        "the segment {name} can have outdated and deleted rows, and no manifest beside it lists them"
+    )]
+    UnlistedSegment { name: String },
     #[error("{name} is not text: it is {kind}")]
     NotText { name: String, kind: &'static str },
     #[error("{name} changed while it was being read")]
@@ -283,6 +287,9 @@ impl Error {
             }
             Self::NotFromPipe { .. } | Self::ResumeFromPipe => "save the input as a file first",
             Self::Changed { .. } => "import a copy that is not being written to, or pipe it in",
+            Self::UnlistedSegment { .. } => {
+                "copy its whole directory, and import the segments that manifest.json lists; to import every row version, rename the file"
+            }
             Self::InvalidText { .. } => {
                 "name the file's encoding with --encoding, such as windows-1252 for Western European CSV from Excel, or utf-16le"
             }

@@ -4,6 +4,7 @@ mod file;
 mod segment;
 mod types;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use arrow::array::ArrayRef;
@@ -32,6 +33,8 @@ pub struct ParquetReader {
     /// The indexes of the unread rows in `batch`.
     unread: std::ops::Range<usize>,
     number: u64,
+    /// The numbers of a segment's rows that are skipped.
+    dead_rows: BTreeSet<u64>,
     /// The last row read, as a JSON array.
     text: String,
 }
@@ -52,7 +55,14 @@ pub fn open(
     notices: &mut Notices,
 ) -> Result<ParquetReader, Error> {
     let file = ParquetFile::open(input)?;
-    let manifest = Manifest::load_for(&file, notices)?;
+    let manifest = Manifest::load_for(&file)?;
+    let dead_rows = manifest.dead_rows(&file)?;
+    if !dead_rows.is_empty() {
+        let count = dead_rows.len();
+        notices.note(format_args!(
+            "skipping the segment's outdated and deleted rows: {count}"
+        ));
+    }
     let fields = file.fields().iter();
     let mut names: Vec<String> = fields.map(|field| field.name().clone()).collect();
     if segment::is_segment(&file) {
@@ -74,6 +84,7 @@ pub fn open(
         batch: Vec::new(),
         unread: 0..0,
         number: 0,
+        dead_rows,
         text: String::new(),
     })
 }
@@ -169,8 +180,12 @@ impl ParquetReader {
 
 impl Reader for ParquetReader {
     fn next(&mut self) -> Result<Option<RawRow<'_>>, Error> {
-        let Some(row) = self.advance()? else {
-            return Ok(None);
+        let row = loop {
+            match self.advance()? {
+                Some(_) if self.dead_rows.contains(&self.number) => {}
+                Some(row) => break row,
+                None => return Ok(None),
+            }
         };
         let columns = self.batch.iter().zip(&self.columns);
         let values = columns
@@ -211,8 +226,9 @@ impl Reader for ParquetReader {
             .columns
             .iter()
             .map(|column| (column.index, column.data_type));
+        let rows = u64::try_from(self.file.footer().num_rows()).unwrap_or_default();
         InputMetadata {
-            length: Some(u64::try_from(self.file.footer().num_rows()).unwrap_or_default()),
+            length: Some(rows - self.dead_rows.len() as u64),
             types: types.collect(),
             ..InputMetadata::default()
         }

@@ -122,26 +122,37 @@ async fn a_segment_imports_with_every_type() {
         EVERY_TYPE,
     );
 
-    let manifest = table.node.path("manifest.json");
-    let text = std::fs::read_to_string(&manifest).unwrap();
-    std::fs::write(&manifest, text.replace("[]", "[7]")).unwrap();
-    table
-        .import(&segment, &content)
-        .succeeds_with_rows(&rows)
-        .prints("1 in `dead_seqs`");
-    let increment = format!(r#"{{"{segment}": [8, 9]}}"#);
-    std::fs::write(table.node.path("dead-seqs-0.json"), increment).unwrap();
-    table
-        .import(&segment, &content)
-        .succeeds_with_rows(&rows)
-        .prints("3 in `dead_seqs`");
-
-    std::fs::remove_file(manifest).unwrap();
-    table.import(&segment, &content).succeeds_with_rows(&rows);
+    std::fs::remove_file(table.node.path("manifest.json")).unwrap();
+    table.import(&segment, &content).fails("no manifest");
+    let create = "renamed.parquet --create --key id";
     assert_columns(
         table.import(&format!("{create} --columns id,j,e"), &content),
         "id BIGINT, j TEXT, e EMBEDDING(2), PRIMARY KEY (id)",
     );
+}
+
+#[tokio::test]
+async fn a_segment_imports_only_its_live_rows() {
+    let table = Table::with("id INT PRIMARY KEY");
+    table.sql("INSERT INTO t (id) VALUES (1), (2), (3); STORAGE FLUSH ALL");
+    let segment = copy_segment(&table);
+    let content = std::fs::read(table.node.path(&segment)).unwrap();
+    table.import(
+        &format!("{segment} --create --key id --columns id,_seq"),
+        &content,
+    );
+    let rows = table.rows();
+    let seqs = Vec::from_iter(rows.lines().map(|row| row.split_once(',').unwrap().1));
+
+    let manifest = table.node.path("manifest.json");
+    let text = std::fs::read_to_string(&manifest).unwrap();
+    std::fs::write(&manifest, text.replace("[]", &format!("[{}]", seqs[0]))).unwrap();
+    let increment = format!(r#"{{"{segment}": [{}]}}"#, seqs[2]);
+    std::fs::write(table.node.path("dead-seqs-0.json"), increment).unwrap();
+    table
+        .import(&format!("{segment} --columns id"), &content)
+        .succeeds_with_rows("2,\n")
+        .prints("deleted rows: 2");
 }
 
 /// Copies the table's one segment and its manifest to the working directory, and returns the segment's name.

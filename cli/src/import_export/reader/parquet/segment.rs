@@ -1,22 +1,25 @@
 //! Recognizes KalamDB's own segment files. They store JSON and UUID as text and an EMBEDDING as a plain list, so the
-//! exact types come from the `manifest.json` in their directory.
+//! exact types come from the `manifest.json` in their directory. So does the list of their outdated and deleted rows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
+use arrow::array::AsArray as _;
+use arrow::datatypes::{DataType as ArrowType, UInt64Type};
 use kalam_link::DataType;
 use serde::Deserialize;
 
 use super::file::ParquetFile;
 use crate::import_export::error::Error;
 use crate::import_export::file_format::Location;
-use crate::import_export::print_warnings::Notices;
 
 /// The last column of every segment. It is not part of the table.
 pub const SEQ_COLUMN: &str = "_seq";
 /// Every segment has this key in its footer.
 const CHECKSUMS_KEY: &str = "kalamdb.crc32c";
+/// The start of a cold segment's name. The files of a user's export have the same format, but only live rows and no manifest.
+const COLD_PREFIX: &str = "batch-";
 
 /// The parts of `manifest.json` that an import needs.
 #[derive(Default, Deserialize)]
@@ -24,6 +27,9 @@ pub struct Manifest {
     /// Column definitions, each a name and a type separated by a space.
     columns: Vec<String>,
     files: Vec<ListedFile>,
+    /// The `_seq` of each row of the imported segment that was later updated or deleted.
+    #[serde(skip)]
+    dead_seqs: BTreeSet<u64>,
 }
 
 /// One segment listed in the manifest.
@@ -40,7 +46,7 @@ pub fn is_segment(file: &ParquetFile) -> bool {
 
 impl Manifest {
     /// Loads the manifest next to a segment. The result is empty unless the file is a segment that the manifest lists.
-    pub fn load_for(file: &ParquetFile, notices: &mut Notices) -> Result<Self, Error> {
+    pub fn load_for(file: &ParquetFile) -> Result<Self, Error> {
         let (Location::File(segment), true) = (&file.input.location, is_segment(file)) else {
             return Ok(Self::default());
         };
@@ -50,9 +56,9 @@ impl Manifest {
                 text.trim_start_matches('\u{feff}'),
             )?)
         });
-        let manifest = match read {
+        let mut manifest = match read {
             Ok(manifest) => manifest,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
+            Err(error) if error.kind() == ErrorKind::NotFound => Self::default(),
             Err(source) => {
                 let name = path.display().to_string();
                 return Err(Error::Read { name, source });
@@ -60,23 +66,46 @@ impl Manifest {
         };
         let mut files = manifest.files.iter();
         let Some(listed) = files.find(|listed| segment.ends_with(&listed.file)) else {
-            return Ok(Self::default());
+            let name = segment
+                .file_name()
+                .unwrap_or_default()
+                .to_string_lossy()
+                .into_owned();
+            return match name.starts_with(COLD_PREFIX) {
+                true => Err(Error::UnlistedSegment { name }),
+                false => Ok(Self::default()),
+            };
         };
-        let added = count_in_increments(&path, &listed.file).map_err(|source| Error::Read {
-            name: path
-                .with_file_name("dead-seqs-*.json")
-                .display()
-                .to_string(),
-            source,
-        })?;
-        let dead_rows = listed.dead_seqs.len() + added;
-        if dead_rows > 0 {
-            notices.warn(format_args!(
-                "this segment has rows that were later updated or deleted ({dead_rows} in `dead_seqs` of {} and its increments); they are imported too",
-                path.display()
-            ));
-        }
+        let mut dead_seqs =
+            dead_in_increments(&path, &listed.file).map_err(|source| Error::Read {
+                name: path
+                    .with_file_name("dead-seqs-*.json")
+                    .display()
+                    .to_string(),
+                source,
+            })?;
+        dead_seqs.extend(listed.dead_seqs.iter().copied());
+        manifest.dead_seqs = dead_seqs;
         Ok(manifest)
+    }
+
+    /// Returns the 1-based numbers of the rows that were later updated or deleted.
+    pub fn dead_rows(&self, file: &ParquetFile) -> Result<BTreeSet<u64>, Error> {
+        let (mut dead, mut number) = (BTreeSet::new(), 0);
+        let column = file.fields().find(SEQ_COLUMN);
+        let Some((index, _)) = column.filter(|_| !self.dead_seqs.is_empty()) else {
+            return Ok(dead);
+        };
+        for batch in file.read(vec![index])? {
+            let seqs =
+                batch.and_then(|batch| arrow::compute::cast(batch.column(0), &ArrowType::UInt64));
+            let seqs = seqs.map_err(Error::Decode)?;
+            for seq in seqs.as_primitive::<UInt64Type>().values() {
+                number += 1;
+                dead.extend(self.dead_seqs.contains(seq).then_some(number));
+            }
+        }
+        Ok(dead)
     }
 
     /// Returns a column's declared type, if the segment's own schema cannot express it.
@@ -93,17 +122,17 @@ impl Manifest {
     }
 }
 
-/// Counts the dead rows of a segment that the `dead-seqs-*.json` files next to the manifest list.
-fn count_in_increments(manifest: &Path, segment: &str) -> io::Result<usize> {
-    let mut count = 0;
+/// Returns the dead rows of a segment that the `dead-seqs-*.json` files next to the manifest list.
+fn dead_in_increments(manifest: &Path, segment: &str) -> io::Result<BTreeSet<u64>> {
+    let mut seqs = BTreeSet::new();
     for entry in std::fs::read_dir(manifest.with_file_name("."))? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
         if name.starts_with("dead-seqs-") && name.ends_with(".json") {
             let dead: BTreeMap<String, Vec<u64>> =
                 serde_json::from_slice(&std::fs::read(entry.path())?)?;
-            count += dead.get(segment).map_or(0, Vec::len);
+            seqs.extend(dead.get(segment).into_iter().flatten().copied());
         }
     }
-    Ok(count)
+    Ok(seqs)
 }
