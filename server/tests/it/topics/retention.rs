@@ -12,6 +12,7 @@ use kalam_model::{
     TableWrite, Timestamp, UserId, Value, WriteCommand,
 };
 use kalam_segment::FileOptions;
+use kalam_store::topic::{self, failed_messages::FAILURES};
 use kalam_store::{Family, Reader, Store, StoreOptions, Sync};
 use serde_json::json;
 
@@ -169,6 +170,23 @@ async fn i17_by_default_a_message_stays_until_it_is_acknowledged() {
     until_group_has(&node, "messages", 2).await;
     let state = group_columns(&node, "lag, failed, missed").await;
     assert_eq!(state, json!(["1", "1", "0"]));
+
+    // The failure is older than the default period too.
+    let node = node.restart_after(|data| {
+        let store = open(data);
+        let (mut batch, mut failure) = (
+            store.batch(),
+            FAILURES.all(&store.snapshot()).unwrap().remove(0),
+        );
+        failure.at = failure.at.minus_ms(250 * HOUR_MS);
+        let key = (failure.partition, failure.group.clone(), failure.offset);
+        FAILURES.put(&mut batch, &key, &failure);
+        batch.commit(Sync::Yes).unwrap();
+        let def = topic::TOPICS.all(&store.snapshot()).unwrap().remove(0);
+        let cutoff = topic::expiry::cutoff(&store.snapshot(), &def, Timestamp::now());
+        assert!(cutoff.unwrap() < failure.at);
+    });
+    let node = node.await;
 
     node.sql_ok("root", "ALTER TOPIC ai.news SET RETENTION_HOURS 168")
         .await;

@@ -1,11 +1,8 @@
 //! Decides which messages of a topic have expired. Without RETENTION_HOURS, those that a consumer still needs have not.
 
-use std::ops::ControlFlow;
-
 use kalam_model::Timestamp;
 use kalam_model::topic::TopicDef;
 
-use super::failed_messages::FAILURES;
 use super::{consumer_progress, headers};
 use crate::connectors::{CONNECTORS, source_position};
 use crate::db::Reader;
@@ -21,14 +18,8 @@ pub fn cutoff(reader: &impl Reader, def: &TopicDef, now: Timestamp) -> Result<Ti
     for partition in def.all_partitions() {
         for position in consumer_progress::positions(reader, partition)? {
             needed.extend((!position.has_only_acks).then_some((partition, position.next)));
-            // A failure restarts the period, because the message may have waited for all of it.
-            FAILURES.visit(reader, &(partition, position.group), |failure| {
-                if failure.at < period_start {
-                    return ControlFlow::Continue(());
-                }
-                needed.push((partition, failure.offset));
-                ControlFlow::Break(())
-            })?;
+            let failed = position.failed_offsets(reader, 0..u64::MAX, 1)?;
+            needed.extend(failed.into_iter().map(|offset| (partition, offset)));
         }
     }
     for connector in CONNECTORS.all(reader)? {

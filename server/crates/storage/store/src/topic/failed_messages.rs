@@ -11,7 +11,7 @@ use super::consumer_progress::GroupPosition;
 use super::{clear_under, header};
 use crate::db::{Family, Reader};
 use crate::error::Error;
-use crate::system_records::{PrefixOf, Space};
+use crate::system_records::Space;
 use crate::write_batch::Batch;
 
 pub const FAILURES: Space<(Partition, GroupName, u64), Failure> = Space::new(173, "failed message");
@@ -119,5 +119,3 @@ impl GroupPosition {
 pub(super) fn delete_all(batch: &mut Batch, topic: TopicNumber) -> Result<(), Error> {
     clear_under(batch, FAILURES.key(&topic))
 }
-
-impl PrefixOf<(Partition, GroupName, u64)> for (Partition, GroupName) {}
