@@ -74,6 +74,27 @@ async fn a_consumer_polls_and_acknowledges_up_to_an_offset() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i17_a_consumer_acknowledges_only_the_messages_that_it_has_received() {
+    let node = start().await;
+    write(&node, 0, &["ann", "ann", "bob", "bob", "bob", "bob"]).await;
+    let (socket, earliest) = (super::connect(&node).await, consume(json!("Earliest"), 0));
+    assert_eq!(super::consume_offsets(&socket, "LIMIT 1").await, [0]);
+    for offsets in [[2, 3], [4, 5]] {
+        let (_, response) = post(&node, "bot", "consume", &earliest).await;
+        assert_eq!(outline(&response)[0], json!(offsets));
+    }
+    for _ in 0..2 {
+        assert_eq!(post(&node, "bot", "ack", &ack(5)).await.1["success"], true);
+        assert_eq!(group_columns(&node, "lag").await, json!(["4"]));
+    }
+    super::report(&socket, "ACK", "UPTO OFFSET 0").await;
+    post(&node, "bot", "ack", &ack(3)).await;
+    assert_eq!(super::consume_offsets(&socket, "").await, [1]);
+    assert_eq!(group_columns(&node, "lag").await, json!(["1"]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_payload_names_its_table_and_says_whether_the_row_was_deleted() {
     let node = start().await;
     let changes = "ALTER TOPIC ai.news ADD SOURCE ai.notes ON UPDATE WITH (payload = 'diff');

@@ -174,42 +174,39 @@ impl Engine {
             incarnation: target.incarnation.or(current),
             outcome,
         };
-        let fence_end = dropped_group_fence::end(&snapshot, &def.id, &target.group)?;
-        if target.incarnation.is_some() || fence_end == 0 {
-            return Ok(Some(ack(messages.clone(), ReportOutcome::Acknowledged)));
-        }
-
+        let fence_end = match target.incarnation {
+            Some(_) => 0,
+            None => dropped_group_fence::end(&snapshot, &def.id, &target.group)?,
+        };
         let assignment = assignments.get(&(target.group.clone(), target.partition));
         let assignment = assignment.filter(|assignment| Some(assignment.incarnation) == current);
         // Any connection may acknowledge a delivery, except one that could be referring to its own delivery from the
         // dropped group.
-        let only_own = worker.is_some_and(|worker| worker.used_other_group(def, target, current));
+        let only_own = fence_end > 0
+            && worker.is_some_and(|worker| worker.used_other_group(def, target, current));
         let was_delivered = |offset: u64| {
             let receiver = assignment.and_then(|assignment| assignment.last_receiver(offset));
             receiver.is_some_and(|receiver| !only_own || receiver == Worker::holder(worker))
         };
-        let is_current = |offset: u64| match &position {
-            _ if offset >= fence_end || was_delivered(offset) => Ok(true),
+        let has_reached = |offset: u64| match &position {
+            _ if was_delivered(offset) => Ok(true),
             Some(position) => position.has_acknowledged(&snapshot, offset),
             None => Ok(false),
         };
         match messages {
-            &AckedOffsets::UpTo(last) if !is_current(last)? => Ok(None),
-            &AckedOffsets::UpTo(last) if last >= fence_end => {
-                Ok(Some(ack(messages.clone(), ReportOutcome::Acknowledged)))
+            // Other workers may not have handled their earlier messages yet.
+            &AckedOffsets::UpTo(last) if has_reached(last)? => {
+                let own = assignment.map(|own| own.received_up_to(last, Worker::holder(worker)));
+                let messages = AckedOffsets::Offsets(own.unwrap_or_else(|| vec![last]));
+                Ok(Some(ack(messages, ReportOutcome::Acknowledged)))
             }
             &AckedOffsets::UpTo(last) => {
-                let open = assignment
-                    .into_iter()
-                    .flat_map(|assignment| assignment.open_below(last));
-                let offsets = open.filter(|offset| was_delivered(*offset)).chain([last]);
-                let messages = AckedOffsets::Offsets(offsets.collect());
-                Ok(Some(ack(messages, ReportOutcome::Acknowledged)))
+                Ok((last >= fence_end).then(|| ack(messages.clone(), ReportOutcome::Acknowledged)))
             }
             AckedOffsets::Offsets(offsets) => {
                 let mut kept = Vec::new();
                 for &offset in offsets {
-                    kept.extend(is_current(offset)?.then_some(offset));
+                    kept.extend((offset >= fence_end || has_reached(offset)?).then_some(offset));
                 }
                 let outcome = if kept.len() == offsets.len() {
                     ReportOutcome::Acknowledged

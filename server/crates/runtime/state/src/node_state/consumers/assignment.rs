@@ -68,8 +68,8 @@ struct OpenMessage {
     attempts: u32,
     /// Whether `attempts` includes the last delivery.
     is_counted: bool,
-    /// The worker to which the message was last delivered.
-    receiver: Option<LeaseHolder>,
+    /// The worker to which the message was last delivered, and the first expiry of that lease, which identifies the response.
+    receiver: Option<(LeaseHolder, Instant)>,
     /// The lease expiry, if the message is leased.
     until: Option<Instant>,
 }
@@ -191,7 +191,7 @@ impl Assignment {
         self.open.get_mut(&offset).map_or(0, |open| {
             open.attempts = open.attempts.saturating_add(1);
             open.is_counted = true;
-            open.receiver = Some(holder);
+            open.receiver = Some((holder, until));
             open.attempts
         })
     }
@@ -239,10 +239,23 @@ impl Assignment {
 
     /// Returns the worker to which an open message was last delivered, even if its lease has expired.
     pub fn last_receiver(&self, offset: u64) -> Option<LeaseHolder> {
-        self.open.get(&offset)?.receiver
+        Some(self.open.get(&offset)?.receiver?.0)
     }
 
-    pub fn open_below(&self, end: u64) -> impl Iterator<Item = u64> {
+    /// Returns `last`, and the open messages before it that `holder` has received. Nothing tells HTTP consumers apart, so for
+    /// them these are the messages of the response that had `last`.
+    pub fn received_up_to(&self, last: u64, holder: LeaseHolder) -> Vec<u64> {
+        let response = self.open.get(&last).and_then(|open| open.receiver);
+        let own = self.open.range(..last).filter(|(_, open)| {
+            open.receiver.is_some_and(|receiver| match holder {
+                LeaseHolder::Http => Some(receiver) == response,
+                _ => receiver.0 == holder,
+            })
+        });
+        own.map(|(offset, _)| *offset).chain([last]).collect()
+    }
+
+    fn open_below(&self, end: u64) -> impl Iterator<Item = u64> {
         self.open.range(..end).map(|(offset, _)| *offset)
     }
 
