@@ -27,7 +27,13 @@ async fn a_source_reads_the_logical_types_of_kafka_connect() {
     run(&root, &format!("CREATE SHARED TABLE t {COLUMNS}; CREATE TABLE expected {COLUMNS};
         INSERT INTO expected VALUES {ROW}, ('2079-07-08', '00:00:01', NULL, '2026-01-31 12:30:00', NULL, NULL);
         CREATE SOURCE feed FROM KAFKA '{}' INTO t AS USER 'root'
-        WITH (TOPIC = 'in', START = 'earliest', ENCODING = 'kafka-connect', ON_ERROR = 'skip')", kafka.brokers)).await;
+        WITH (TOPIC = 'in', START = 'earliest')", kafka.brokers)).await;
+    wait_for(
+        &root,
+        "state = 'stopped' AND last_error LIKE '%offset 0: %set ENCODING%'",
+    )
+    .await;
+    run(&root, "ALTER SOURCE feed SET (ENCODING = 'kafka-connect', ON_ERROR = 'skip'); ALTER SOURCE feed RESUME").await;
     wait_for(
         &root,
         "lag = 0 AND skipped = 3 AND last_error LIKE '%decimal.format%'",

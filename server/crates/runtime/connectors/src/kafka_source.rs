@@ -56,6 +56,10 @@ struct RunningSource<'a> {
 
 impl KafkaSource {
     pub fn new(mut options: Options) -> Result<Self, Error> {
+        let default_encoding = match options.0.contains_key("ENCODING") {
+            true => Encoding::Kalamdb,
+            false => Encoding::Unstated,
+        };
         let source = Self {
             kafka: KafkaTopic::new(&mut options)?,
             on_error: OnError::read(&mut options)?,
@@ -69,7 +73,7 @@ impl KafkaSource {
             encoding: options.choice(
                 "ENCODING",
                 &[
-                    ("kalamdb", Encoding::Kalamdb),
+                    ("kalamdb", default_encoding),
                     ("kafka-connect", Encoding::KafkaConnect),
                 ],
             )?,

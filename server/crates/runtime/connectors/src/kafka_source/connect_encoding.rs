@@ -36,3 +36,8 @@ pub(super) fn decode(json: Json, data_type: DataType) -> Result<Json, String> {
     time.map(|time| time.format(format).to_string().into())
         .ok_or_else(|| format!("{json} is not a valid number of {unit}"))
 }
+
+/// Returns whether a value may be Connect's TIME, which as microseconds would be another valid time.
+pub(super) fn may_be_time(json: &Json, data_type: DataType) -> bool {
+    data_type == DataType::Time && json.as_i64().is_some_and(|ms| (1..DAY_MS).contains(&ms))
+}

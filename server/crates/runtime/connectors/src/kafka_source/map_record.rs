@@ -33,6 +33,8 @@ pub(super) enum UnknownFields {
 /// The way in which a record represents the types that JSON lacks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Encoding {
+    /// KalamDB's encoding, except for values that would mean something else in that of Kafka Connect.
+    Unstated,
     Kalamdb,
     KafkaConnect,
 }
@@ -153,7 +155,12 @@ fn parameter(column: &ColumnDef, value: &RawValue, encoding: Encoding) -> Result
     }
     let json: Json = serde_json::from_str(text).map_err(|error| error.to_string())?;
     match encoding {
-        Encoding::Kalamdb => Ok(json),
+        Encoding::Unstated if connect_encoding::may_be_time(&json, column.data_type) => {
+            Err(format!(
+                "{json} can be microseconds or milliseconds: set ENCODING to 'kalamdb' or 'kafka-connect'"
+            ))
+        }
+        Encoding::Unstated | Encoding::Kalamdb => Ok(json),
         Encoding::KafkaConnect => connect_encoding::decode(json, column.data_type),
     }
 }
