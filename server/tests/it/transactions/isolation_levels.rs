@@ -131,6 +131,32 @@ async fn truncate_never_deletes_a_later_insert() {
 }
 
 #[tokio::test]
+async fn truncate_never_deletes_a_later_row_of_a_stream_table() {
+    let node = start("CREATE STREAM TABLE s (n INT) WITH (TTL_SECONDS = 3600)").await;
+    node.create_user("carol", "user").await;
+    let mut socket = SqlSocket::open(&node, "carol").await;
+    for writer in ["carol", "root"] {
+        node.sql_ok("carol", "INSERT INTO s VALUES (1)").await;
+        socket.ok("BEGIN").await;
+        socket.ok("TRUNCATE s").await;
+        node.sql_ok(writer, "INSERT INTO s VALUES (2)").await;
+        if writer == "carol" {
+            assert_eq!(socket.code("COMMIT").await, "CONFLICT");
+        } else {
+            socket.ok("COMMIT").await;
+        }
+        let rows = if writer == "carol" {
+            json!([[1], [2]])
+        } else {
+            json!([])
+        };
+        assert_eq!(socket.rows("SELECT n FROM s ORDER BY n").await, rows);
+    }
+    drop(socket);
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn serializable_and_for_share_prevent_write_skew() {
     let node = start(SETUP).await;
     let writes = [

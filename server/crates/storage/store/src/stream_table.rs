@@ -228,6 +228,35 @@ pub fn any_scope(
     Ok(false)
 }
 
+/// Returns whether a slice may have a row above a sequence number, even an expired one.
+pub(crate) fn has_rows_after(
+    reader: &impl Reader,
+    slice: &Slice,
+    seq: SeqId,
+) -> Result<bool, Error> {
+    let (slot, table, next) = (slice.slot(), slice.table(), SeqId(seq.0.saturating_add(1)));
+    for exponent in exponents(reader, slot, table)? {
+        let mut bucket = bucket_at(exponent, next);
+        let last = Bucket {
+            exponent,
+            number: u32::MAX,
+        };
+        let end = key_encoding::bucket_prefix(slot, table, last);
+        while bucket < last
+            && let start = key_encoding::stream_key(slice, bucket, next)
+            && let Some((key, _)) = reader.first(Family::Stream, &start..&end)?
+        {
+            let found = key_encoding::bucket_of(&key)?;
+            let prefix = key_encoding::bucket_prefix(slot, table, found);
+            if key.starts_with(&key_encoding::joined(&prefix, slice.scope_bytes())) {
+                return Ok(true);
+            }
+            bucket.number = found.number.max(bucket.number + 1);
+        }
+    }
+    Ok(false)
+}
+
 /// Returns the sequence number of a slice's oldest row at or above `floor`.
 pub fn oldest(snapshot: &Snapshot, slice: &Slice, floor: SeqId) -> Result<Option<SeqId>, Error> {
     let mut rows = Scan::new(snapshot, slice, floor, Direction::Forward)?;

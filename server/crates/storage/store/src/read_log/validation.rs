@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::hot_tier::{self, KeyRange};
 use crate::key_encoding::{self, Slice};
 use crate::system_records::{INDEX_COPIES, SCHEMAS, SWEEPS, TABLE_FLOORS, TRUNCATIONS};
-use crate::{cold_tier, raft_groups};
+use crate::{cold_tier, raft_groups, stream_table};
 
 /// Describes a read of a whole slice, for a later call of [`is_current`].
 pub fn read_of_slice(reader: &impl Reader, slice: &Slice) -> Result<SliceRead, Error> {
@@ -55,12 +55,13 @@ pub fn is_current(reader: &impl Reader, read: &SliceRead, as_of: SeqId) -> Resul
     Ok(!read.ranges.is_empty() && are_ranges_current(reader, &slice, &read.ranges, as_of)?)
 }
 
-/// Returns whether a slice may have changed after a sequence number. Not for STREAM tables.
+/// Returns whether a slice may have changed after a sequence number.
 pub fn has_changes_after(reader: &impl Reader, slice: &Slice, as_of: SeqId) -> Result<bool, Error> {
     let (from, to) = hot_tier::seq_bounds(slice, (Bound::Excluded(as_of), Bound::Unbounded));
     Ok(reader.first(Family::Rows, &from..&to)?.is_some()
         || reader.first(Family::Tombstones, &from..&to)?.is_some()
         || !cold_tier::segments(reader, slice, SeqRange::ALL.after(as_of))?.is_empty()
+        || stream_table::has_rows_after(reader, slice, as_of)?
         || TRUNCATIONS.get(reader, &(slice.table(), slice.clone()))? > Some(as_of))
 }
 

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use kalam_engine::cluster::UserRows;
 use kalam_engine::{Catalog, Engine, Overlay, ReadView};
-use kalam_model::{Mutation, TableKind, TableWrite};
+use kalam_model::{Mutation, TableWrite};
 use kalam_query::request::journal::Truncation;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -56,7 +56,7 @@ impl KeptView {
     }
 
     /// Makes the commit depend on the slices that `writes` truncate, and adds them to `truncations`. TRUNCATE checks no row
-    /// versions, so it would otherwise delete later writes. Reads of STREAM tables cannot be validated.
+    /// versions, so it would otherwise delete later writes.
     pub fn record_truncations(
         &self,
         writes: &[TableWrite],
@@ -65,8 +65,6 @@ impl KeptView {
         for write in writes {
             let (table, scope) = (write.table, &write.scope);
             if (write.mutations.iter()).any(|mutation| matches!(mutation, Mutation::Truncate))
-                && (self.catalog.table_by_number(table))
-                    .is_some_and(|own| own.def.kind != TableKind::Stream)
                 && !(truncations.iter()).any(|known| known.table == table && known.scope == *scope)
             {
                 self.log.require_unchanged(&Slice::new(table, scope));
