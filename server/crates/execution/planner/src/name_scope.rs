@@ -362,6 +362,8 @@ impl<'a> NameScope<'a> {
 
     fn view(&self, view: &ViewDef, depth: usize) -> Result<LogicalPlan, Error> {
         let query = kalam_sql::parse_query(&view.query)?;
+        // A view of storage format 23 or older can have an assertion.
+        kalam_sql::parse::assertions::check_source(&query)?;
         let plan = || {
             let plan = self.plan_within(&query, &view.id.namespace, Some(view), depth - 1)?;
             view_binding::check_meaning(&self.catalog, view, &query, &plan)?;

@@ -2,7 +2,7 @@
 
 pub mod all_users;
 pub mod api_key;
-mod assertions;
+pub mod assertions;
 pub mod backup;
 pub mod call;
 pub mod cluster;

@@ -76,9 +76,11 @@ impl<'t> Compiler<'_, 't> {
     }
 
     fn view(&mut self, view: &'t ViewDef, mut inner: PendingBlock<'t>) -> Option<PendingBlock<'t>> {
+        let query = kalam_sql::parse_query(&view.query).ok()?;
+        kalam_sql::parse::assertions::check_source(&query).ok()?;
         inner.has_written_names = true;
         let outer = (take(&mut self.ctes), self.view.replace(view));
-        let compile = |this: &mut Self| this.query(&*kalam_sql::parse_query(&view.query).ok()?);
+        let compile = |this: &mut Self| this.query(&query);
         let mut inner = self.inner_block(inner, compile)?;
         (self.ctes, self.view) = outer;
         inner.rename_outputs(&view.columns);

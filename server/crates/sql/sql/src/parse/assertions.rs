@@ -18,7 +18,7 @@ pub(super) fn check_statement(input: &TokenReader<'_>, tree: &impl Visit) -> Res
 }
 
 /// Fails if a query, of which the reader computes only the columns that it needs, has an assertion.
-pub(super) fn check_source(query: &Query) -> Result<(), Error> {
+pub fn check_source(query: &Query) -> Result<(), Error> {
     let is_assertion = |expr: &Expr| {
         matches!(expr, Expr::Function(call) if folded_parts(&call.name)
             .is_ok_and(|parts| parts.last().is_some_and(|name| name == ASSERT_TRUE)))

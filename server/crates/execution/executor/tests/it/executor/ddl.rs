@@ -412,3 +412,17 @@ async fn changes_and_drops_are_in_the_audit_log() {
         r#"[["ALTER_NAMESPACE","n"],["ALTER_TABLE","n.t"],["ALTER_VIEW","n.v"],["DROP_VIEW","n.v"],["DROP_TABLE","n.t"],["DROP_NAMESPACE","n"]]"#
     );
 }
+
+#[tokio::test]
+async fn a_stored_view_with_an_assertion_cannot_be_read() {
+    let (db, root) = (table().await, root());
+    db.run(&root, "CREATE VIEW v AS SELECT id, true AS ok FROM t")
+        .await;
+    let id = kalam_model::TableId::new(kalam_model::Namespace::default_namespace(), "v").unwrap();
+    let mut view = kalam_model::ViewDef::clone(db.engine.catalog().view(&id).unwrap());
+    view.query = "SELECT id, assert_true(false) AS ok FROM t".to_owned();
+    db.engine.put_view(view, true).await.unwrap();
+    let error = db.error(&root, "SELECT id FROM v WHERE id = 1").await;
+    assert_eq!(error.code, ErrorCode::Unsupported);
+    db.run(&root, "DROP VIEW v").await;
+}
