@@ -70,20 +70,23 @@ async fn transactions_across_groups_are_counted_before_the_split_and_rejected_af
                 "BEGIN; EXECUTE AS USER 'user1' (INSERT INTO notes VALUES ({id}, '')); EXECUTE AS USER 'user2' (INSERT INTO notes VALUES ({id}, '')); COMMIT"
             ),
             format!(
+                "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT * FROM notes; INSERT INTO rooms VALUES ({id} + 100); COMMIT"
+            ),
+            format!(
                 "WITH room AS (INSERT INTO rooms VALUES (-{id}) RETURNING id) INSERT INTO notes SELECT id, '' FROM room"
             ),
         ]
     };
     let read_both = |id| {
         format!("BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT * FROM rooms, notes; INSERT INTO notes VALUES ({id}, ''); COMMIT;
-        BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT * FROM rooms, notes; INSERT INTO rooms VALUES ({id}); COMMIT")
+        BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT * FROM rooms, notes; INSERT INTO rooms VALUES ({id}); COMMIT")
     };
     for sql in transactions(10).into_iter().chain([read_both(11)]) {
         node.sql_ok(&sql).await;
     }
     let counter =
         "SELECT metric_value FROM system.stats WHERE metric_name = 'cross_group_transactions'";
-    assert_eq!(node.rows(counter).await, json!([["3"]]));
+    assert_eq!(node.rows(counter).await, json!([["4"]]));
 
     node.sql_ok(SPLIT).await;
     node.sql_ok(&read_both(12)).await;

@@ -157,7 +157,13 @@ async fn run_attempts(
         let sealed = attempt.write_set.seal();
         let results = unit.write_results(attempt.results, &sealed)?;
         if attempt.has_run_routines || !unit.is_single_write() {
-            single_group::check(env, unit, &sealed.writes, retries.rejections)?;
+            single_group::check(
+                env,
+                unit,
+                &sealed.writes,
+                &attempt.reads,
+                retries.rejections,
+            )?;
         }
         if sealed.writes.is_empty() && key.is_none() && unit.source_step().is_none() {
             return Ok(finish(results, SeqId::ZERO));

@@ -3,7 +3,7 @@
 //! The rule is about scopes, not groups, so that a transaction does not work for only those users whose names happen to
 //! hash to the same group.
 
-use kalam_model::{GroupLayout, RaftGroup, Scope, Slot, TableWrite, WriteCommand};
+use kalam_model::{GroupLayout, RaftGroup, Read, Scope, Slot, TableWrite, WriteCommand};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_store::LastSeqs;
@@ -14,10 +14,14 @@ use crate::statements::routines::Reach;
 
 /// Counts a unit that writes to several scopes, and rejects it if the cluster is split. A statement counts even if it
 /// changes no row, because its table can determine the slot of the request's record.
+///
+/// A validated read of a user's rows counts too. Only shared rows may be read from another group, so no two transactions can each
+/// miss the other's write.
 pub(super) fn check(
     env: &StatementEnv<'_>,
     unit: CommitUnit<'_>,
     writes: &[TableWrite],
+    reads: &[Read],
     earlier_rejections: u32,
 ) -> Result<(), Error> {
     let named = unit
@@ -28,9 +32,14 @@ pub(super) fn check(
         .steps()
         .iter()
         .flat_map(|step| Reach::of(&step.env, step.prepared).written_slices(&step.env));
+    let read = reads
+        .iter()
+        .map(Read::scope)
+        .filter(|scope| **scope != Scope::Shared && !writes.is_empty());
     let mut scopes = named
         .chain(reached.map(|(_, scope)| scope))
-        .chain(writes.iter().map(|write| write.scope.clone()));
+        .chain(writes.iter().map(|write| write.scope.clone()))
+        .chain(read.cloned());
     let first = scopes.next();
     if scopes.all(|scope| Some(scope) == first) {
         return Ok(());
@@ -42,12 +51,12 @@ pub(super) fn check(
         return Ok(());
     }
     Err(Error::Unsupported {
-        what: "in a split cluster, writing atomically for several users, or to both shared and per-user tables,".to_owned(),
-        hint: Some("use one transaction for the shared tables, and one for each user".to_owned()),
+        what: "in a split cluster, writing atomically for several users, or to both shared and per-user tables, or elsewhere after a serializable read of a user's rows,".to_owned(),
+        hint: Some("use one transaction for the shared tables, and one for each user, or read at REPEATABLE READ".to_owned()),
     })
 }
 
-/// Limits a command to the group of its rows. That group cannot validate the reads of other groups, so the caller's check
+/// Limits a command to the group of its rows. That group cannot validate the reads of shared rows, so the caller's check
 /// just before is their last. Returns the group.
 pub(super) fn restrict(
     command: &mut WriteCommand,
