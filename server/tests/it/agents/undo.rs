@@ -505,3 +505,26 @@ async fn an_error_quotes_only_the_ends_of_a_long_value() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i25_a_flushed_journal_is_undone_at_the_quota() {
+    let node = start("CREATE USER TABLE notes (id INT PRIMARY KEY, body TEXT)").await;
+    node.sql_ok("root", "ALTER USER ann SET QUOTA '3 MB'").await;
+    let insert = |first: u32| {
+        format!(
+            "INSERT INTO notes SELECT id, repeat('x', 100000) FROM generate_series({first}, {first} + 24) AS ids (id)"
+        )
+    };
+    node.sql_ok("ann", &insert(0)).await;
+    let token = token_for_all(&node, &["notes"]).await;
+    run_ok(&node, &token, "DELETE FROM notes WHERE id >= 0").await;
+    node.sql_ok("root", "STORAGE FLUSH ALL").await;
+    node.sql_ok("ann", &insert(100)).await;
+    node.sql_ok("ann", "UNDO RUN 'r'").await;
+    assert_eq!(
+        rows(&node, "SELECT count(*)::INT FROM notes").await,
+        json!([[50]])
+    );
+    assert_fails(&node.sql("ann", &insert(200)).await, "QUOTA_EXCEEDED", "");
+    node.stop().await;
+}

@@ -258,6 +258,9 @@ pub struct WriteCommand {
     /// The updates whose rows are incomplete until [`OmittedPrefixes::restore`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub omitted: Vec<OmittedPrefixes>,
+    /// Whether the write only moves values out of an agent's journal, so that no quota may reject it. Only the proposer reads it.
+    #[serde(skip)]
+    pub is_quota_exempt: bool,
 }
 
 fn is_zero(seq: &SeqId) -> bool {

@@ -180,6 +180,7 @@ async fn run_attempts(
             reads: attempt.reads.clone(),
             job_step: unit.job_step(&results),
             source_step: unit.source_step(),
+            is_quota_exempt: env.routines.clears_journal_values,
             writer_step: request.and_then(|(key, slots)| key.writer_step(slots.current, &results)),
             ..WriteCommand::default()
         };

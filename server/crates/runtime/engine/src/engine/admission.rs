@@ -309,7 +309,7 @@ impl Engine {
     ) -> Result<BTreeMap<UserId, (UserQuota, u64)>, Error> {
         let mut users = BTreeMap::new();
         // One user's full quota must not block a source or a schedule for all users.
-        if command.source_step.is_some() {
+        if command.source_step.is_some() || command.is_quota_exempt {
             return Ok(users);
         }
         for write in &command.writes {
