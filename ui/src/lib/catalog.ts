@@ -79,6 +79,9 @@ export function allUsers({ id }: Table): string {
   return `all_users(${quoted(id)})`;
 }
 
+/** The condition with which a dba reads `allUsers`, because only the role `system` may read root's rows. */
+export const WITHOUT_ROOT = "_user <> 'root'";
+
 export function tablePath({
   namespace,
   name,

@@ -2,10 +2,11 @@
 import type { ReactNode } from "react";
 import { QueryContent } from "~/components/placeholders";
 import { UserGrid } from "~/components/user-name";
-import { allUsers } from "~/lib/catalog";
+import { allUsers, WITHOUT_ROOT } from "~/lib/catalog";
 import { plural } from "~/lib/format";
 import { useDraft } from "~/lib/input-drafts";
 import { useRowSet } from "~/lib/query-hooks";
+import { useConnection } from "~/lib/session-context";
 import { identifier } from "~/lib/sql-text";
 import { Filters } from "./filters";
 import { PAGE_ROWS } from "./read-page";
@@ -27,15 +28,16 @@ export function AllUsersRows({ target }: { target: Target }): ReactNode {
     .toSorted((a, b) => Number(isId(a)) - Number(isId(b)))
     .map(({ column_name }) => identifier(column_name))
     .join(", ");
-  const where =
-    conditions.length > 0 ? ` WHERE ${conditions.join(" AND ")}` : "";
+  const seesRoot = useConnection().isAtLeast("system");
+  const all = seesRoot ? conditions : [WITHOUT_ROOT, ...conditions];
+  const where = all.length > 0 ? ` WHERE ${all.join(" AND ")}` : "";
   const sql = `SELECT _user, ${columns} FROM ${allUsers(table)}${where} LIMIT ${PAGE_ROWS}`;
   const rows = useRowSet(sql, { isCostly: true });
   return (
     <>
       <p className="banner">
-        You are reading the rows of all users. This is recorded in the audit
-        log.
+        You are reading the rows of all users{seesRoot ? "" : " except root"}.
+        This is recorded in the audit log.
       </p>
       <div className="bar">
         <Filters

@@ -9,10 +9,11 @@ import { LIST_ROWS_MAX, List } from "~/components/list";
 import { Badge, Section } from "~/components/page-elements";
 import { QueryContent } from "~/components/placeholders";
 import { UserName, UserNames } from "~/components/user-name";
-import { allUsers, type Table } from "~/lib/catalog";
+import { allUsers, type Table, WITHOUT_ROOT } from "~/lib/catalog";
 import { count } from "~/lib/format";
 import { useQueryTabs } from "~/lib/open-queries";
 import { useRows } from "~/lib/query-hooks";
+import { useConnection } from "~/lib/session-context";
 import { quoted } from "~/lib/sql-text";
 import { useUserSearch } from "~/lib/user-names";
 
@@ -32,8 +33,12 @@ export function TableUsers({
   const [order, setOrder] = useState<keyof typeof ORDERS>("Most rows");
   const { open } = useQueryTabs();
   const matching = useUserSearch(search);
+  const conditions = [
+    ...(useConnection().isAtLeast("system") ? [] : [WITHOUT_ROOT]),
+    ...(search ? [`(${matching("_user", "_user")})`] : []),
+  ].join(" AND ");
   const users = useRows<RowCount>(
-    `SELECT _user, count(*) AS row_count FROM ${allUsers(table)} ${search && `WHERE ${matching("_user", "_user")}`} GROUP BY _user ORDER BY ${ORDERS[order]} LIMIT ${LIST_ROWS_MAX + 1}`,
+    `SELECT _user, count(*) AS row_count FROM ${allUsers(table)} ${conditions && `WHERE ${conditions}`} GROUP BY _user ORDER BY ${ORDERS[order]} LIMIT ${LIST_ROWS_MAX + 1}`,
     { params: search ? [search] : [], isCostly: true },
   );
   const dropped = new Set(

@@ -14,8 +14,9 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::PartitionStream;
 use futures::{StreamExt as _, stream};
 use kalam_engine::Table;
-use kalam_model::{Restriction, UserId, UserRecord};
+use kalam_model::{Restriction, Scope, UserId, UserRecord};
 use kalam_query_runtime::Error;
+use kalam_query_runtime::names::table_lookup;
 use kalam_store::{BatchScan, Direction, IndexSelector, ScanRequest};
 
 use super::account_pages::{AccountFilter, AccountPages};
@@ -65,6 +66,19 @@ impl AllUsersScan {
         let request = Arc::clone(&self.request);
         let batches = reader.batches(request, candidates.as_ref(), range, Direction::Forward);
         batches.map_err(external)
+    }
+
+    /// Fails if an account that the caller may not impersonate has rows, because the result would silently lack them.
+    fn check_has_no_rows(&self, account: &UserRecord) -> Result<(), Error> {
+        let (context, name) = (&*self.context, &account.id);
+        let (snapshot, scope) = (&context.read_view.snapshot, Scope::User(name.clone()));
+        if !table_lookup::has_rows(snapshot, &self.table, &scope, context.now)? {
+            return Ok(());
+        }
+        Err(Error::permission_denied(format!(
+            "only the role `system` can read the rows of '{name}' in `{}`; leave them out with WHERE _user <> '{name}'",
+            self.table.def.id
+        )))
     }
 
     fn reads_seq(&self) -> bool {
@@ -183,12 +197,16 @@ impl RunningScan {
     /// until they are purged.
     async fn next_account(&mut self) -> Result<Option<UserRecord>> {
         loop {
-            let caller = &self.scan.context.caller;
-            let is_readable = |account: &UserRecord| {
-                account.purged_at.is_none() && caller.may_impersonate(account)
-            };
-            if let Some(account) = self.page.find(is_readable) {
-                return Ok(Some(account));
+            for account in self
+                .page
+                .by_ref()
+                .filter(|account| account.purged_at.is_none())
+            {
+                if self.scan.context.caller.may_impersonate(&account) {
+                    return Ok(Some(account));
+                }
+                let checked = self.scan.check_has_no_rows(&account);
+                checked.map_err(|error| DataFusionError::External(Box::new(error)))?;
             }
             let Some(pages) = &mut self.pages else {
                 return Ok(None);

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
-use kalam_model::{AccessDenied, Caller, Namespace, Scope, TableId};
+use kalam_model::{AccessDenied, Caller, Namespace, Scope, TableId, TableKind, Timestamp};
 use kalam_sql::statement::TableRef;
+use kalam_store::{Slice, SliceReader, Snapshot, stream_table};
 
 use super::visibility;
 use crate::error::Error;
@@ -18,6 +19,22 @@ pub fn table_id(namespace: &Namespace, reference: &TableRef) -> Option<TableId> 
         None => namespace.clone(),
     };
     TableId::new(namespace, &reference.name).ok()
+}
+
+/// Returns whether a table has rows in a scope, whatever the caller may read.
+pub fn has_rows(
+    snapshot: &Snapshot,
+    table: &Table,
+    scope: &Scope,
+    now: Timestamp,
+) -> Result<bool, Error> {
+    let slice = Slice::new(table.def.number, scope);
+    if table.def.kind == TableKind::Stream {
+        let floor = stream_table::floor_of(&table.def.options, now);
+        return Ok(stream_table::oldest(snapshot, &slice, floor)?.is_some());
+    }
+    let reader = SliceReader::new(snapshot, &table.layouts, slice, now);
+    Ok(reader.count_rows_up_to(0)?.is_none())
 }
 
 /// Returns the fully qualified name for an object that is about to be created. Fails if its namespace does not exist.

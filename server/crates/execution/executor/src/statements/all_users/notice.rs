@@ -14,7 +14,6 @@ use kalam_query_runtime::names::table_lookup;
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::statement::Statement;
 use kalam_sql::{ast, walk};
-use kalam_store::{Slice, SliceReader, stream_table};
 
 use super::own_rows;
 
@@ -139,11 +138,5 @@ fn has_own_rows(env: &StatementEnv<'_>, id: &TableId) -> Result<bool, Error> {
     let Some((table, own)) = table_lookup::readable(&catalog, env.caller, id) else {
         return Ok(false);
     };
-    let slice = Slice::new(table.def.number, &own);
-    if table.def.kind == TableKind::Stream {
-        let floor = stream_table::floor_of(&table.def.options, env.now);
-        return Ok(stream_table::oldest(&snapshot, &slice, floor)?.is_some());
-    }
-    let reader = SliceReader::new(&snapshot, &table.layouts, slice, env.now);
-    Ok(reader.count_rows_up_to(0)?.is_none())
+    table_lookup::has_rows(&snapshot, table, &own, env.now)
 }
