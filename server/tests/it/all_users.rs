@@ -124,7 +124,17 @@ async fn a_connection_chooses_its_own_rows() {
         assert_eq!(socket.code("DELETE FROM t").await, "INVALID_SQL");
         socket.ok("ROLLBACK").await;
         if protocol != Protocol::Native {
+            for first in ["SELECT 1", "INSERT INTO t (id) VALUES (9)"] {
+                socket.ok("BEGIN").await;
+                socket.ok(first).await;
+                assert_eq!(socket.code("SELECT id FROM t").await, "INVALID_SQL");
+                socket.ok("ROLLBACK").await;
+            }
+            socket.ok("SELECT id FROM t").await;
             socket.ok("SET kalam.user_rows = own").await;
+            socket.ok("BEGIN").await;
+            socket.ok("SELECT id FROM t").await;
+            socket.ok("COMMIT").await;
             socket.ok("DELETE FROM t").await;
             socket.ok("RESET kalam.user_rows").await;
         }

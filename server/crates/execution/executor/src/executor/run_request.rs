@@ -187,7 +187,10 @@ async fn run_unit(
             env.namespace = namespace;
             results.push(result);
         }
-        _ => results.push(dispatch::run(env, prepared, key).await?),
+        _ => {
+            all_users::own_rows::check_query(env, prepared)?;
+            results.push(dispatch::run(env, prepared, key).await?);
+        }
     }
     Ok(index + 1)
 }

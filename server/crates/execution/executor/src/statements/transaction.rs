@@ -31,9 +31,9 @@ use kalam_store::LastSeqs;
 use kalam_store::read_log::LockKey;
 
 use super::commit::{self, Attempt};
-use super::ddl;
 use super::dml::{self, PendingResult, Step};
 use super::routines::{self, triggers};
+use super::{all_users, ddl};
 use kept_view::KeptView;
 
 /// The memory that a savepoint can pin in the overlay.
@@ -225,6 +225,7 @@ impl Transaction {
         if self.access == AccessMode::ReadOnly && is_locking {
             return Err(TransactionError::ReadOnly.into());
         }
+        all_users::own_rows::check_query(&step.env, step.prepared)?;
         self.has_run_query = true;
         // A call or an assertion reads as a query with FOR UPDATE does.
         let is_locking = is_locking

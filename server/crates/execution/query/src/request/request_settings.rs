@@ -25,6 +25,8 @@ pub struct RequestSettings {
     pub is_untimed: bool,
     /// Whether the connection has set `kalam.user_rows` to `own`.
     pub uses_own_rows: bool,
+    /// Whether a connection of the PostgreSQL listener is between BEGIN and its end.
+    pub is_in_block: bool,
 }
 
 impl RequestSettings {

@@ -288,6 +288,7 @@ impl Connection {
             settings: RequestSettings {
                 is_postgres_listener: true,
                 uses_own_rows: self.settings.uses_own_rows(),
+                is_in_block: self.transaction.is_explicit,
                 bytes: BytesEncoding::Base64,
                 array_bytes: BytesEncoding::Base64,
                 writing_calls: if self.settings.is_read_only() {

@@ -35,6 +35,18 @@ pub(crate) fn check(
     Ok(())
 }
 
+/// Like [`check`], for a query on which writes probably depend: an assertion, or the query of an ORM's loop.
+#[inline]
+pub(crate) fn check_query(env: &StatementEnv<'_>, prepared: &Prepared) -> Result<(), Error> {
+    let (parsed, is_in_block) = (&prepared.parsed, env.meta.settings.is_in_block);
+    match &parsed.statement {
+        query @ Statement::Select(_) if is_in_block || parsed.has_assertion => {
+            check(env, prepared, query)
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Returns the per-user tables of a statement, unless the caller can only mean their own rows.
 pub(super) fn unchosen_tables(
     env: &StatementEnv<'_>,
