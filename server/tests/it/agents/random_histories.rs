@@ -15,6 +15,9 @@ const BODY_BYTES: [u64; 6] = [0, 0, 0, 10, 30_000, 60_000];
 const COMMAND_BYTES_MAX: &str = "100000";
 const QUOTA: &str = "200 KB";
 
+/// A regeneration that cannot restore a row of the user, because another row has its unique value.
+const REUSE: &str = "regenerated after a reused value";
+
 const COLUMNS: &str = "id, title, colour, parent, stamp, body";
 
 /// `PARENTS` and `CHILDREN` get names in either alphabetical order.
@@ -97,6 +100,8 @@ async fn i25_random_histories_are_undone_exactly_or_lose_nothing() {
     ] {
         assert!(counts.contains_key(outcome), "{outcome}: {counts:?}");
     }
+    let reuses = counts.get(REUSE).copied().unwrap_or(0);
+    assert!(reuses >= 3, "{counts:?}");
     assert_no_violations(&server.sql_ok("CHECK DATABASE").await);
 }
 
@@ -113,6 +118,8 @@ struct History<'a> {
     last_id: u64,
     /// The rows that the user has inserted and not deleted, which no undo may lose.
     owned: BTreeSet<u64>,
+    /// The titles that each table has had, in order of their last appearance.
+    titles: [Vec<String>; 2],
     log: Vec<String>,
 }
 
@@ -155,6 +162,7 @@ impl<'a> History<'a> {
             has_audit: schema.contains("INSERT INTO audit"),
             last_id: 0,
             owned: BTreeSet::new(),
+            titles: Default::default(),
             log: Vec::new(),
         }
     }
@@ -164,14 +172,12 @@ impl<'a> History<'a> {
             let sql = self.insert(table).await;
             self.edit(&sql).await;
         }
-        let (has_edits, mut snapshots) = (self.random.one_in(2), Vec::new());
+        let (has_edits, mut snapshots) = (!self.random.one_in(3), Vec::new());
         for run in 0..=self.random.below(3) {
             snapshots.push(self.snapshot().await);
             self.answer(run, has_edits).await?;
-            if self.random.one_in(4) {
-                self.count("regenerated");
-                self.expect_success(&format!("UNDO RUN '{run}' RESTART"))
-                    .await?;
+            if self.random.one_in(2) {
+                self.regenerate(run).await?;
                 if !has_edits {
                     self.expect_rows(snapshots.last().unwrap()).await?;
                 }
@@ -186,6 +192,29 @@ impl<'a> History<'a> {
             self.expect_rows(earlier).await?;
         }
         Ok(())
+    }
+
+    async fn regenerate(&mut self, run: u64) -> Checked {
+        self.count("regenerated");
+        let sql = format!("UNDO RUN '{run}' RESTART");
+        let response = self.as_user(&sql).await;
+        self.note(&sql, &response);
+        let rows = self.snapshot().await;
+        let mut changes = response["results"][0]["rows"]
+            .as_array()
+            .into_iter()
+            .flatten();
+        let has_reuse = changes.any(|change| {
+            let key: Value = serde_json::from_str(change[2].as_str().unwrap()).unwrap();
+            let id = key["id"].as_u64().unwrap();
+            (change[4].as_str()).is_some_and(|reason| reason.contains("unique value"))
+                && self.owned.contains(&id)
+                && !rows.contains_key(&id)
+        });
+        if has_reuse {
+            self.count(REUSE);
+        }
+        is_success(&response)
     }
 
     /// Runs the statements of one answer, between the user's edits and the migrations.
@@ -217,7 +246,7 @@ impl<'a> History<'a> {
             if self.has_audit && before.iter().any(is_deleted_parent) {
                 return Err("a deletion has no audit row".to_owned());
             }
-            if has_edits && self.random.one_in(2) {
+            if has_edits && !self.random.one_in(4) {
                 let sql = self.random_write().await;
                 self.edit(&sql).await;
             }
@@ -316,10 +345,10 @@ impl<'a> History<'a> {
     async fn random_write(&mut self) -> String {
         let table = self.random.below(2) as usize;
         let (name, id) = (self.tables[table], self.existing(table).await);
-        let (title, number) = (self.random.below(8), self.random.below(100));
+        let (title, number) = (self.title(table).await, self.random.below(100));
         match self.random.below(10) {
             0..3 => self.insert(table).await,
-            3 | 4 => format!("UPDATE {name} SET title = 't{title}' WHERE id = {id}"),
+            3 | 4 => format!("UPDATE {name} SET title = '{title}' WHERE id = {id}"),
             5 => format!("UPDATE {name} SET colour = 'c{number}' WHERE id <= {id}"),
             6 => format!(
                 "UPDATE {name} SET parent = {} WHERE id = {id}",
@@ -333,11 +362,26 @@ impl<'a> History<'a> {
     async fn insert(&mut self, table: usize) -> String {
         self.last_id += 1;
         let (id, parent) = (self.last_id, self.existing(0).await);
-        let (title, bytes) = (self.random.below(8), self.random.pick(&BODY_BYTES));
+        let (title, bytes) = (self.title(table).await, self.random.pick(&BODY_BYTES));
         let name = self.tables[table];
         format!(
-            "INSERT INTO {name} ({COLUMNS}) VALUES ({id}, 't{title}', 'c{id}', {parent}, NULL, repeat('x', {bytes}))"
+            "INSERT INTO {name} ({COLUMNS}) VALUES ({id}, '{title}', 'c{id}', {parent}, NULL, repeat('x', {bytes}))"
         )
+    }
+
+    /// Returns any title. Most are ones that the table has had before and that are free again.
+    async fn title(&mut self, table: usize) -> String {
+        let rows = self.snapshot().await;
+        let own = rows.values().filter(|row| row[0] == self.tables[table]);
+        let taken = Vec::from_iter(own.filter_map(|row| Some(row[2].as_str()?.to_owned())));
+        let known = &mut self.titles[table];
+        known.retain(|title| !taken.contains(title));
+        let freed = known.last().cloned();
+        known.extend(taken);
+        match freed {
+            Some(title) if !self.random.one_in(4) => title,
+            _ => format!("t{}", self.random.below(8)),
+        }
     }
 
     async fn existing(&mut self, table: usize) -> u64 {
