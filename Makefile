@@ -97,7 +97,7 @@ test-slow:
 	$(MAKE) TIER=slow test-rust test-js
 
 # The release from which the long tests upgrade a cluster. Its build shares the compiled dependencies.
-OLDER_COMMIT := 333efc99
+OLDER_COMMIT := 78e7b12c
 OLDER_SERVER := $(HOME)/.cache/kalamdb/kalamdb-server-$(OLDER_COMMIT)
 KALAMDB_OLDER_SERVER_BINARY ?= $(OLDER_SERVER)
 test-long test-one: export KALAMDB_OLDER_SERVER_BINARY := $(KALAMDB_OLDER_SERVER_BINARY)

@@ -54,22 +54,16 @@ fn recover(data: &Path) {
     kalam_server::recover(&config).unwrap();
 }
 
-/// Returns a data directory's format version, and whether it has records that version 1 does not know. The history's
-/// spaces 190 to 192 do not count: every start writes them, and older servers never read them.
-fn format_of(data: &Path) -> (u32, bool) {
-    let snapshot = Store::open(&data.join("db"), &StoreOptions::default())
-        .unwrap()
-        .snapshot();
-    let version =
-        versioned_msgpack::decode(&snapshot.get(Family::Meta, &[1]).unwrap().unwrap()).unwrap();
-    let has_records =
-        |from: u8, to: u8| (snapshot.first(Family::Meta, &[from]..&[to]).unwrap()).is_some();
-    (version, has_records(17, 190) || has_records(193, 255))
+/// Returns a data directory's format version.
+fn format_of(data: &Path) -> u32 {
+    let store = Store::open(&data.join("db"), &StoreOptions::default()).unwrap();
+    let record = store.snapshot().get(Family::Meta, &[1]).unwrap();
+    versioned_msgpack::decode(&record.unwrap()).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn i11_each_format_opens_and_is_upgraded_only_by_the_first_flush() {
+async fn i11_each_format_opens_and_is_raised_at_startup() {
     let fresh = TestNode::start().await;
     fresh
         .sql_ok("root", include_str!("../../fixtures/content.sql"))
@@ -86,23 +80,10 @@ async fn i11_each_format_opens_and_is_upgraded_only_by_the_first_flush() {
             expected,
             "{version}"
         );
-        run(
-            &node,
-            &[
-                "CREATE TABLE empty (id INT PRIMARY KEY)",
-                "ALTER TABLE empty ADD COLUMN n INT",
-                "STORAGE FLUSH TABLE empty",
-                "DROP TABLE empty",
-            ],
-        )
-        .await;
         let node = node
-            .restart_after(|data| assert_eq!(format_of(data), (version, version > 1)))
+            .restart_after(|data| assert_eq!(format_of(data), 24))
             .await;
         run(&node, &[FLUSH]).await;
-        let node = node
-            .restart_after(|data| assert_eq!(format_of(data), (version.max(2), true)))
-            .await;
         assert_eq!(
             node.sql_ok("root", EVERYTHING).await["results"],
             expected,
@@ -130,7 +111,7 @@ async fn i11_credentials_and_manifests_of_format_2_are_readable() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn i11_the_first_index_upgrades_to_format_3_whose_entries_stay_readable() {
+async fn i11_formats_1_to_3_can_be_indexed() {
     const FIND: &str = "SELECT id FROM t WHERE n = 1 AND body > 'G'";
     for version in [1, 2, 3] {
         let node = TestNode::start()
@@ -145,9 +126,6 @@ async fn i11_the_first_index_upgrades_to_format_3_whose_entries_stay_readable() 
             ],
         )
         .await;
-        let node = node
-            .restart_after(|data| assert_eq!(format_of(data).0, 3))
-            .await;
         assert_eq!(run(&node, &[FIND]).await, json!([[0]]));
         assert_eq!(
             run(&node, &[&format!("EXPLAIN {FIND}")]).await[2][1],
@@ -159,33 +137,6 @@ async fn i11_the_first_index_upgrades_to_format_3_whose_entries_stay_readable() 
             "CONSTRAINT_VIOLATION",
         )
         .await;
-        node.stop().await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
-async fn i11_the_first_policy_topic_key_or_provider_upgrades_to_format_4() {
-    let first_uses = [
-        (1, "CREATE POLICY all_rows ON rooms USING (true) EDITION 2"),
-        (2, "CREATE TOPIC default.news"),
-        (3, "CREATE API KEY 'first' FOR 'ann'"),
-        (
-            1,
-            r#"ALTER USER 'ann' SET OAUTH '{"issuer": "https://id.example.com", "subject": "1"}'"#,
-        ),
-    ];
-    for (version, first) in first_uses {
-        let node = TestNode::start()
-            .await
-            .restart_after(|data| unpack(version, data))
-            .await;
-        let before = node.sql_ok("root", EVERYTHING).await["results"].take();
-        run(&node, &[first]).await;
-        let node = node
-            .restart_after(|data| assert_eq!(format_of(data).0, 4, "{first}"))
-            .await;
-        assert_eq!(node.sql_ok("root", EVERYTHING).await["results"], before);
         node.stop().await;
     }
 }
@@ -226,13 +177,9 @@ async fn i11_a_service_of_format_4_can_be_impersonated_until_it_denies_that() {
     let unrelated = "ALTER USER 'agent' SET ROLE service";
     assert_eq!(
         run(&node, &[unrelated, setting]).await,
-        json!([["legacy", true]])
+        json!([["allowed", true]])
     );
-    let node = node
-        .restart_after(|data| assert_eq!(format_of(data).0, 4))
-        .await;
 
-    // An isolated service would raise the format further.
     let tenant = format!(
         "CREATE USER tenant WITH INTERNAL ROLE service; ALTER USER tenant SET PASSWORD '{USER_PASSWORD}'"
     );
@@ -240,14 +187,9 @@ async fn i11_a_service_of_format_4_can_be_impersonated_until_it_denies_that() {
     let as_agent = "EXECUTE AS USER 'agent' (SELECT 1)";
     node.sql_ok("tenant", as_agent).await;
     run(&node, &["ALTER USER 'agent' DENY IMPERSONATION"]).await;
-    let node = node
-        .restart_after(|data| assert_eq!(format_of(data).0, 5))
-        .await;
     let denied = node.sql("tenant", as_agent).await;
     assert_eq!(denied["error"]["code"], "PERMISSION_DENIED");
-    run(&node, &["REVOKE IMPERSONATION FROM tenant"]).await;
-    let check = |data: &Path| assert_eq!(format_of(data).0, 24);
-    node.restart_after(check).await.stop().await;
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -270,7 +212,7 @@ async fn i11_a_stored_policy_keeps_bypassing_the_policies_of_its_subquery() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i11_shared_messages_of_format_4_stay_readable_and_a_private_one_raises_the_format() {
+async fn i11_shared_messages_of_format_4_stay_readable() {
     let node = TestNode::start()
         .await
         .restart_after(|data| unpack(4, data))
@@ -278,14 +220,7 @@ async fn i11_shared_messages_of_format_4_stay_readable_and_a_private_one_raises_
     let consume = "EXECUTE AS USER 'agent' (CONSUME FROM default.news FROM EARLIEST)";
     let messages = run(&node, &["ALTER USER 'ann' SET ROLE dba", consume]).await;
     assert_eq!(messages.as_array().unwrap().len(), 3);
-    let private = [
-        "CREATE TABLE default.diary (id INT PRIMARY KEY)",
-        "ALTER TOPIC default.news ADD SOURCE default.diary ON INSERT",
-        "INSERT INTO default.diary VALUES (1)",
-    ];
-    run(&node, &private).await;
-    let node = node.restart_after(|data| assert_eq!(format_of(data).0, 5));
-    node.await.stop().await;
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -315,9 +250,6 @@ async fn i11_a_view_of_format_4_is_bound_by_the_first_rename() {
         "ALTER TABLE posts ADD COLUMN body TEXT",
     ];
     run(&node, &swap).await;
-    let node = node
-        .restart_after(|data| assert_eq!(format_of(data).0, 5))
-        .await;
     assert_eq!(run(&node, &[read]).await, json!([["one"]]));
     node.stop().await;
 }
@@ -351,63 +283,10 @@ async fn i11_bindings_accounts_and_messages_of_format_5_are_readable() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i11_the_first_truncate_or_quota_upgrades_to_format_7() {
-    for sql in [
-        "EXECUTE AS USER 'root' (TRUNCATE diary)",
-        "ALTER USER 'ann' SET QUOTA '1 MB'",
-    ] {
-        let node = TestNode::start()
-            .await
-            .restart_after(|data| unpack(5, data))
-            .await;
-        run(&node, &[sql]).await;
-        let check = |data: &Path| assert_eq!(format_of(data).0, 7, "{sql}");
-        node.restart_after(check).await.stop().await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
-async fn i11_the_first_constraint_serial_column_or_rename_upgrades_to_format_8() {
-    for (sql, version) in [
-        ("CREATE TABLE x (id INT PRIMARY KEY, n INT NOT NULL)", 7),
-        (
-            "CREATE TABLE x (id INT PRIMARY KEY CHECK (id > 0) EDITION 3)",
-            8,
-        ),
-        ("CREATE TABLE x (id INT PRIMARY KEY, n INT UNIQUE)", 8),
-        ("CREATE TABLE x (id INT PRIMARY KEY REFERENCES drafts)", 8),
-        ("CREATE TABLE x (id SERIAL PRIMARY KEY)", 8),
-        ("ALTER TABLE drafts RENAME TO x", 8),
-    ] {
-        let node = TestNode::start()
-            .await
-            .restart_after(|data| unpack(7, data))
-            .await;
-        run(&node, &[sql]).await;
-        let check = |data: &Path| assert_eq!(format_of(data).0, version, "{sql}");
-        node.restart_after(check).await.stop().await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i11_a_recovered_default_with_an_extended_function_needs_format_8() {
-    let node = TestNode::start().await;
-    let set_up = "CREATE TABLE x (id INT PRIMARY KEY, hash TEXT DEFAULT md5('a') EDITION 3);
-        INSERT INTO x (id) VALUES (1); STORAGE FLUSH TABLE x";
-    node.sql_ok("root", set_up).await;
-    let check = |data: &Path| {
-        recover(data);
-        assert_eq!(format_of(data).0, 8);
-    };
-    node.restart_after(check).await.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i11_constraints_serial_columns_and_renames_of_format_8_are_readable() {
     let unpack_and_check = |data: &Path| {
         unpack(8, data);
-        assert_eq!(format_of(data).0, 8);
+        assert_eq!(format_of(data), 8);
     };
     let node = TestNode::start()
         .await
@@ -444,36 +323,10 @@ async fn i11_constraints_serial_columns_and_renames_of_format_8_are_readable() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
-async fn i11_the_first_policy_on_any_column_privilege_or_job_upgrades_to_format_9() {
-    for (sql, version) in [
-        ("CREATE POLICY p ON teams USING (id > 0) EDITION 2", 8),
-        (
-            "CREATE POLICY p ON teams USING (name = CURRENT_USER()) EDITION 2",
-            9,
-        ),
-        (
-            "CREATE POLICY p ON teams AS RESTRICTIVE USING (id > 0) EDITION 2",
-            9,
-        ),
-        ("REVOKE UPDATE (name) ON teams FROM user", 9),
-        ("EXECUTE FOR ALL USERS (DELETE FROM diary)", 9),
-    ] {
-        let node = TestNode::start()
-            .await
-            .restart_after(|data| unpack(8, data))
-            .await;
-        run(&node, &[sql]).await;
-        let check = |data: &Path| assert_eq!(format_of(data).0, version, "{sql}");
-        node.restart_after(check).await.stop().await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i11_policies_privileges_and_jobs_of_format_9_are_readable() {
     let unpack_and_check = |data: &Path| {
         unpack(9, data);
-        assert_eq!(format_of(data).0, 9);
+        assert_eq!(format_of(data), 9);
         // A running server deletes old jobs, so they are read before it starts.
         let store = Store::open(&data.join("db"), &StoreOptions::default()).unwrap();
         let jobs = all_users_jobs::all(&store.snapshot()).unwrap();
@@ -522,7 +375,7 @@ async fn i11_truncations_and_quotas_of_format_7_are_readable() {
 async fn i11_search_indexes_of_format_10_are_readable() {
     let unpack_and_check = |data: &Path| {
         unpack(10, data);
-        assert_eq!(format_of(data).0, 10);
+        assert_eq!(format_of(data), 10);
     };
     let node = TestNode::start()
         .await
@@ -563,11 +416,7 @@ async fn i11_files_of_format_11_are_readable_and_those_of_cold_rows_are_recovere
         FileClient::of(&node, "root").await.contents().await,
         [&b"cold"[..], b"hot"]
     );
-    let recover_and_check = |data: &Path| {
-        recover(data);
-        assert_eq!(format_of(data).0, 11);
-    };
-    let node = node.restart_after(recover_and_check).await;
+    let node = node.restart_after(recover).await;
     run(&node, &["UPDATE docs SET f = f"]).await;
     assert_eq!(
         FileClient::of(&node, "root").await.contents().await,
@@ -582,7 +431,7 @@ async fn i11_connectors_of_format_13_keep_their_secrets_and_positions() {
         .await
         .restart_after(|data| {
             unpack(13, data);
-            assert_eq!(format_of(data).0, 13);
+            assert_eq!(format_of(data), 13);
         })
         .await;
     // This decrypts the secrets without sending a request.
@@ -604,7 +453,7 @@ async fn i11_indexes_conditions_and_source_positions_of_format_14_are_readable()
         .await
         .restart_after(|data| {
             unpack(14, data);
-            assert_eq!(format_of(data).0, 14);
+            assert_eq!(format_of(data), 14);
         })
         .await;
     let search = "SELECT id FROM text_search('avisos', 'body', 'notificaciones')";
@@ -625,31 +474,11 @@ async fn i11_indexes_conditions_and_source_positions_of_format_14_are_readable()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i11_an_insert_of_16_stream_rows_or_a_covering_index_upgrades_to_format_15() {
-    for (sql, version) in [
-        ("INSERT INTO pings SELECT * FROM generate_series(1, 15)", 14),
-        ("INSERT INTO pings SELECT * FROM generate_series(1, 16)", 15),
-        (
-            "CREATE TABLE c (a INT PRIMARY KEY, b INT); CREATE INDEX ON c (b) INCLUDE (a)",
-            15,
-        ),
-    ] {
-        let node = TestNode::start()
-            .await
-            .restart_after(|data| unpack(14, data))
-            .await;
-        run(&node, &[sql]).await;
-        let check = |data: &Path| assert_eq!(format_of(data).0, version);
-        node.restart_after(check).await.stop().await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i11_packs_and_covering_indexes_of_format_15_are_readable() {
     // The rows expire one day, so they are read at their own time, before the server starts.
     let unpack_and_read = |data: &Path| {
         unpack(15, data);
-        assert_eq!(format_of(data).0, 15);
+        assert_eq!(format_of(data), 15);
         let store = Store::open(&data.join("db"), &StoreOptions::default()).unwrap();
         let snapshot = store.snapshot();
         let mut tables = system_records::TABLES.all(&snapshot).unwrap();
@@ -679,35 +508,6 @@ async fn i11_packs_and_covering_indexes_of_format_15_are_readable() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
-async fn i11_each_feature_of_format_16_upgrades_the_database() {
-    for (sql, version) in [
-        ("CREATE POLICY p ON s USING (true) EDITION 2", 15),
-        (
-            "CREATE POLICY p ON s USING (true) EDITION 2 WITH (security_invoker = true)",
-            16,
-        ),
-        ("CREATE FUNCTION one() RETURNS INT RETURN 1", 16),
-        (
-            "CREATE SCHEDULE c EVERY '1 hour' AS DELETE FROM s WHERE id = 1",
-            16,
-        ),
-        (
-            "CREATE TABLE r (id INT PRIMARY KEY) WITH (RETENTION_SECONDS = 3600)",
-            16,
-        ),
-    ] {
-        let node = TestNode::start()
-            .await
-            .restart_after(|data| unpack(15, data))
-            .await;
-        run(&node, &["CREATE SHARED TABLE s (id INT PRIMARY KEY)", sql]).await;
-        let check = |data: &Path| assert_eq!(format_of(data).0, version, "{sql}");
-        node.restart_after(check).await.stop().await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i11_routines_triggers_and_nested_policies_of_format_16_are_readable() {
     let node = TestNode::start()
         .await
@@ -724,12 +524,7 @@ async fn i11_routines_triggers_and_nested_policies_of_format_16_are_readable() {
     assert_eq!(run(&node, &[replace, comments]).await, json!([[2]]));
 
     // Manifests have the triggers, but not their functions.
-    let node = node
-        .restart_after(|data| {
-            recover(data);
-            assert_eq!(format_of(data).0, 16);
-        })
-        .await;
+    let node = node.restart_after(recover).await;
     assert!(
         node.sql("root", update).await["error"]
             .to_string()

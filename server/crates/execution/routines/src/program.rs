@@ -92,8 +92,6 @@ pub struct Uses {
     pub calls: BTreeSet<TableId>,
     /// Whether it calls a built-in function such as `random()`.
     pub is_volatile: bool,
-    /// Whether the body makes its routine [extended](kalam_model::routine::RoutineDef::is_extended).
-    pub is_extended: bool,
     /// The effect of its EXECUTE statements, which can name any table.
     pub dynamic_sql: Option<DynamicSql>,
 }

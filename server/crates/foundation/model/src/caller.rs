@@ -41,7 +41,7 @@ pub struct Caller {
     pub agent: Option<Arc<AgentGrant>>,
 }
 
-/// Keeps an agent's statements on their node, because an older node would run them with all of the user's permissions.
+/// Keeps an agent's statements on their node, because without its grant another node would run them with all of the user's permissions.
 fn never_sent<T, S: Serializer>(_: &T, _: S) -> Result<S::Ok, S::Error> {
     Err(serde::ser::Error::custom(
         "I25: an agent's caller is never serialized",

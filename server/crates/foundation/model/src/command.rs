@@ -245,8 +245,7 @@ pub struct WriteCommand {
     /// result is `Done`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_step: Option<Box<SourceStep>>,
-    /// Whether consecutive new STREAM rows share a stored value. The proposer decides, because the groups of a split
-    /// cluster do not see its level rise at the same point of their logs (I2).
+    /// Whether consecutive new STREAM rows share a stored value. The proposer decides.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub packs_rows: bool,
     /// Set if a client has numbered the write, which then also has a `request`.

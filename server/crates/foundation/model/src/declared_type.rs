@@ -33,7 +33,7 @@ pub enum DeclaredType {
     Record(Arc<[ColumnType]>),
     /// A name that only the catalog and SHOW CREATE distinguish from the stored type, because migration tools compare it.
     Synonym(TypeSynonym),
-    /// CHAR(n), which is TEXT that never ends with a space. It needs storage format 18.
+    /// CHAR(n), which is TEXT that never ends with a space.
     Char,
 }
 
@@ -43,7 +43,7 @@ pub enum TypeSynonym {
     Varchar,
     Char,
     Numeric,
-    /// TEXT in the output format of `tsvector`. It needs storage format 21.
+    /// TEXT in the output format of `tsvector`.
     Tsvector,
 }
 

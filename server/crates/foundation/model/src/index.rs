@@ -43,7 +43,7 @@ pub struct IndexDef {
     pub declared: Option<Box<DeclaredIndex>>,
 }
 
-/// The method after USING, which determines the entries of a row. Any method but `BTree` needs cluster level 5.
+/// The method after USING, which determines the entries of a row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IndexMethod {
     /// One entry, ordered by the values of the indexed columns.

@@ -47,8 +47,7 @@ pub struct PolicyExpansion {
     pub tables: BTreeSet<TableId>,
     /// The inlined functions, apart from those that only the policies of `tables` call.
     pub functions: BTreeSet<TableId>,
-    /// Whether subqueries ignore access levels, and apply only row-level security, as in PostgreSQL. It needs storage format
-    /// 18 and cluster level 15.
+    /// Whether subqueries ignore access levels, and apply only row-level security, as in PostgreSQL.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_auto: bool,
     /// Whether a condition of such a policy bypasses other policies if they would recurse. Only a policy that was stored in a

@@ -30,7 +30,7 @@ pub struct RoutineDef {
     /// The roles with GRANT EXECUTE. Each includes the roles above it.
     pub grantees: BTreeSet<Role>,
     pub created_at: Timestamp,
-    /// Whether it has an OUT argument, FOREACH, or a type that is an array, an interval or a vector without a size.
+    /// Unused. Older log entries have it, and must store the same bytes on every member (I2).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_extended: bool,
 }
@@ -48,12 +48,6 @@ impl RoutineDef {
     #[must_use]
     pub fn uses_enum(&self, id: &TableId) -> bool {
         self.value_types().any(|own| own.enum_id() == Some(id))
-    }
-
-    /// Returns whether the arguments or the result make the routine [extended](Self::is_extended).
-    #[must_use]
-    pub fn has_extended_signature(&self) -> bool {
-        self.has_outputs() || self.value_types().any(ValueType::is_extended)
     }
 
     /// Returns whether OUT or INOUT arguments form the result.
@@ -178,7 +172,7 @@ pub enum ValueType {
 }
 
 impl ValueType {
-    /// Returns whether the type makes a routine [extended](RoutineDef::is_extended).
+    /// Returns whether the type is an interval, an array or a vector without a size.
     #[must_use]
     pub const fn is_extended(&self) -> bool {
         matches!(self, Self::Interval | Self::Vector | Self::Array(_))

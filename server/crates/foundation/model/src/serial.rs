@@ -84,7 +84,7 @@ impl TableDef {
         })
     }
 
-    /// Returns whether the table has a serial column, which needs storage format 8.
+    /// Returns whether the table has a serial column.
     #[must_use]
     pub fn has_serial_column(&self) -> bool {
         self.columns.iter().any(ColumnDef::is_serial)

@@ -28,12 +28,12 @@ pub struct ViewDef {
     pub created_at: Timestamp,
 }
 
-/// The text of a view that calls stored functions. It needs cluster level 17 and storage format 20.
+/// The text of a view that calls stored functions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WrittenQuery {
     pub sql: String,
     pub calls: BTreeSet<TableId>,
-    /// Whether the view calls `current_setting`, which needs cluster level 20 and storage format 22.
+    /// Whether the view calls `current_setting`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reads_settings: bool,
 }

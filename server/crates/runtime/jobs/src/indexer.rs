@@ -17,7 +17,7 @@ use kalam_model::{
     Analyzer, ApplyResult, Command, ErrorCode, IndexDef, IndexEntry, IndexNumber, IndexState,
     MetaCommand, RaftGroup, Rejection, Scope, TableId, Timestamp,
 };
-use kalam_state::{Error, NodeState, Proposer};
+use kalam_state::{Error, InjectedBug, NodeState, Proposer};
 use kalam_store::Store;
 use kalam_store::worker::Worker;
 use serde_json::json;
@@ -135,7 +135,13 @@ impl IndexWorker {
 
     /// Starts or resumes the build of every index that is not ready.
     fn build_all(&self, suspended: &mut Suspended) -> Result<(), Error> {
-        self.upgrade_analyzer(suspended)?;
+        if !self
+            .state
+            .injected_bugs
+            .has(InjectedBug::AnalyzerNotUpgraded)
+        {
+            self.upgrade_analyzer(suspended)?;
+        }
         let unfinished = self.jobs.unfinished(JobKind::Index);
         let (mut resumable, mut interrupted) = (std::mem::take(suspended), Ok(()));
         for table in self.state.catalog().tables() {

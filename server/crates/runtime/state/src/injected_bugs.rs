@@ -15,6 +15,8 @@ pub enum InjectedBug {
     PendingMembershipsCached,
     /// Writer records do not store rejections.
     RejectionsNotStored,
+    /// Full-text indexes keep an outdated analyzer, as they do between an upgrade and their rebuild.
+    AnalyzerNotUpgraded,
 }
 
 /// The bug that one engine has, if any. Clones share it.

@@ -1,6 +1,4 @@
 //! The replicated records of purged accounts. [`erased_users`](crate::erased_users) has each node's own progress.
-//!
-//! An older server can ignore these records, so they do not raise the storage format.
 
 use kalam_model::{RaftGroup, UserId};
 

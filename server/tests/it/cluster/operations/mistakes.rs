@@ -3,14 +3,11 @@
 use std::fs;
 
 use futures::future::join_all;
-use kalam_store::Sync;
-use kalam_store::cluster_records::CLUSTER;
-use kalam_store::system_records::EmptyKey;
 use serde_json::{Value, json};
 
 use super::{
-    CREATE, IDS, address, assert_start_fails, copy, list_alone, new_node, open_database, set,
-    single_node, wait_for_members,
+    CREATE, IDS, address, assert_start_fails, copy, list_alone, new_node, set, single_node,
+    wait_for_members,
 };
 use crate::harness::{
     CLUSTER_SECRET, ClusterProcess, TestCluster, client, eventually, unused_address,
@@ -90,14 +87,6 @@ async fn only_a_node_with_data_may_be_listed_alone_and_it_may_not_join() {
     node.start().await;
     assert_eq!(node.rows(IDS).await, json!([[1]]));
     node.stop().await;
-
-    let mut batch = open_database(&node).batch();
-    let mut cluster = CLUSTER.get(&batch, &EmptyKey).unwrap().unwrap();
-    cluster.level += 1;
-    CLUSTER.put(&mut batch, &EmptyKey, &cluster);
-    batch.commit(Sync::Yes).unwrap();
-    assert_start_fails(&mut node, &[], "upgrade this node").await;
-    assert_start_fails(&mut node, &["--recover-single"], "upgrade this node").await;
 }
 
 #[tokio::test]

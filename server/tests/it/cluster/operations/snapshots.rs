@@ -1,8 +1,6 @@
 //! A node whose next entries were purged from the log catches up through a snapshot.
 
-use kalam_model::versioned_msgpack;
 use kalam_store::cold_tier::storage_owner;
-use kalam_store::{Family, Reader as _};
 use kalam_testkit::by_form;
 use serde_json::json;
 
@@ -71,11 +69,4 @@ async fn i12_a_node_returns_through_a_snapshot_although_it_is_killed_while_insta
     let database = open_database(&backup);
     // The backup must not write to storages that the cluster still uses.
     assert!(storage_owner::is_copy(&database, "disk").unwrap());
-    // A snapshot can contain records of the newest format, which older servers must not open (I11).
-    let format = database
-        .snapshot()
-        .get(Family::Meta, &[1])
-        .unwrap()
-        .unwrap();
-    assert_eq!(versioned_msgpack::decode::<u32>(&format).unwrap(), 24);
 }

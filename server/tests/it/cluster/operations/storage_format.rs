@@ -86,11 +86,7 @@ async fn member_of(
 async fn i11_a_member_of_format_6_starts_applies_its_log_and_splits() {
     let mut node = member_of(6, &[(1, true), (2, false)], &[50, 53, 60, 61, 67]).await;
     start_and_check_content(&mut node).await;
-    // The statement fails until the leader has raised the cluster's level.
-    eventually("the split", async || {
-        (node.sql("CLUSTER SPLIT INTO 4 GROUPS").await["status"] == "success").then_some(())
-    })
-    .await;
+    node.sql_ok("CLUSTER SPLIT INTO 4 GROUPS").await;
     node.kill();
     start_and_check_content(&mut node).await;
 }

@@ -1,26 +1,7 @@
 //! Format 20: routines with OUT arguments, FOREACH, arrays, intervals or vectors without a size, views that call stored
-//! functions, and the expressions of level 17.
+//! functions, and more expressions in defaults and CHECK constraints.
 
 use super::*;
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i11_each_feature_of_format_20_upgrades_the_database() {
-    for (definition, version) in [
-        ("(n INT) RETURNS INT LANGUAGE sql AS 'SELECT n'", 19),
-        ("(n INT[]) RETURNS INT LANGUAGE sql AS 'SELECT 1'", 20),
-        ("(OUT n INT) LANGUAGE sql AS 'SELECT 1'", 20),
-        (
-            "() RETURNS void LANGUAGE plpgsql AS 'DECLARE n INTERVAL; BEGIN END'",
-            20,
-        ),
-    ] {
-        let node = TestNode::start().await;
-        let node = node.restart_after(|data| unpack(19, data)).await;
-        run(&node, &[&format!("CREATE FUNCTION f{definition}")]).await;
-        let check = |data: &Path| assert_eq!(format_of(data).0, version, "{definition}");
-        node.restart_after(check).await.stop().await;
-    }
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i11_format_20_is_readable() {

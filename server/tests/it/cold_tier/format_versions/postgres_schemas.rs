@@ -3,33 +3,6 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
-async fn i11_each_feature_of_format_17_upgrades_the_database() {
-    for (sql, version) in [
-        ("CREATE INDEX ON s (name)", 16),
-        ("CREATE UNIQUE INDEX ON s (lower(name))", 17),
-        ("CREATE TABLE keyless (a INT)", 17),
-        ("CREATE TYPE state AS ENUM ('open')", 17),
-        ("CREATE EXTENSION vector", 17),
-        ("ALTER TABLE s ADD COLUMN tags TEXT[]", 17),
-        ("ALTER TABLE s RENAME TO \"s 2\"", 17),
-        ("ALTER USER root SET kalam.table_type = 'shared'", 17),
-    ] {
-        let node = TestNode::start()
-            .await
-            .restart_after(|data| unpack(16, data))
-            .await;
-        run(
-            &node,
-            &["CREATE TABLE s (id INT PRIMARY KEY, name TEXT)", sql],
-        )
-        .await;
-        let check = |data: &Path| assert_eq!(format_of(data).0, version, "{sql}");
-        node.restart_after(check).await.stop().await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i11_format_17_is_readable() {
     let node = TestNode::start()
         .await

@@ -18,7 +18,7 @@ use crate::response::RequestError;
 pub enum TokenKind {
     Access,
     Refresh,
-    /// An older node would ignore the claim `agent`, but rejects this type.
+    /// Only the routes of agents accept this type.
     Agent,
 }
 

@@ -7,13 +7,11 @@ use std::net::IpAddr;
 
 use kalam_engine::Error::OutcomeUnknown;
 use kalam_engine::cluster::{Call, PERMISSIONS_AGE_MAX, Target, UserRows};
-use kalam_link_core::BytesEncoding;
 use kalam_link_core::http::SqlRequest;
 use kalam_model::{Caller, RaftGroup, ServerError, TableId, UserId};
 use kalam_query::prepared::statement_cache::{Prepared, Script};
 use kalam_query::request::forwarded_call::ForwardedResponse;
 use kalam_query::request::request_settings::RequestSettings;
-use kalam_query::request::routine_context::WritingCalls;
 use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use kalam_query_runtime::names::{table_lookup, visibility};
 use kalam_query_runtime::output::result;
@@ -35,12 +33,7 @@ struct RoutedRequest {
     rounded: Option<RoundedParams>,
     x_request_id: Option<String>,
     client_ip: Option<IpAddr>,
-    /// `bytes` and `writing_calls` are copies of the settings, for the nodes that do not know `settings`.
-    bytes: BytesEncoding,
-    #[serde(default)]
-    writing_calls: WritingCalls,
-    /// `None` from an older node.
-    settings: Option<RequestSettings>,
+    settings: RequestSettings,
 }
 
 impl Call for RoutedRequest {
@@ -123,9 +116,7 @@ impl Executor {
             rounded: meta.rounded.cloned(),
             x_request_id: meta.x_request_id.map(str::to_owned),
             client_ip: meta.client_ip,
-            bytes: meta.settings.bytes,
-            writing_calls: meta.settings.writing_calls,
-            settings: Some(meta.settings),
+            settings: meta.settings,
         };
         if !route.is_read_only {
             meta.mark_committing();
@@ -160,10 +151,7 @@ impl Executor {
             x_request_id: routed.x_request_id.as_deref(),
             client_ip: routed.client_ip,
             rounded: routed.rounded.as_ref(),
-            settings: routed.settings.unwrap_or(RequestSettings {
-                writing_calls: routed.writing_calls,
-                ..RequestSettings::with_bytes(routed.bytes)
-            }),
+            settings: routed.settings,
             ..RequestMeta::default()
         };
         self.run_request(None, &routed.caller, &routed.request, meta)

@@ -6,7 +6,6 @@ use kalam_engine::cluster::UserRows;
 use kalam_query::request::forwarded_call::{
     ForwardedAction, ForwardedCall, ForwardedResponse, ForwardedStatement,
 };
-use kalam_query::request::request_settings::RequestSettings;
 use kalam_query::request::routine_context::RoutineContext;
 use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use kalam_query_runtime::Error;
@@ -115,9 +114,7 @@ impl Executor {
                 x_request_id: call.x_request_id.as_deref(),
                 client_ip: call.client_ip,
                 rounded: call.rounded.as_ref(),
-                settings: call
-                    .settings
-                    .unwrap_or(RequestSettings::with_bytes(call.bytes)),
+                settings: call.settings,
                 ..RequestMeta::default()
             },
             pending_audit: None,

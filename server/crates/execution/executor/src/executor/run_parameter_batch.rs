@@ -40,7 +40,6 @@ pub struct ParameterBatch {
     pub rounded: Vec<Option<RoundedParams>>,
     pub x_request_id: String,
     pub client_ip: IpAddr,
-    #[serde(default)]
     pub settings: RequestSettings,
 }
 

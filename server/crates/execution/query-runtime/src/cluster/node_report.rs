@@ -24,7 +24,6 @@ impl Call for DescribeNode {
 pub struct NodeReport {
     /// The Raft state in the main group, or `None` on a single node.
     pub replica: Option<ReplicaStatus>,
-    #[serde(default)]
     pub user_groups: BTreeMap<RaftGroup, ReplicaStatus>,
     /// The time on the node's system clock.
     pub now: Timestamp,
@@ -35,13 +34,10 @@ pub struct NodeReport {
     pub process_memory_bytes: Option<u64>,
     pub cpu_percent: Option<f64>,
     /// Whether the node rejects writes, because its disk or that of another voter is full.
-    #[serde(default)]
     pub is_disk_full: bool,
     /// For each user group that is behind on this node, the tables whose definition changes it has not applied.
-    #[serde(default)]
     pub outdated_tables: BTreeMap<RaftGroup, Vec<TableId>>,
     /// The members that the node reaches only through other nodes.
-    #[serde(default)]
     pub proxied_members: BTreeSet<MemberId>,
 }
 

@@ -49,7 +49,6 @@ impl Call for HandOver {
 #[derive(Serialize, Deserialize)]
 pub struct HashReplica {
     pub token: u64,
-    #[serde(default)]
     pub group: RaftGroup,
 }
 

@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use kalam_engine::cluster::Call;
-use kalam_link_core::BytesEncoding;
 use kalam_link_core::diagnostics::Notice;
 use kalam_model::{Caller, Field, IndexDef, Namespace, ServerError, TableId, Timestamp};
 use kalam_query_runtime::output::result::{EncodedRows, StatementResult};
@@ -33,12 +32,8 @@ pub struct ForwardedCall {
     pub result_budget: ResultBudget,
     pub x_request_id: Option<String>,
     pub client_ip: Option<IpAddr>,
-    /// A copy of the setting, for the nodes that do not know `settings`.
-    pub bytes: BytesEncoding,
-    /// `None` from an older node.
-    pub settings: Option<RequestSettings>,
+    pub settings: RequestSettings,
     /// The modes of a forwarded BEGIN … COMMIT.
-    #[serde(default)]
     pub modes: TransactionModes,
 }
 
@@ -83,8 +78,7 @@ impl ForwardedCall {
             result_budget: env.result_budget,
             x_request_id: env.meta.x_request_id.map(str::to_owned),
             client_ip: env.meta.client_ip,
-            bytes: env.meta.settings.bytes,
-            settings: Some(env.meta.settings),
+            settings: env.meta.settings,
             modes: TransactionModes::default(),
         }
     }

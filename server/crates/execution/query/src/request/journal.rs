@@ -4,7 +4,7 @@ use std::hash::Hasher as _;
 use std::sync::Arc;
 
 use kalam_engine::DrawnIds;
-use kalam_link_core::{BytesEncoding, ErrorCode, SeqId};
+use kalam_link_core::{ErrorCode, SeqId};
 use kalam_model::{Caller, Namespace, Scope, TableNumber, Timestamp};
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_query_runtime::{Error, ResultBudget};
@@ -52,10 +52,7 @@ pub struct JournalEntry {
     pub rounded: Option<RoundedParams>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub input_rows: Option<Arc<InputRows>>,
-    /// A copy of the setting, for the nodes that do not know `settings`.
-    pub bytes: BytesEncoding,
-    /// `None` from an older node.
-    pub settings: Option<RequestSettings>,
+    pub settings: RequestSettings,
     pub result_budget: ResultBudget,
     pub now: Timestamp,
     pub ids: DrawnIds,
@@ -123,8 +120,7 @@ impl Journal {
             params: params.to_vec(),
             rounded: env.meta.rounded.cloned(),
             input_rows: env.meta.input_rows.cloned(),
-            bytes: env.meta.settings.bytes,
-            settings: Some(env.meta.settings),
+            settings: env.meta.settings,
             result_budget: env.result_budget,
             now: env.now,
             ids,

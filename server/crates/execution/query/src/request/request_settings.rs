@@ -8,7 +8,7 @@ use super::routine_context::WritingCalls;
 /// The choices of a client or a listener on which a statement's result depends.
 ///
 /// Every call between nodes, journal entry and stored job has the whole struct, so that a result does not depend on the
-/// node. An older node omits the fields that it lacks, so the default of each field must be the behaviour without it.
+/// node. An older stored job lacks some fields, so the default of each field must be the behaviour without it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RequestSettings {
@@ -30,7 +30,7 @@ pub struct RequestSettings {
 }
 
 impl RequestSettings {
-    /// Returns the default settings with an encoding, which is the one setting that every older node sends.
+    /// Returns the default settings with an encoding.
     #[must_use]
     pub fn with_bytes(bytes: BytesEncoding) -> Self {
         Self {

@@ -256,7 +256,6 @@ impl Compiler<'_> {
         if let Ok(value_type) = value_type_of(&written)
             && value_type.is_extended()
         {
-            self.program.uses.is_extended = true;
             let mut column = self.typed_column("", &value_type)?;
             // A variable keeps the length and the scale of its elements, unlike an argument.
             if let (Ok(own), Some(_)) = (kalam_sql::defined_type(&written), column.element())

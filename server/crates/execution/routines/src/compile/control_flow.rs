@@ -144,7 +144,6 @@ impl Compiler<'_> {
         }
         self.cursor.expect("IN ARRAY")?;
         let array = self.expression_until(&["LOOP"])?;
-        self.program.uses.is_extended = true;
         self.emit(Instruction::OpenArray(array));
         Ok(vec![target])
     }

@@ -201,7 +201,6 @@ impl Compiler<'_> {
     fn with_row_calls(&mut self, text: &str, kind: FragmentKind) -> Result<Fragment, Error> {
         let mut query = parse_unchecked_query(text).map_err(|error| self.in_body(error))?;
         self.bind_row_calls(&mut query)?;
-        self.program.uses.is_extended = true;
         let fragment =
             self.nested(|compiler| compiler.fragment(kalam_sql::canonical_query(&query), kind))?;
         Ok(Fragment {

@@ -137,7 +137,6 @@ impl Compiler<'_> {
             return Err(self.cursor.expected(":="));
         }
         let operands = Box::new([position, self.assigned_value(false)?]);
-        self.program.uses.is_extended = true;
         self.emit(Instruction::AssignElement(target, operands));
         Ok(())
     }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::Engine;
 
-/// The number of rows from which a write is packed. Smaller writes gain little, and do not raise the storage format.
+/// The number of rows from which a write is packed. Smaller writes gain little.
 const ROWS_MIN: u64 = 16;
 
 /// The time that each row is charged. A millisecond has only 4,096 sequence numbers (I1), and drafts skip some. Faster

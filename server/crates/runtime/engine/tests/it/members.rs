@@ -1,5 +1,6 @@
 //! Tests of the commands that change the records of a cluster's members.
 
+use kalam_model::member::PROTOCOL;
 use kalam_model::{
     ApplyResult, Command, MemberCommand, MemberId, MemberState, MetaCommand, Rejection,
 };
@@ -24,17 +25,17 @@ fn replace(id: Option<u32>, address: &str, token: u64) -> MemberCommand {
     MemberCommand::Join {
         address: address.to_owned(),
         api_address: String::new(),
-        level: 1,
+        protocol: 1,
         token,
         replaces: id.map(MemberId),
     }
 }
 
-fn update(id: u32, level: u32) -> MemberCommand {
+fn update(id: u32, protocol: u32) -> MemberCommand {
     MemberCommand::Update {
         id: MemberId(id),
         api_address: String::new(),
-        level,
+        protocol,
     }
 }
 
@@ -42,7 +43,7 @@ fn leave(id: u32) -> MemberCommand {
     MemberCommand::Leave { id: MemberId(id) }
 }
 
-/// Applies the commands to a cluster with node 1 at address `a`. Checks the rejections, the members and the level.
+/// Applies the commands to a cluster with node 1 at address `a`. Checks the rejections, the members and the protocol.
 #[track_caller]
 fn check(commands: &[MemberCommand], rejections: &[Rejection], expected: &str) {
     let mut fixture = Fixture::of_cluster();
@@ -66,8 +67,8 @@ fn check(commands: &[MemberCommand], rejections: &[Rejection], expected: &str) {
         };
         found += &format!("{} {} {state}, ", member.id, member.address);
     }
-    let level = CLUSTER.get(&snapshot, &EmptyKey).unwrap().unwrap().level;
-    assert_eq!(format!("{found}level {level}"), expected);
+    let protocol = CLUSTER.get(&snapshot, &EmptyKey).unwrap().unwrap().protocol;
+    assert_eq!(format!("{found}protocol {protocol}"), expected);
 }
 
 #[test]
@@ -75,7 +76,7 @@ fn a_repeated_join_adds_one_member() {
     check(
         &[join("b", 2), join("b", 2)],
         &[],
-        "1 a joined, 2 b joined, level 1",
+        "1 a joined, 2 b joined, protocol 1",
     );
 }
 
@@ -84,7 +85,7 @@ fn a_new_process_at_the_address_of_a_member_replaces_the_member() {
     check(
         &[join("b", 2), replace(Some(2), "b", 3)],
         &[],
-        "1 a joined, 2 b left, 3 b joined, level 1",
+        "1 a joined, 2 b left, 3 b joined, protocol 1",
     );
 }
 
@@ -101,7 +102,7 @@ fn a_delayed_join_does_not_replace_the_successor_of_its_node() {
     check(
         &commands,
         &[exists],
-        "1 a joined, 2 b left, 3 b joined, level 1",
+        "1 a joined, 2 b left, 3 b joined, protocol 1",
     );
 }
 
@@ -111,7 +112,7 @@ fn a_reserved_id_goes_to_the_node_at_its_address_only() {
     check(
         &commands,
         &[],
-        "1 a joined, 2 b joined, 3 c joined, level 1",
+        "1 a joined, 2 b joined, 3 c joined, protocol 1",
     );
 }
 
@@ -131,7 +132,7 @@ fn a_taken_id_or_address_cannot_be_reserved() {
     check(
         &commands,
         &["1", "1", "2"].map(exists),
-        "1 a joined, 2 b left, 3 b expected, level 1",
+        "1 a joined, 2 b left, 3 b expected, protocol 1",
     );
 }
 
@@ -151,36 +152,45 @@ fn the_last_member_cannot_leave() {
     check(
         &commands,
         &[Rejection::Stale, missing],
-        "1 a left, 2 b joined, 3 c expected, level 1",
+        "1 a left, 2 b joined, 3 c expected, protocol 1",
     );
 }
 
 #[test]
-fn the_level_rises_only_when_every_member_supports_it() {
-    let (second, raise) = (join("b", 2), MemberCommand::RaiseLevel);
+fn i11_an_old_log_raises_the_protocol_only_when_every_member_has_it() {
+    let (second, raise) = (join("b", 2), MemberCommand::RaiseProtocol);
     check(
         &[second.clone(), update(1, 2), raise.clone()],
         &[],
-        "1 a joined, 2 b joined, level 1",
+        "1 a joined, 2 b joined, protocol 1",
     );
     check(
         &[second, update(1, 3), update(2, 2), raise],
         &[],
-        "1 a joined, 2 b joined, level 2",
+        "1 a joined, 2 b joined, protocol 2",
     );
 }
 
 #[test]
-fn a_node_below_the_level_cannot_join_or_restart() {
+fn a_node_below_the_protocol_cannot_join_or_restart() {
     let commands = [
         update(1, 2),
-        MemberCommand::RaiseLevel,
+        MemberCommand::RaiseProtocol,
         join("b", 2),
         update(1, 1),
     ];
     check(
         &commands,
         &[Rejection::Stale, Rejection::Stale],
-        "1 a joined, level 2",
+        "1 a joined, protocol 2",
+    );
+}
+
+#[test]
+fn the_first_upgraded_member_moves_the_cluster_to_its_protocol() {
+    check(
+        &[join("b", 2), update(1, PROTOCOL)],
+        &[],
+        &format!("1 a joined, 2 b joined, protocol {PROTOCOL}"),
     );
 }

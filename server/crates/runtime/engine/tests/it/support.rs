@@ -301,10 +301,10 @@ impl Fixture {
 
     /// Returns a member's database, without any member records.
     pub fn of_cluster() -> Self {
-        Self::at_level(1)
+        Self::at_protocol(1)
     }
 
-    pub fn at_level(level: u32) -> Self {
+    pub fn at_protocol(protocol: u32) -> Self {
         let store = Store::open_in_memory_with(&StoreOptions {
             has_raft_log: true,
             ..StoreOptions::default()
@@ -312,7 +312,7 @@ impl Fixture {
         .unwrap();
         let cluster = ClusterDef {
             id: ClusterId(1),
-            level,
+            protocol,
             awaited_voters: Some(3),
         };
         let mut batch = store.batch();

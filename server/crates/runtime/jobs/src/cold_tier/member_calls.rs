@@ -43,7 +43,6 @@ impl Call for ReadFile {
 #[derive(Serialize, Deserialize)]
 pub(super) struct CopyFiles {
     pub segments: Vec<Segment>,
-    #[serde(default)]
     pub group: RaftGroup,
 }
 
@@ -65,7 +64,6 @@ pub(super) enum NodePart {
     /// Succeeds if the member has the files of all uploads, and of all segments whose name is at most `until`.
     FindFiles {
         until: SeqId,
-        #[serde(default)]
         group: RaftGroup,
     },
     Probe {

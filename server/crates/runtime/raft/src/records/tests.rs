@@ -155,6 +155,11 @@ fn i11_the_messages_that_open_a_connection_keep_their_format() {
             &[&b"\x81\xa6Member\x95\x09\x00\x03\x04"[..], name].concat(),
         );
     }
+    let (number, hello) = (22, b"h".to_vec().into());
+    check(
+        Hello::Protocol { number, hello },
+        b"\x81\xa8Protocol\x92\x16\xc4\x01h",
+    );
     check(Hello::Forming, b"\xa7Forming");
     check::<Response<()>>(Ok(()), b"\x81\xa2Ok\xc0");
     check::<Response<()>>(Err(Refusal::Starting), b"\x81\xa3Err\xa8Starting");
@@ -170,10 +175,9 @@ fn i11_the_messages_that_open_a_connection_keep_their_format() {
         FormingRequest::Join {
             address,
             api_address,
-            level: 1,
             token: 2,
         },
-        b"\x81\xa4Join\x94\xa1a\xa1b\x01\x02",
+        b"\x81\xa4Join\x93\xa1a\xa1b\x02",
     );
     check_decoded::<NodeKind>(b"\x81\xa5Blank\x92\x91\xa1a\x02");
     check_decoded::<NodeKind>(b"\x81\xa6Member\x93\x09\x81\xa1k\xc4\x01v\xc2");

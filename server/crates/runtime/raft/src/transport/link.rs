@@ -47,7 +47,7 @@ enum FrameType {
     Message,
     /// Nothing, or the reason why the greeting was rejected.
     Close,
-    /// Nothing, or one byte if a slow transfer has advanced. Older releases ignore the payload.
+    /// Nothing, or one byte if a slow transfer has advanced.
     Keepalive,
 }
 

@@ -32,7 +32,7 @@ use crate::types::{NodeId, Vote, entry_bytes};
 const APPENDS_IN_FLIGHT_MAX: usize = 16;
 
 /// How long an append connection may make no progress. One second is added for every `BYTES_PER_SECOND_MIN` in flight,
-/// because the follower must store them, and an older release does not report its progress.
+/// because the follower must store them.
 const APPEND_WAIT_MAX: Duration = Duration::from_secs(3);
 const BYTES_PER_SECOND_MIN: usize = 1 << 20;
 

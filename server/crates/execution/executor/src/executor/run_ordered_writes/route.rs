@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 
 use kalam_engine::cluster::{Call, PERMISSIONS_AGE_MAX, Target};
-use kalam_link_core::BytesEncoding;
 use kalam_model::{Caller, RaftGroup, ServerError};
 use kalam_query::request::forwarded_call::ForwardedResponse;
 use kalam_query::request::request_settings::RequestSettings;
@@ -23,10 +22,7 @@ struct RoutedBatch {
     batch: WriteBatch,
     x_request_id: Option<String>,
     client_ip: Option<IpAddr>,
-    /// A copy of the setting, for the nodes that do not know `settings`.
-    bytes: BytesEncoding,
-    /// `None` from an older node.
-    settings: Option<RequestSettings>,
+    settings: RequestSettings,
 }
 
 impl Call for RoutedBatch {
@@ -61,8 +57,7 @@ impl Executor {
             batch: batch.clone(),
             x_request_id: meta.x_request_id.map(str::to_owned),
             client_ip: meta.client_ip,
-            bytes: meta.settings.bytes,
-            settings: Some(meta.settings),
+            settings: meta.settings,
         };
         Some(self.send_writes(route.group, &routed).await)
     }
@@ -91,9 +86,7 @@ impl Executor {
         let meta = RequestMeta {
             x_request_id: routed.x_request_id.as_deref(),
             client_ip: routed.client_ip,
-            settings: routed
-                .settings
-                .unwrap_or(RequestSettings::with_bytes(routed.bytes)),
+            settings: routed.settings,
             ..RequestMeta::default()
         };
         let outcome = self.run_writes(&routed.caller, &routed.batch, meta).await?;

@@ -190,7 +190,7 @@ fn create(
         check_replacement(&old, &def)?;
         (def.grantees, def.created_at, verb) = (old.grantees, old.created_at, "replaced");
     }
-    def.is_extended = check_new_version(env, &def)?;
+    check_new_version(env, &def)?;
     builder.put_routine(def);
     Ok(env.message(format!("Routine '{id}' {verb} successfully")))
 }
@@ -205,7 +205,7 @@ fn alter(
         def.security = change.security.unwrap_or(def.security);
         def.is_strict = change.is_strict.unwrap_or(def.is_strict);
         def.search_path = change.search_path.clone().unwrap_or(def.search_path);
-        def.is_extended = check_new_version(env, &def)?;
+        check_new_version(env, &def)?;
         builder.put_routine(def);
     }
     Ok(env.message(format!(

@@ -119,7 +119,7 @@ impl Script {
             self.add_checked(
                 &subject,
                 routine::statements(def),
-                check_definition(env, def).map(drop),
+                check_definition(env, def),
             );
         }
         self.add_policies_and_triggers(env, catalog, &tables)?;
@@ -327,7 +327,7 @@ fn check_function(env: &StatementEnv<'_>, catalog: &Catalog, id: &TableId) -> Re
         name: id.to_string(),
         suggestion: None,
     })?;
-    check_definition(env, def).map(drop)
+    check_definition(env, def)
 }
 
 /// Returns whether the error is about a definition, and not about the server's state.

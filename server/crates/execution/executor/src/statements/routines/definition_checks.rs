@@ -26,8 +26,7 @@ enum Change<'a> {
     Split,
 }
 
-/// Checks a routine, and returns whether it is [extended](RoutineDef::is_extended).
-pub(crate) fn check_definition(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<bool, Error> {
+pub(crate) fn check_definition(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<(), Error> {
     if kalam_sql::functions::is_built_in(&def.id.name)
         && !kalam_sql::functions::is_unreserved(&def.id.name)
     {
@@ -40,26 +39,25 @@ pub(crate) fn check_definition(env: &StatementEnv<'_>, def: &RoutineDef) -> Resu
 }
 
 /// Like [`check_definition`], but an existing routine may keep a name that has since become built in.
-pub(crate) fn check_new_version(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<bool, Error> {
+pub(crate) fn check_new_version(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<(), Error> {
     match env.catalog().routine(&def.id) {
         Some(_) => check_body(env, def),
         None => check_definition(env, def),
     }
 }
 
-fn check_body(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<bool, Error> {
+fn check_body(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<(), Error> {
     role_comparisons::check(&def.body)?;
     let program = match compile::routine(&env.catalog(), def) {
         Err(Error::Routine { error, .. })
             if env.meta.settings.allows_missing_tables
                 && error.code == ErrorCode::TableNotFound =>
         {
-            return Ok(def.has_extended_signature());
+            return Ok(());
         }
         program => program?,
     };
-    check(env, Change::Routine(&Arc::new(def.clone()), &program.uses))?;
-    Ok(def.has_extended_signature() || program.uses.is_extended)
+    check(env, Change::Routine(&Arc::new(def.clone()), &program.uses))
 }
 
 /// Checks a new trigger, which `table` already has.

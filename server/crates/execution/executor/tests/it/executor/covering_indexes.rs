@@ -146,7 +146,4 @@ async fn invalid_lists_and_old_clusters_are_rejected() {
         let message = db.error(&root(), &sql).await.message;
         assert!(message.contains(reason), "{message}");
     }
-    db.set_cluster_level(9);
-    let message = db.error(&root(), INDEX).await.message;
-    assert!(message.contains("INCLUDE"), "{message}");
 }

@@ -1,13 +1,9 @@
-//! Tests policies beyond the results in `tests/sql/policies`: their formats, messages, dumps and use of indexes.
+//! Tests policies beyond the results in `tests/sql/policies`: their messages, dumps and use of indexes.
 
 use kalam_link_core::ErrorCode;
-use kalam_model::{ClusterDef, ClusterId, versioned_msgpack};
-use kalam_store::cluster_records::CLUSTER;
-use kalam_store::system_records::EmptyKey;
-use kalam_store::{Family, Reader as _, Sync};
 
 use crate::support::database::Db;
-use crate::support::requests::{alice, outcome_of, root};
+use crate::support::requests::{alice, root};
 
 const TABLES: &str =
     "CREATE SHARED TABLE members (user_id TEXT, org INT, note TEXT, PRIMARY KEY (user_id, org));
@@ -33,42 +29,6 @@ async fn with_tables(setup: &str) -> Db {
     let db = Db::open();
     db.run(&root(), &format!("{TABLES}; {setup}")).await;
     db
-}
-
-fn format_version(db: &Db) -> u32 {
-    let record = db.engine.snapshot().get(Family::Meta, &[1]).unwrap();
-    versioned_msgpack::decode(&record.unwrap()).unwrap()
-}
-
-#[tokio::test]
-async fn i11_only_a_new_form_raises_the_format() {
-    for sql in NEW {
-        let db = with_tables(BASIC).await;
-        assert_eq!(format_version(&db), 4);
-        db.run(&root(), sql).await;
-        // A subquery gets `security_invoker = auto`.
-        let version = if sql.contains("(SELECT") { 18 } else { 9 };
-        assert_eq!(format_version(&db), version, "{sql}");
-    }
-}
-
-#[tokio::test]
-async fn i2_a_new_form_waits_for_the_cluster_level() {
-    let db = Db::open();
-    db.run(&root(), TABLES).await;
-    let mut batch = db.engine.store().batch();
-    let cluster = ClusterDef {
-        id: ClusterId(1),
-        level: 3,
-        awaited_voters: None,
-    };
-    CLUSTER.put(&mut batch, &EmptyKey, &cluster);
-    batch.commit(Sync::Yes).unwrap();
-    db.run(&root(), BASIC).await;
-    for sql in NEW {
-        let outcome = outcome_of(&db, &root(), sql).await;
-        assert_eq!(outcome, Err(ErrorCode::Unsupported), "{sql}");
-    }
 }
 
 #[tokio::test]

@@ -245,13 +245,15 @@ async fn i16_hidden_rows_change_neither_rows_nor_scores() {
 async fn i15_an_outdated_index_changes_neither_rows_nor_scores() {
     for policy in POLICIES {
         let (outdated, current, mut random) = (open(), open(), Random::new(4));
-        outdated[0].set_cluster_level(8);
         let (cold, hot) = (writes(&mut random), writes(&mut random));
         let fill =
             format!("{cold} STORAGE FLUSH TABLE t; {hot} CREATE POLICY p ON t USING ({policy})");
         for (db, status) in [(&outdated[0], "outdated"), (&current[0], "ready")] {
             create(db, "t").await;
             index(db, "t").await;
+            if status == "outdated" {
+                db.outdate_index().await;
+            }
             db.run(&root(), &fill.replace('@', "t")).await;
             assert!(db.rows(&root(), "SHOW INDEXES").await.contains(status));
         }

@@ -64,10 +64,10 @@ async fn i15_a_large_write_is_searchable_before_and_after_its_entries_are_added(
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn i15_below_level_9_a_large_insert_is_rejected() {
+async fn i15_an_outdated_index_rejects_a_large_insert() {
     let db = Db::open();
-    db.set_cluster_level(8);
     db.run(&root(), &format!("{TABLE}; {INDEX}")).await;
+    db.outdate_index().await;
     assert_eq!(
         code(&db, &root(), &insert("1, 251")).await,
         ErrorCode::StatementTooLarge
@@ -141,12 +141,12 @@ async fn a_text_of_more_than_a_mebibyte_cannot_be_indexed() {
 #[tokio::test]
 async fn a_long_primary_key_counts_towards_the_limit() {
     let db = Db::open();
-    db.set_cluster_level(8);
     db.run(
         &root(),
         &format!("CREATE TABLE t (id TEXT PRIMARY KEY, body TEXT); {INDEX}"),
     )
     .await;
+    db.outdate_index().await;
     let words = String::from_iter((0..5_000).map(|number| format!("w{number} ")));
     let insert = |bytes| format!("INSERT INTO t VALUES (repeat('k', {bytes}), '{words}')");
     assert_eq!(

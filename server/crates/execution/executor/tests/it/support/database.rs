@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use kalam_engine::{Engine, EngineOptions};
+use kalam_engine::{Engine, EngineOptions, InjectedBug};
 use kalam_executor::{Executor, Limits, RequestMeta, ServerFacts, SettingRow};
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{Role, UserId};
-use kalam_model::{Caller, ClusterDef, ClusterId, ServerError, Timestamp};
+use kalam_model::{
+    AnalyzerVersion, Caller, Command, GroupId, IndexState, MetaCommand, ServerError, Timestamp,
+};
 use kalam_planner::DataFusionPlanner;
 use kalam_segment::FileOptions;
-use kalam_store::cluster_records::CLUSTER;
-use kalam_store::system_records::EmptyKey;
+use kalam_store::system_records::INDEXES;
 use kalam_store::{Store, StoreOptions};
 use serde_json::Value as Json;
 use tempfile::TempDir;
@@ -32,16 +33,28 @@ impl Db {
         Self::with_limits(Limits::default())
     }
 
-    /// Makes the database behave as in a cluster that still has members of an older release.
-    pub fn set_cluster_level(&self, level: u32) {
-        let mut batch = self.engine.store().batch();
-        let cluster = ClusterDef {
-            id: ClusterId(1),
-            level,
-            awaited_voters: None,
+    /// Gives the only index the first analyzer version, as in an upgraded database, and waits until it is ready.
+    pub async fn outdate_index(&self) {
+        self.engine
+            .injected_bugs()
+            .inject(InjectedBug::AnalyzerNotUpgraded);
+        let index = || INDEXES.all(&self.engine.snapshot()).unwrap().remove(0);
+        let rebuild = MetaCommand::RebuildIndex {
+            table: index().table,
+            index: index().number,
+            version: AnalyzerVersion::V1,
         };
-        CLUSTER.put(&mut batch, &EmptyKey, &cluster);
-        batch.commit(kalam_store::Sync::Yes).unwrap();
+        self.engine
+            .propose(GroupId::Meta, Command::Meta(rebuild))
+            .await
+            .unwrap();
+        let is_ready = || {
+            let catalog = self.engine.catalog();
+            catalog.table_by_number(index().table).unwrap().indexes[0].state == IndexState::Ready
+        };
+        while !is_ready() {
+            tokio::task::yield_now().await;
+        }
     }
 
     pub fn with_limits(limits: Limits) -> Self {

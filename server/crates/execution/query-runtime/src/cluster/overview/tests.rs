@@ -58,7 +58,7 @@ fn overview(reports: &Reports) -> ClusterOverview {
         id: MemberId(id),
         address: String::new(),
         api_address: String::new(),
-        level: 1,
+        protocol: 1,
         state: MemberState::Joined { token: 0 },
         settings: Default::default(),
     };

@@ -5,8 +5,7 @@ use kalam_model::connector::{
     Schedule, SourcePosition, SourceStep, Timing,
 };
 use kalam_model::topic::StartPosition;
-use kalam_model::{Command, TableKind, VersionedFeature, WriteCommand};
-use kalam_store::cluster_records;
+use kalam_model::{Command, TableKind, WriteCommand};
 use kalam_store::connectors::{CONNECTORS, source_position};
 use kalam_store::topic::TOPICS;
 
@@ -21,11 +20,7 @@ impl LogGenerator {
         )
         .id;
         let snapshot = self.fixture.store.snapshot();
-        let topic_id = (cluster_records::level(&snapshot).unwrap()
-            >= VersionedFeature::KafkaLogIdentity.level())
-        .then_some(KafkaTopicId(u64::MAX, 1));
-        let has_schedules =
-            cluster_records::level(&snapshot).unwrap() >= VersionedFeature::Schedules.level();
+        let topic_id = Some(KafkaTopicId(u64::MAX, 1));
         let def = match CONNECTORS.get(&snapshot, &id).unwrap() {
             Some(def) if self.one_in(8) => {
                 return Some(Command::Connector(ConnectorCommand::Drop {
@@ -65,7 +60,7 @@ impl LogGenerator {
                     .try_pick(&TOPICS.all(&snapshot).unwrap())
                     .filter(|_| self.one_in(2))
                 {
-                    topic if has_schedules && self.one_in(2) => ConnectorKind::Schedule(Schedule {
+                    topic if self.one_in(2) => ConnectorKind::Schedule(Schedule {
                         timing: Some(Timing::Cron("@daily".to_owned())),
                         topic: topic.map(|topic| topic.id),
                         statement: "CALL f()".to_owned(),

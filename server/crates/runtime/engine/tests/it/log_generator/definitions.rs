@@ -108,9 +108,7 @@ impl LogGenerator {
                 included: Vec::from_iter(is_covering.then_some(BODY)),
                 declared: None,
             };
-            let level =
-                kalam_store::cluster_records::level(&self.fixture.store.snapshot()).unwrap();
-            if level >= 14 && self.one_in(3) {
+            if self.one_in(3) {
                 (index.method, index.is_unique) = (IndexMethod::Uniqueness, true);
                 index.declared = Some(Box::new(DeclaredIndex {
                     lowered: vec![BODY],

@@ -3,9 +3,8 @@
 use kalam_model::{
     ApiKey, AuditRecord, Authentication, Command, MemberCommand, MemberId, MetaCommand, QueryList,
     Quota, RefreshFamily, Role, SavedQuery, Scope, SeqId, TableKind, TableNumber, UserRecord,
-    VersionedFeature, ViewDef,
+    ViewDef,
 };
-use kalam_store::cluster_records;
 
 use super::LogGenerator;
 use crate::support::{at, table_def, user};
@@ -33,10 +32,7 @@ impl LogGenerator {
             default_table_type: None,
             uses_own_rows: false,
         };
-        let snapshot = self.fixture.store.snapshot();
-        if cluster_records::level(&snapshot).unwrap()
-            >= VersionedFeature::SelfServiceAccounts.level()
-        {
+        if self.one_in(2) {
             user.is_self_registered = true;
             if user.quota.is_none() {
                 user.email = Some(format!("{}@example.test", user.role));
@@ -74,8 +70,7 @@ impl LogGenerator {
                 from,
                 expires_at: self.time(),
                 retry_key: None,
-                accepts_newer: cluster_records::level(&self.fixture.store.snapshot()).unwrap()
-                    >= 15,
+                accepts_newer: true,
             },
             _ => MetaCommand::RevokeRefresh { id },
         })
@@ -86,8 +81,7 @@ impl LogGenerator {
         let table = self
             .table(|_| true)
             .map_or(TableNumber(99), |table| table.number);
-        let level = cluster_records::level(&self.fixture.store.snapshot()).unwrap();
-        match self.random.below(if level >= 13 { 9 } else { 7 }) {
+        match self.random.below(9) {
             0 => Command::PurgeTombstones {
                 table,
                 below,
@@ -117,7 +111,7 @@ impl LogGenerator {
             }),
             _ => Command::FinishPurges {
                 users: vec![user("u1")],
-                blocked: Vec::from_iter((level >= 15).then(|| user("u2"))),
+                blocked: vec![user("u2")],
             },
         }
     }
@@ -209,17 +203,17 @@ impl LogGenerator {
             1 | 2 => MemberCommand::Join {
                 address,
                 api_address,
-                level: 1,
+                protocol: 1,
                 token: self.random.below(9),
                 replaces: Some(id),
             },
             3 => MemberCommand::Update {
                 id,
                 api_address,
-                level: 1,
+                protocol: 1,
             },
             4 => MemberCommand::Leave { id },
-            5 => MemberCommand::RaiseLevel,
+            5 => MemberCommand::RaiseProtocol,
             6 if self.random.below(2) == 0 => MemberCommand::Configure {
                 id,
                 settings: kalam_model::member::MemberSettings {

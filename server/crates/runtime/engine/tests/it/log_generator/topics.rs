@@ -4,8 +4,7 @@ use kalam_model::topic::{
     AckedOffsets, GroupName, Incarnation, Operation, Payload, Resolution, StartPosition,
     TopicCommand, TopicDef, TopicNumber, TopicSource,
 };
-use kalam_model::{Command, MetaCommand, TableKind, VersionedFeature};
-use kalam_store::cluster_records;
+use kalam_model::{Command, MetaCommand, TableKind};
 use kalam_store::topic::TOPICS;
 
 use super::LogGenerator;
@@ -19,11 +18,6 @@ const CONDITIONS: [Option<&str>; 4] = [
 ];
 
 impl LogGenerator {
-    fn has_workers_level(&self) -> bool {
-        cluster_records::level(&self.fixture.store.snapshot()).unwrap()
-            >= VersionedFeature::TopicWorkers.level()
-    }
-
     /// Creates a topic, adds a source to it or drops it.
     pub(super) fn define_topic(&mut self) -> Option<Command> {
         let id = table_def(&format!("topic{}", self.random.below(2)), TableKind::User).id;
@@ -45,7 +39,7 @@ impl LogGenerator {
         }
         topic.revision += 1;
         let table = self.table(|_| true)?;
-        let has_key = self.has_workers_level() && self.one_in(2);
+        let has_key = self.one_in(2);
         if has_key {
             topic
                 .attempts_max
@@ -58,12 +52,7 @@ impl LogGenerator {
                 .last()
                 .filter(|_| has_key)
                 .map(|column| column.id),
-            normalizes_key: has_key
-                && cluster_records::supports(
-                    &self.fixture.store.snapshot(),
-                    VersionedFeature::NormalizedOrderingKeys,
-                )
-                .unwrap(),
+            normalizes_key: has_key,
             operation: self.pick(&[Operation::Insert, Operation::Update, Operation::Delete]),
             condition: self.pick(&CONDITIONS).map(str::to_owned),
             payload: self.pick(&Payload::ALL),
@@ -77,8 +66,7 @@ impl LogGenerator {
         let topic = self.try_pick(&topics)?.number;
         let group = GroupName::new(format!("g{}", self.random.below(2))).unwrap();
         let (partition, offset, at) = (self.random.below(2) as u16, self.random.below(6), at(0));
-        let kinds = if self.has_workers_level() { 20 } else { 12 };
-        let command = match self.random.below(kinds) {
+        let command = match self.random.below(20) {
             12..=16 => TopicCommand::Fail {
                 group,
                 partition,

@@ -1,18 +1,17 @@
-//! Pins what `apply` does at each cluster level. During a rolling upgrade two releases apply the same log, so they must
-//! produce the same bytes. If a test here fails for a released level, make the change depend on a new level.
+//! Pins what `apply` does with the log of each protocol. Members apply the same entry before or after their upgrade, and must
+//! store the same bytes. If a test here fails, keep the old effect for old entries, and raise `PROTOCOL`.
 //!
-//! Setting `KALAMDB_RECORD_LEVEL` to the newest level records that level's log and checksums.
+//! Setting `KALAMDB_RECORD_PROTOCOL` to the current protocol records its log and checksums.
 
 use std::fs;
 use std::path::PathBuf;
 
 use kalam_model::connector::ConnectorDef;
-use kalam_model::member::CLUSTER_LEVEL;
+use kalam_model::member::PROTOCOL;
 use kalam_model::topic::{Operation, Payload, TopicDef, TopicNumber, TopicSource};
 use kalam_model::{
     AllUsersJob, Analyzer, AnalyzerVersion, ApiKey, ColumnId, Command, Constraint, ConstraintRule,
     ConstraintState, Edition, IndexMethod, MetaCommand, QueryList, TableKind, TableNumber,
-    VersionedFeature,
 };
 use kalam_store::{hot_tier, index, key_encoding};
 use sha2::{Digest as _, Sha256};
@@ -26,16 +25,19 @@ const COMMANDS: usize = 600;
 /// The number of commands between two checksums. Later commands delete much of what earlier ones wrote.
 const COMMANDS_PER_CHECKSUM: usize = 25;
 
-fn path(level: u32, name: &str) -> PathBuf {
+fn path(protocol: u32, name: &str) -> PathBuf {
     let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap());
-    package.join(format!("tests/fixtures/level_{level}/{name}"))
+    package.join(format!("tests/fixtures/level_{protocol}/{name}"))
 }
 
-/// Applies a log in which each encoded command follows its length. Returns one line per checksum. From level 7 on, the
+/// Applies a log in which each encoded command follows its length. Returns one line per checksum. From protocol 7 on, the
 /// cluster is split halfway.
-fn checksums(level: u32, mut log: &[u8]) -> String {
-    let (mut node, mut lines, mut count) =
-        (Node::on(Fixture::at_level(level).store), String::new(), 0);
+fn checksums(protocol: u32, mut log: &[u8]) -> String {
+    let (mut node, mut lines, mut count) = (
+        Node::on(Fixture::at_protocol(protocol).store),
+        String::new(),
+        0,
+    );
     while let Some((length, rest)) = log.split_first_chunk::<4>() {
         let encoded;
         (encoded, log) = rest.split_at(u32::from_be_bytes(*length) as usize);
@@ -44,7 +46,7 @@ fn checksums(level: u32, mut log: &[u8]) -> String {
             command.encode() == encoded,
             "the encoding has changed: {command:?}"
         );
-        if level >= VersionedFeature::Split.level() && count == COMMANDS / 2 {
+        if protocol >= 7 && count == COMMANDS / 2 {
             node.split();
         }
         node.route(command);
@@ -60,9 +62,9 @@ fn checksums(level: u32, mut log: &[u8]) -> String {
     lines
 }
 
-fn record(level: u32) {
+fn record(protocol: u32) {
     let mut log = Vec::new();
-    let mut generator = LogGenerator::new(level.into(), Fixture::at_level(level));
+    let mut generator = LogGenerator::new(protocol.into(), Fixture::at_protocol(protocol));
     generator.add_primary_key();
     crate::appends::stream_answer(&mut generator, 60);
     define_corrected_table(&mut generator);
@@ -71,9 +73,9 @@ fn record(level: u32) {
         log.extend((encoded.len() as u32).to_be_bytes());
         log.extend(encoded);
     }
-    fs::create_dir_all(path(level, "")).unwrap();
-    fs::write(path(level, "checksums.txt"), checksums(level, &log)).unwrap();
-    fs::write(path(level, "commands.bin"), log).unwrap();
+    fs::create_dir_all(path(protocol, "")).unwrap();
+    fs::write(path(protocol, "checksums.txt"), checksums(protocol, &log)).unwrap();
+    fs::write(path(protocol, "commands.bin"), log).unwrap();
 }
 
 /// Creates a table with corrected expressions, and writes the words for which its index needs analyzer version 3.
@@ -147,13 +149,13 @@ fn corrected_topic(table: TableNumber) -> TopicDef {
 #[test]
 #[ignore = "slow"]
 fn i11_each_recorded_log_produces_its_recorded_state() {
-    if std::env::var("KALAMDB_RECORD_LEVEL") == Ok(CLUSTER_LEVEL.to_string()) {
-        record(CLUSTER_LEVEL);
+    if std::env::var("KALAMDB_RECORD_PROTOCOL") == Ok(PROTOCOL.to_string()) {
+        record(PROTOCOL);
     }
-    for level in 1..=CLUSTER_LEVEL {
-        let log = fs::read(path(level, "commands.bin")).unwrap();
-        let expected = fs::read_to_string(path(level, "checksums.txt")).unwrap();
-        assert_eq!(checksums(level, &log), expected, "level {level}");
+    for protocol in 1..=21 {
+        let log = fs::read(path(protocol, "commands.bin")).unwrap();
+        let expected = fs::read_to_string(path(protocol, "checksums.txt")).unwrap();
+        assert_eq!(checksums(protocol, &log), expected, "protocol {protocol}");
     }
 }
 
@@ -187,28 +189,5 @@ fn i11_the_limits_of_apply_are_unchanged() {
     assert_eq!(
         limits.map(|(limit, _)| limit),
         limits.map(|(_, pinned)| pinned)
-    );
-}
-
-#[test]
-fn the_manual_lists_the_features_of_every_level() {
-    let mut table = String::from("| Level | Adds | Highest storage format |\n|---|---|---|\n");
-    for level in 1..=CLUSTER_LEVEL {
-        let added = VersionedFeature::up_to_level(level)
-            .filter(|own| own.level() == level && own.is_documented());
-        let added = Vec::from_iter(added.map(|own| own.to_string())).join("; ");
-        let format = VersionedFeature::up_to_level(level)
-            .map(VersionedFeature::format)
-            .max()
-            .unwrap();
-        table += &format!("| {level} | {added} | {format} |\n");
-    }
-    let manual = include_str!("../../../../../../../docs/operations/upgrades.md");
-    assert!(
-        manual.contains(&table),
-        "upgrades.md must contain:\n{table}"
-    );
-    assert!(
-        VersionedFeature::up_to_level(u32::MAX).eq(VersionedFeature::up_to_level(CLUSTER_LEVEL))
     );
 }

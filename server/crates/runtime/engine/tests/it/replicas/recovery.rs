@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kalam_engine::{Applier, Engine, EngineOptions, Table, outdated_tables, recovery_warnings};
-use kalam_model::member::CLUSTER_LEVEL;
+use kalam_model::member::PROTOCOL;
 use kalam_model::{
     ApplyResult, ColumnId, Command, DataType, IndexDef, IndexOrigin, MetaCommand, Mutation,
     Namespace, RaftGroup, Rejection, RequestRecord, Row, SeqId, SeqRange, Slot, TableDef,
@@ -33,7 +33,7 @@ struct LostGroup {
 impl LostGroup {
     /// Stores rows whose `id` may be NULL, under a hidden key.
     fn with_rows(cold: &[(Option<i64>, &str)], hot: &[(Option<i64>, &str)]) -> Self {
-        let mut node = Node::on(Fixture::at_level(CLUSTER_LEVEL).store);
+        let mut node = Node::on(Fixture::at_protocol(PROTOCOL).store);
         node.split();
         let group = node.layout().group_of(&alice());
         let mut lost = Self { node, group };

@@ -3,9 +3,10 @@
 use std::ops::ControlFlow;
 
 use kalam_engine::{Applier, Engine, EngineOptions};
+use kalam_model::member::PROTOCOL;
 use kalam_model::{
     ApplyResult, Command, GroupLayout, MemberCommand, MetaCommand, OutboxRecord, RaftGroup,
-    Rejection, Relay, VersionedFeature,
+    Rejection, Relay,
 };
 use kalam_store::cluster_records::Identity;
 use kalam_store::replicated_keys::{self, Parts};
@@ -32,7 +33,7 @@ impl Node {
     }
 
     fn new() -> Self {
-        Self::on(Fixture::at_level(VersionedFeature::Split.level()).store)
+        Self::on(Fixture::at_protocol(PROTOCOL).store)
     }
 
     pub fn layout(&self) -> GroupLayout {
@@ -104,7 +105,7 @@ impl Node {
 fn random_node(seed: u64) -> Node {
     let (mut node, log) = (
         Node::new(),
-        LogGenerator::new(seed, Fixture::at_level(VersionedFeature::Split.level())).generate(600),
+        LogGenerator::new(seed, Fixture::at_protocol(PROTOCOL)).generate(600),
     );
     for (index, command) in log.into_iter().enumerate() {
         node.route(command);

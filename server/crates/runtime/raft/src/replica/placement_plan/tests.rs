@@ -7,7 +7,7 @@ fn member(id: u32, settings: MemberSettings) -> Member {
         id: MemberId(id),
         address: String::new(),
         api_address: String::new(),
-        level: 7,
+        protocol: 1,
         state: MemberState::Joined { token: 0 },
         settings,
     }
