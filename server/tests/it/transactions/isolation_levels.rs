@@ -150,8 +150,32 @@ async fn truncate_never_deletes_a_later_row_of_a_stream_table() {
         } else {
             json!([])
         };
-        assert_eq!(socket.rows("SELECT n FROM s ORDER BY n").await, rows);
+        let stored = node.sql_ok("carol", "SELECT n FROM s ORDER BY n").await;
+        assert_eq!(stored["results"][0]["rows"], rows);
     }
+    drop(socket);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn an_assertion_on_a_stream_table_holds_until_the_commit() {
+    let node = start("CREATE STREAM TABLE s (n INT) WITH (TTL_SECONDS = 3600)").await;
+    node.create_user("carol", "user").await;
+    let mut socket = SqlSocket::open(&node, "carol").await;
+    for (n, rows) in [
+        (1, "s WHERE n = 1"),
+        (2, "(SELECT n FROM s INTERSECT SELECT 2) planned"),
+    ] {
+        let insert = format!("INSERT INTO s VALUES ({n})");
+        socket.ok("BEGIN ISOLATION LEVEL READ COMMITTED").await;
+        let guard = format!("SELECT assert_true(count(*) = 0) FROM {rows}");
+        socket.ok(&guard).await;
+        socket.ok(&insert).await;
+        node.sql_ok("carol", &insert).await;
+        assert_eq!(socket.code("COMMIT").await, "CONFLICT", "{rows}");
+    }
+    let stored = node.sql_ok("carol", "SELECT n FROM s ORDER BY n").await;
+    assert_eq!(stored["results"][0]["rows"], json!([[1], [2]]));
     drop(socket);
     node.stop().await;
 }

@@ -388,11 +388,10 @@ impl SliceReader {
         Ok(parts)
     }
 
-    /// Returns the log that records the rows that are read. Reads of STREAM tables are not validated, because their
-    /// rows expire without a command.
+    /// Returns the log that records the rows that are read.
     fn read_log(&self) -> Option<&ReadLog> {
         let log = self.snapshot.read_log();
-        log.filter(|log| log.tracks_everything() && self.stream_floor.is_none())
+        log.filter(|log| log.tracks_everything())
     }
 
     /// Records that the result depends on every row of the slice.

@@ -260,8 +260,7 @@ impl FeedTask {
         outcome.map_err(Delivery::Failed)
     }
 
-    /// Adds the slices of STREAM tables to the log, because readers omit them. Returns the time until their oldest row
-    /// expires.
+    /// Adds the slices of STREAM tables to the log, and returns the time until their oldest row expires.
     fn record_streams(
         &self,
         snapshot: &Snapshot,
