@@ -1,6 +1,7 @@
 //! `kalam doctor`: diagnostics of a server, as seen from a client. They change no data and no settings.
 
 mod checks;
+mod outdated_objects;
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -244,7 +245,12 @@ async fn settings(client: &Client, address: &str) -> Vec<Finding> {
     let settings = Settings(pairs.collect());
     let mut findings = checks::settings(&settings);
     findings.extend(checks::root_credential(&settings, address));
-    findings.extend(impersonation(client).await);
+    let sql = "SELECT user_id FROM system.users WHERE impersonation = 'allowed' AND deleted_at IS NULL ORDER BY 1";
+    findings.extend(check_rows(client, "impersonation", sql, checks::impersonation).await);
+    for (sql, hint) in outdated_objects::CHECKS {
+        let list = |rows: &[Vec<Json>]| checks::outdated_objects(rows, hint);
+        findings.extend(check_rows(client, "upgrade", sql, list).await);
+    }
     findings.extend(cluster(client).await);
     let sql = "SELECT type, connector_id, state FROM system.connectors WHERE state IN ('stopped', 'retrying') ORDER BY 2";
     findings.extend(check_rows(client, "connectors", sql, checks::connectors).await);
@@ -291,21 +297,6 @@ async fn cluster(client: &Client) -> Option<Finding> {
             format!("not checked: {}", with_causes(&error)),
             "run CLUSTER STATUS",
         )),
-    }
-}
-
-/// Lists the service accounts that any service may impersonate because they have no explicit impersonation setting.
-async fn impersonation(client: &Client) -> Option<Finding> {
-    // Select `*`, because older servers have no `impersonation` column.
-    let sql =
-        "SELECT * FROM system.users WHERE role = 'service' AND deleted_at IS NULL ORDER BY user_id";
-    match client.query(sql, &[]).await {
-        Ok(response) => checks::impersonation(response.results.first()?),
-        Err(error) => {
-            let message = format!("not checked: {}", with_causes(&error));
-            let hint = "read the column `impersonation` of system.users";
-            Some(Finding::warn("impersonation", message, hint))
-        }
     }
 }
 

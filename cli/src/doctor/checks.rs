@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use kalam_link::{Json, QueryResult, Role};
+use kalam_link::{Json, Role};
 
 use super::Finding;
 
@@ -237,28 +237,21 @@ pub fn cluster(status: &str) -> Option<Finding> {
     }
 }
 
-/// Lists the service accounts that have no explicit impersonation setting. `services` holds their rows from
-/// `system.users`.
-pub fn impersonation(services: &QueryResult) -> Option<Finding> {
-    let column = |name: &str| services.schema.iter().position(|field| field.name == name);
-    let (name, setting) = (column("user_id")?, column("impersonation"));
-    let is_legacy = |row: &&Vec<Json>| setting.is_none_or(|at| row[at] == "legacy");
-    let legacy = services.rows.iter().flatten().filter(is_legacy);
-    let names = Vec::from_iter(legacy.map(|row| row[name].to_string()));
-    if names.is_empty() {
-        return None;
-    }
-    let message = format!(
-        "any service can read and change the rows of these service accounts: {}",
-        names.join(", ")
-    );
-    let hint = match setting {
-        Some(_) => {
-            "run ALTER USER '…' DENY IMPERSONATION, or ALLOW IMPERSONATION if that is intended"
-        }
-        None => "upgrade the server, then run ALTER USER '…' DENY IMPERSONATION",
-    };
-    Some(Finding::warn("impersonation", message, hint))
+/// Lists the service accounts that allow impersonation. Each row has a name.
+pub fn impersonation(rows: &[Vec<Json>]) -> Option<Finding> {
+    let names = Vec::from_iter(names(rows)).join(", ");
+    let message = format!("other services can impersonate these service accounts: {names}");
+    (!rows.is_empty()).then(|| Finding::ok("impersonation", message))
+}
+
+/// Lists the objects that one of the [upgrade checks](super::outdated_objects) has found. Each row has a name.
+pub fn outdated_objects(rows: &[Vec<Json>], hint: &str) -> Option<Finding> {
+    list_problems("upgrade", names(rows), hint)
+}
+
+fn names(rows: &[Vec<Json>]) -> impl Iterator<Item = String> {
+    rows.iter()
+        .filter_map(|row| Some(row.first()?.as_str()?.to_owned()))
 }
 
 /// Lists the schedules, sinks and sources that do not work. Each row has a type, a name and a state.
@@ -406,29 +399,6 @@ mod tests {
                 "{client} {server} {api}"
             );
         }
-    }
-
-    #[test]
-    fn service_accounts_without_an_impersonation_setting_are_listed() {
-        let listed = |columns: &[&str], rows: Json| {
-            let schema = columns.iter().enumerate().map(|(index, name)| {
-                serde_json::json!({"name": name, "data_type": "Text", "index": index})
-            });
-            let result = serde_json::json!({"schema": Json::from_iter(schema), "rows": rows, "row_count": 0, "as_user": "root"});
-            let finding = impersonation(&serde_json::from_value(result).unwrap())?;
-            Some(finding.message.split_once(": ")?.1.to_owned())
-        };
-        let current = ["user_id", "impersonation"];
-        let mixed = serde_json::json!([
-            ["a", "legacy"],
-            ["b", "allowed"],
-            ["c", "denied"],
-            ["d", "legacy"]
-        ]);
-        assert_eq!(listed(&current, mixed).unwrap(), r#""a", "d""#);
-        assert_eq!(listed(&current, serde_json::json!([["c", "denied"]])), None);
-        let older_server_result = listed(&["user_id"], serde_json::json!([["a"]]));
-        assert_eq!(older_server_result.unwrap(), r#""a""#);
     }
 
     #[test]

@@ -26,7 +26,7 @@ impl CheckCondition {
         table: &TableDef,
         edition: Edition,
     ) -> Result<ConstraintRule, Error> {
-        // Older nodes cannot evaluate a row comparison, so the stored text compares its values.
+        // The stored text compares the values of a row comparison.
         let condition = &row_comparison::expanded(condition).map_err(explain)?;
         let scope = ColumnScope::Table { table, alias: None };
         let compiled = compile_stored(condition, &scope, edition).map_err(explain)?;

@@ -105,6 +105,15 @@ fn sources(catalog: &Catalog, def: &TopicDef) -> Value {
             (table.zip(source.ordering_column)).and_then(|(table, id)| table.def.column(id))
         {
             object["ordering_key"] = json!(column.name);
+            // The keys of these types are the same with and without normalization.
+            let is_plain = !column.is_citext()
+                && matches!(
+                    column.data_type,
+                    DataType::BigInt | DataType::Text | DataType::Uuid
+                );
+            if !source.normalizes_key && !is_plain {
+                object["outdated_key"] = json!(true);
+            }
         }
         object
     };

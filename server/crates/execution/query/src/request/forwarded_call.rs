@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use kalam_engine::cluster::Call;
-use kalam_link_core::diagnostics::Notice;
 use kalam_model::{Caller, Field, IndexDef, Namespace, ServerError, TableId, Timestamp};
 use kalam_query_runtime::output::result::{EncodedRows, StatementResult};
 use kalam_query_runtime::{Error, ResultBudget};
@@ -161,7 +160,6 @@ fn encode_result(result: StatementResult) -> StatementResult<String, Vec<Field>>
 fn decode_result(
     mut result: StatementResult<String, Vec<Field>>,
 ) -> Result<StatementResult, Error> {
-    Notice::recover(&mut result.notices, result.message.as_deref());
     let rows = result.rows.take().map(RawValue::from_string).transpose();
     let rows = rows.map_err(Error::library)?.map(EncodedRows::from);
     Ok(result.map(|_| rows, Into::into))
@@ -202,31 +200,15 @@ mod tests {
     }
 
     #[test]
-    fn older_nodes_exchange_errors_and_notices_with_this_version() {
-        #[derive(Serialize, Deserialize)]
-        enum Older {
-            Results(Vec<kalam_link_core::http::QueryResult<String>>),
-            Failure {
-                statement: Option<usize>,
-                error: kalam_link_core::ServerError,
-            },
-        }
-        let through_older = |outcome| {
-            use versioned_msgpack::{decode, encode};
-            let older: Older = decode(&encode(&ForwardedResponse::encode(outcome))).unwrap();
-            let response: ForwardedResponse = decode(&encode(&older)).unwrap();
-            response.decode()
-        };
+    fn errors_and_notices_keep_their_fields() {
         let syntax = || Error::from(kalam_sql::parse("SELECT 1; SELEC").unwrap_err());
-        for received in [transfer(Err(syntax())), through_older(Err(syntax()))] {
-            let error = received.unwrap_err().to_server_error();
-            assert_eq!(error.fields.kind, Some(ErrorKind::SyntaxError));
-            assert_eq!(error, syntax().to_server_error());
-        }
+        let error = transfer(Err(syntax())).unwrap_err().to_server_error();
+        assert_eq!(error.fields.kind, Some(ErrorKind::SyntaxError));
+        assert_eq!(error, syntax().to_server_error());
         let mut result = result::message(&UserId::new("ann").unwrap(), "done");
         result.notify(Severity::Warning, "a view is broken".to_owned());
         let notices = result.notices.clone();
-        assert_eq!(through_older(Ok(vec![result])).unwrap()[0].notices, notices);
+        assert_eq!(transfer(Ok(vec![result])).unwrap()[0].notices, notices);
     }
 
     #[test]

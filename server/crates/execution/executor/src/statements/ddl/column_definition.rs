@@ -200,8 +200,8 @@ pub(super) fn check_expressions(
     Ok(())
 }
 
-/// Returns a default with the cast that INSERT would apply to it. The cast is written out, because older nodes of a cluster
-/// evaluate a stored default without one.
+/// Returns a default with the cast that INSERT would apply to it. The cast is written out, because a stored default is
+/// evaluated without one.
 fn with_assignment_cast(
     env: &StatementEnv<'_>,
     column: &ColumnDef,

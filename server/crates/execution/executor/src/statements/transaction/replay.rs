@@ -8,7 +8,6 @@ use kalam_link_core::SeqId;
 use kalam_model::ErrorCode;
 use kalam_query::prepared::statement_cache::StatementCache;
 use kalam_query::request::journal::{Journal, StatementOutcome};
-use kalam_query::request::request_settings::RequestSettings;
 use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use kalam_query::write_set::SealedWrites;
 use kalam_query_runtime::Error;
@@ -71,10 +70,7 @@ pub(crate) async fn replay(
             meta: RequestMeta {
                 rounded: entry.rounded.as_ref(),
                 input_rows: entry.input_rows.as_ref(),
-                settings: entry.settings.unwrap_or(RequestSettings {
-                    bytes: entry.bytes,
-                    ..env.meta.settings
-                }),
+                settings: entry.settings,
                 ..env.meta
             },
             ..env.clone()
