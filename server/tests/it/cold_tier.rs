@@ -443,6 +443,27 @@ async fn flushed_rows_are_recovered_from_the_segments_alone() {
     ] {
         assert_eq!(last_rows(&server.sql_ok(sql).await), rows, "{sql}");
     }
+
+    // The account may have been an administrator's.
+    let create = "CREATE USER worker WITH INTERNAL ROLE service; CREATE API KEY 'key' FOR 'worker'";
+    let created = last_rows(&server.sql_ok(create).await);
+    let key = created[0][2].as_str().unwrap();
+    let read = json!({"sql": format!("EXECUTE AS USER 'Ann' ({TOTALS})")});
+    let is_allowed = async |path: &str, body: &Value| {
+        let request = server
+            .client()
+            .post(format!("{}/v1/api/{path}", server.url()));
+        let response = request.bearer_auth(key).json(body).send().await.unwrap();
+        response.status().is_success()
+    };
+    for is_confirmed in [false, true] {
+        assert_eq!(is_allowed("sql", &read).await, is_confirmed);
+        assert_eq!(
+            is_allowed("auth/token", &json!({"user": "Ann"})).await,
+            is_confirmed
+        );
+        server.sql_ok("ALTER USER 'Ann' SET ROLE user").await;
+    }
     server.stop().await;
 }
 

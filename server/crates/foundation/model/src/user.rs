@@ -27,7 +27,8 @@ pub struct UserRecord {
     /// The time of the last activity, updated only periodically. Records from the first release do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_seen: Option<Timestamp>,
-    /// Set for service accounts only. Those of storage formats 1 to 4 lack it, which means [`Impersonation::Allowed`].
+    /// Set for service accounts, and for a recovered account until its role is confirmed.
+    /// Those of storage formats 1 to 4 lack it, which means [`Impersonation::Allowed`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub impersonation: Option<Impersonation>,
     /// Whether this is a service account without GRANT IMPERSONATION.
@@ -87,7 +88,7 @@ impl UserRecord {
         self.is_isolated = is_service && self.authentication != Authentication::Internal;
     }
 
-    /// Returns whether this is a service account that other services must not impersonate.
+    /// Returns whether services must not impersonate this account.
     #[must_use]
     pub fn denies_impersonation(&self) -> bool {
         self.impersonation == Some(Impersonation::Denied)

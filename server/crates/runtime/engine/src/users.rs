@@ -290,6 +290,9 @@ impl Users {
                     if user.role != role {
                         user.version += 1;
                         user.assign_role(role);
+                    } else if role != Role::Service {
+                        // This confirms the role of a recovered account.
+                        user.impersonation = None;
                     }
                     user.updated_at = now;
                     Ok(())

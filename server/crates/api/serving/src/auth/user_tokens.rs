@@ -150,7 +150,10 @@ impl Auth {
             self.sign_up_on_behalf(request).await?;
         }
         let user = users.active(request.user).map_err(auth_failure)?;
-        user.filter(|user| user.role == Role::User).ok_or_else(|| {
+        let requester = request.requester.caller();
+        let is_allowed =
+            |user: &Arc<UserRecord>| user.role == Role::User && !requester.is_denied_by(user);
+        user.filter(is_allowed).ok_or_else(|| {
             let message = format!("account with role user not found: `{}`", request.user);
             RequestError::new(ErrorCode::NotFound, message)
         })

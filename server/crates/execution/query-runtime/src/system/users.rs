@@ -55,9 +55,11 @@ fn open(context: &SystemContext<'_>) -> OpenPages {
 fn row(user: UserRecord, engine: &Engine, now: Timestamp) -> Vec<Value> {
     let login = engine.users().account_login_state(&user, now);
     let last_seen = engine.users().last_seen(&user);
-    let impersonation = (user.role == Role::Service).then(|| match user.denies_impersonation() {
-        true => "denied",
-        false => "allowed",
+    let impersonation = (user.role == Role::Service || user.denies_impersonation()).then(|| {
+        match user.denies_impersonation() {
+            true => "denied",
+            false => "allowed",
+        }
     });
     let can_impersonate = user.effective_role() >= Role::Service;
     let link = user.authentication.link();

@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kalam_model::{
-    Authentication, ConstraintRule, EnumType, FileTask, GroupId, NamespaceDef, ReplacedFile, Role,
-    Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageLocation, TableDef, TableId,
-    TableNumber, TableOptions, Timestamp, UserId, UserRecord, Value,
+    Authentication, ConstraintRule, EnumType, FileTask, GroupId, Impersonation, NamespaceDef,
+    ReplacedFile, Role, Scope, Segment, SeqId, SeqRange, SliceDirectory, StorageLocation, TableDef,
+    TableId, TableNumber, TableOptions, Timestamp, UserId, UserRecord, Value,
 };
 use kalam_segment::manifest::Manifest;
 use kalam_segment::{FileOptions, block_on, file_names};
@@ -517,7 +517,8 @@ fn locked_account(id: &UserId, now: Timestamp) -> UserRecord {
         deleted_at: None,
         purged_at: None,
         last_seen: None,
-        impersonation: None,
+        // The account may have been an administrator's, whose rows no service may read.
+        impersonation: Some(Impersonation::Denied),
         is_isolated: false,
         quota: None,
         is_email_verified: false,
