@@ -141,3 +141,43 @@ async fn the_restore_command_keeps_the_revocations_in_the_commit_log() {
     let copy = restored(&[source, "--time", &time], &Vec::new()).await;
     check(&copy, &credentials, false).await;
 }
+
+#[tokio::test]
+async fn a_restore_keeps_the_later_restrictions_of_tables_and_routines() {
+    let (server, dir) = (ServerProcess::start(&[]).await, tempdir().unwrap());
+    let mut sql = "CREATE USER ada WITH INTERNAL; CREATE FUNCTION f() RETURNS INT RETURN 1;
+        GRANT EXECUTE ON FUNCTION f TO user"
+        .to_owned();
+    for table in ["hidden", "filtered", "changed", "protected", "kept"] {
+        sql += &format!(
+            "; CREATE SHARED TABLE {table} (id INT PRIMARY KEY, n INT) WITH (ACCESS_LEVEL='PUBLIC', WRITE_LEVEL='PUBLIC');
+            INSERT INTO {table} (id) VALUES (1), (2)"
+        );
+    }
+    server.sql_ok(&sql).await;
+    let source = quoted(dir.path());
+    back_up(&server.session(), &source).await;
+    let restrict = "ALTER TABLE hidden SET ACCESS LEVEL PRIVATE; CREATE POLICY p ON filtered USING (id = 2);
+        ALTER TABLE changed ADD COLUMN is_shown BOOLEAN; CREATE POLICY p ON changed USING (is_shown);
+        REVOKE UPDATE (n) ON protected FROM user; REVOKE EXECUTE ON FUNCTION f FROM user; DELETE FROM filtered";
+    server
+        .sql_ok(&format!("{restrict}; RESTORE DATABASE FROM {source}"))
+        .await;
+    let server = server.start_again().await;
+    for (sql, expected) in [
+        ("SELECT id FROM kept ORDER BY id", json!([[1], [2]])),
+        ("SELECT id FROM filtered", json!([[2]])),
+        ("SELECT id FROM changed", json!([])),
+    ] {
+        let sql = format!("EXECUTE AS USER 'ada' ({sql})");
+        assert_eq!(rows(&server.session(), &sql).await, expected, "{sql}");
+    }
+    for (sql, code) in [
+        ("SELECT id FROM hidden", "TABLE_NOT_FOUND"),
+        ("UPDATE protected SET n = 1", "PERMISSION_DENIED"),
+        ("SELECT f()", "PERMISSION_DENIED"),
+    ] {
+        let response = server.sql(&format!("EXECUTE AS USER 'ada' ({sql})")).await;
+        assert_eq!(response["error"]["code"], code, "{sql}");
+    }
+}

@@ -3,6 +3,8 @@
 //! A restore finds them by comparing its accounts with those of later states, and stores them in the data directory. The first
 //! start applies them as ordinary commands before it serves a request, so a purge also erases the restored files.
 
+mod permissions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
@@ -19,6 +21,7 @@ use kalam_store::system_records::{API_KEYS, REFRESH_FAMILIES, USERS};
 use kalam_store::{Snapshot, Sync};
 use serde::{Deserialize, Serialize};
 
+use self::permissions::Restrictions;
 use crate::error::Error;
 use crate::private_files;
 
@@ -30,7 +33,7 @@ const PAGE_RECORDS: usize = 1_024;
 /// The number of commands that can share an fsync.
 const COMMANDS_IN_FLIGHT: usize = 64;
 
-/// The known changes to accounts and credentials after a restored state.
+/// The known changes to accounts, credentials and permissions after a restored state.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Revocations {
     /// The id of the history that the restored state belongs to.
@@ -41,6 +44,7 @@ pub(crate) struct Revocations {
     api_keys: BTreeSet<String>,
     /// The ids of the revoked refresh token families.
     sessions: BTreeSet<String>,
+    restrictions: Restrictions,
 }
 
 /// Applies the revocations of a restore, if the data directory has any. Idempotent. Blocks.
@@ -124,19 +128,20 @@ impl Revocations {
                 }
             }
         }
-        Ok(())
+        self.restrictions.add(restored, later, shared_until)
     }
 
     /// Describes the changes for the administrator, unless they are only sign-outs.
     pub fn describe(&self) -> Option<String> {
-        let [purges, accounts, keys] = [
+        let [purges, accounts, keys, objects] = [
             self.purged_users.len(),
             self.changed_accounts().count(),
             self.api_keys.len(),
+            self.restrictions.count(),
         ];
-        (purges + accounts + keys > 0).then(|| {
+        (purges + accounts + keys + objects > 0).then(|| {
             format!(
-                "later changes stay in effect: {purges} purged user(s), {accounts} changed or dropped account(s), {keys} dropped API key(s); to undo them too, restore with REVIVE ACCOUNTS or --revive-accounts"
+                "later changes stay in effect: {purges} purged user(s), {accounts} changed or dropped account(s), {keys} dropped API key(s), {objects} restricted table(s) or routine(s); to undo them too, restore with REVIVE ACCOUNTS or --revive-accounts"
             )
         })
     }
@@ -160,6 +165,7 @@ impl Revocations {
 
     fn apply(&self, engine: &Engine) -> Result<(), kalam_engine::Error> {
         let (users, now) = (engine.users(), Timestamp::now());
+        block_on(self.restrictions.apply(engine))?;
         run_all(self.purged_users.iter().map(|user| users.purge(user, now)))?;
         // Addresses and external identities are unique, and may have moved between accounts. All are released first.
         let released = self.changed_accounts().map(without_identities);
