@@ -181,7 +181,7 @@ async fn two_different_conversions_are_not_mistaken_for_the_same() {
 
 #[tokio::test]
 #[ignore = "slow"]
-async fn the_backups_of_another_history_expire_only_once_it_has_stopped() {
+async fn the_backups_of_another_history_expire_only_once_it_is_replaced() {
     let dir = tempdir().unwrap();
     let (source, clock) = (dir.path().to_str().unwrap(), ShiftedClock::new());
     let schedule = [
@@ -206,13 +206,16 @@ async fn the_backups_of_another_history_expire_only_once_it_has_stopped() {
     original.stop().await;
     clock.set_error_days(1);
     let copy = copy.start_again().await;
-    assert_eq!(completed(&copy).await, json!(["complete"]));
+    assert_eq!(completed(&copy).await, json!(["complete", "complete"]));
 
     // A restore in place replaces its history immediately.
     copy.sql_ok(&format!("RESTORE DATABASE FROM '{source}'"))
         .await;
     let replacement = copy.start_again().await;
-    assert_eq!(completed(&replacement).await, json!(["complete"]));
+    assert_eq!(
+        completed(&replacement).await,
+        json!(["complete", "complete"])
+    );
 }
 
 /// Starts a server on a copy of a data directory, with a schedule that keeps one backup in `destination`.

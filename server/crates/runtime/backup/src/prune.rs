@@ -84,12 +84,12 @@ impl MarkerContents {
 pub(crate) struct Retention {
     pub count: usize,
     pub period_ms: u64,
-    /// The time without a newer backup after which other histories may delete these backups.
+    /// The time without a newer backup after which a restore assumes that this history has stopped.
     pub lapse_ms: u64,
 }
 
 /// Deletes the manifests of the scheduled backups that are not kept. Those are the backups of the history that has just created
-/// `newest`, and of the database's other histories that have stopped.
+/// `newest`, and of the histories that it has replaced. Any other history may belong to a server that is only switched off.
 pub(crate) fn expire(
     repository: &Repository,
     newest: &BackupInfo,
@@ -102,9 +102,7 @@ pub(crate) fn expire(
         LogIndex::read(repository)?.add_log_ends(all.iter_mut())?;
     }
     let mut expiring = select_history::by_history(&all);
-    expiring.retain(|id, backups| {
-        is_own(id) || backups.is_replaced_by(newest) || backups.has_lapsed(now)
-    });
+    expiring.retain(|id, backups| is_own(id) || backups.is_replaced_by(newest));
     let backups =
         (all.iter()).filter(|info| info.is_scheduled && expiring.contains_key(info.history_id()));
     let is_old =

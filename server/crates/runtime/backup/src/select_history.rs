@@ -84,7 +84,7 @@ pub(crate) fn by_history(backups: &[BackupInfo]) -> BTreeMap<&str, HistoryBackup
 
 impl HistoryBackups<'_> {
     /// Returns whether the history had been silent at a time for so long that its server must have stopped.
-    pub fn has_lapsed(&self, time: Timestamp) -> bool {
+    fn has_lapsed(&self, time: Timestamp) -> bool {
         let is_scheduled = self.0.iter().any(|info| info.is_scheduled);
         let mut backups = (self.0.iter()).filter(|info| info.is_scheduled == is_scheduled);
         backups.all(|info| {
