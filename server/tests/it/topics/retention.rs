@@ -12,7 +12,6 @@ use kalam_model::{
     TableWrite, Timestamp, UserId, Value, WriteCommand,
 };
 use kalam_segment::FileOptions;
-use kalam_store::topic::{self, failed_messages::FAILURES};
 use kalam_store::{Family, Reader, Store, StoreOptions, Sync};
 use serde_json::json;
 
@@ -171,26 +170,34 @@ async fn i17_by_default_a_message_stays_until_it_is_acknowledged() {
     let state = group_columns(&node, "lag, failed, missed").await;
     assert_eq!(state, json!(["1", "1", "0"]));
 
-    // The failure is older than the default period too.
-    let node = node.restart_after(|data| {
-        let store = open(data);
-        let (mut batch, mut failure) = (
-            store.batch(),
-            FAILURES.all(&store.snapshot()).unwrap().remove(0),
-        );
-        failure.at = failure.at.minus_ms(250 * HOUR_MS);
-        let key = (failure.partition, failure.group.clone(), failure.offset);
-        FAILURES.put(&mut batch, &key, &failure);
-        batch.commit(Sync::Yes).unwrap();
-        let def = topic::TOPICS.all(&store.snapshot()).unwrap().remove(0);
-        let cutoff = topic::expiry::cutoff(&store.snapshot(), &def, Timestamp::now());
-        assert!(cutoff.unwrap() < failure.at);
-    });
-    let node = node.await;
-
     node.sql_ok("root", "ALTER TOPIC ai.news SET RETENTION_HOURS 168")
         .await;
     assert_eq!(consume_offsets(&connect(&node).await, "").await, NONE);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i17_a_failed_message_outlasts_later_ones_until_it_is_retried_or_dropped() {
+    let node = start().await;
+    node.sql_ok("root", "CONSUME FROM ai.news GROUP 'g'").await;
+    let node = with_old_messages(node, &[500, 400, 300, 200]).await;
+    let fail = "CONSUME FROM ai.news GROUP 'g'; ACK ai.news GROUP 'g' OFFSETS (0, 1, 2) FAILED 'late'; ACK ai.news GROUP 'g' OFFSETS (3)";
+    node.sql_ok("root", fail).await;
+    let node = node.restart().await;
+    until_group_has(&node, "messages", 3).await;
+    let resolve = "ALTER TOPIC ai.news DROP FAILED FOR GROUP 'g' OFFSETS (0); ALTER TOPIC ai.news RETRY FAILED FOR GROUP 'g' OFFSETS (1)";
+    node.sql_ok("root", resolve).await;
+    assert_eq!(consume_offsets(&connect(&node).await, "").await, [4]);
+    assert_eq!(
+        group_columns(&node, "messages, failed").await,
+        json!(["2", "1"])
+    );
+    crate::harness::assert_no_violations(&node.sql_ok("root", "CHECK DATABASE").await);
+
+    node.sql_ok("root", "ALTER TOPIC ai.news SET RETENTION_HOURS 100")
+        .await;
+    until_group_has(&node, "failed", 0).await;
+    assert_eq!(group_columns(&node, "messages").await, json!(["1"]));
     node.stop().await;
 }
 

@@ -370,6 +370,9 @@ pub enum TopicCommand {
     /// Deletes messages from the start of each partition, up to the first that is not older than `before`.
     Expire {
         before: Timestamp,
+        /// Whether failed messages stay stored, although the partition's start moves past them.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        keeps_failed: bool,
     },
     /// Starts the consumer group at `start` in each listed partition where it has no position yet.
     Join {

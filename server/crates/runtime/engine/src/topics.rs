@@ -106,7 +106,10 @@ impl Engine {
         let before = topic::expiry::cutoff(&self.snapshot(), def, self.state.expiry_clock.now())?;
         let command = Command::Topic {
             topic: def.number,
-            command: TopicCommand::Expire { before },
+            command: TopicCommand::Expire {
+                before,
+                keeps_failed: def.retention_limit_hours().is_none(),
+            },
         };
         while self.propose(GroupId::LOCAL, command.clone()).await? == ApplyResult::Unfinished {}
         Ok(())

@@ -39,7 +39,7 @@ pub const TOPIC_COUNTER: &str = "topic";
 /// The range of offsets in a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionExtent {
-    /// The first retained offset. Messages below it have expired or were cleared.
+    /// The first retained offset. Messages below it have expired or were cleared. A failed one can still be stored.
     pub first: u64,
     /// The offset of the next message.
     pub end: u64,
@@ -198,15 +198,17 @@ pub fn oldest(reader: &impl Reader, partition: Partition) -> Result<Option<Messa
 }
 
 /// Removes up to one page of the oldest messages, stopping at the first that is not older than `before`. Returns the
-/// number removed.
+/// number of expired messages, including failed ones that are kept.
 pub fn expire(
     batch: &mut Batch,
     partition: Partition,
     before: Timestamp,
     limit: usize,
+    keeps_failed: bool,
 ) -> Result<usize, Error> {
     let mut extent = extent(batch, partition)?;
-    let mut expired = headers(batch, partition, extent.first, limit)?;
+    let from = if keeps_failed { extent.first } else { 0 };
+    let mut expired = headers(batch, partition, from, limit)?;
     expired.truncate(
         expired
             .iter()
@@ -216,23 +218,58 @@ pub fn expire(
     let Some(last) = expired.last() else {
         return Ok(0);
     };
-    let (first, count) = (last.offset + 1, expired.len());
-    consumer_progress::advance_all(batch, partition, first)?;
-    for header in expired {
+    let (end, count) = (last.offset + 1, expired.len());
+    consumer_progress::advance_all(batch, partition, end, keeps_failed)?;
+    extent.first = extent.first.max(end);
+    remove_unless_failed(batch, partition, extent, expired)?;
+    Ok(count)
+}
+
+/// Removes those of these messages that have expired, and that were stored only for failures which are gone now.
+pub fn remove_expired(
+    batch: &mut Batch,
+    partition: Partition,
+    offsets: &[u64],
+) -> Result<(), Error> {
+    let (extent, mut expired) = (extent(batch, partition)?, Vec::new());
+    for &offset in offsets.iter().filter(|offset| **offset < extent.first) {
+        expired.extend(header(batch, partition, offset)?);
+    }
+    if expired.is_empty() {
+        return Ok(());
+    }
+    expired.sort_by_key(|header| header.offset);
+    expired.dedup_by_key(|header| header.offset);
+    remove_unless_failed(batch, partition, extent, expired)
+}
+
+/// Also stores the extent.
+fn remove_unless_failed(
+    batch: &mut Batch,
+    partition: Partition,
+    mut extent: PartitionExtent,
+    expired: Vec<MessageHeader>,
+) -> Result<(), Error> {
+    let positions = consumer_progress::positions(batch, partition)?;
+    'messages: for header in expired {
+        for position in &positions {
+            if position.has_failed(batch, header.offset)? {
+                continue 'messages;
+            }
+        }
         MESSAGES.delete(batch, &(partition, header.offset));
         USER_OFFSETS.delete(batch, &(partition.topic, header.queue(), header.offset));
+        extent.messages -= 1;
     }
-    extent.first = first;
-    extent.messages -= count as u64;
     EXTENTS.put(batch, &partition, &extent);
-    Ok(count)
+    Ok(())
 }
 
 /// Removes all messages. Offsets are not reset.
 pub fn clear(batch: &mut Batch, topic: &TopicDef) -> Result<(), Error> {
     for partition in topic.all_partitions() {
         let end = extent(batch, partition)?.end;
-        consumer_progress::advance_all(batch, partition, end)?;
+        consumer_progress::advance_all(batch, partition, end, false)?;
         let empty = PartitionExtent {
             first: end,
             end,

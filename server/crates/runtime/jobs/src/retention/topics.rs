@@ -33,7 +33,10 @@ impl Expiry {
                 if oldest < before {
                     commands.push(Command::Topic {
                         topic: def.number,
-                        command: TopicCommand::Expire { before },
+                        command: TopicCommand::Expire {
+                            before,
+                            keeps_failed: def.retention_limit_hours().is_none(),
+                        },
                     });
                 }
                 due_at = oldest
@@ -50,7 +53,10 @@ impl Expiry {
 fn oldest(store: &Store, def: &TopicDef, now: Timestamp) -> Result<Timestamp, Error> {
     let snapshot = store.snapshot();
     def.all_partitions().try_fold(now, |oldest, partition| {
-        let head = topic::oldest(&snapshot, partition)?;
+        let head = match def.retention_limit_hours() {
+            Some(_) => topic::headers(&snapshot, partition, 0, 1)?.pop(),
+            None => topic::oldest(&snapshot, partition)?,
+        };
         Ok(head.map_or(oldest, |head| head.at.min(oldest)))
     })
 }

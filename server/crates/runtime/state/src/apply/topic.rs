@@ -159,9 +159,12 @@ impl Applier {
             }
             TopicCommand::Clear => topic::clear(batch, &*def?)?,
             // Needs no fsync: messages that reappear after a power failure expire again.
-            TopicCommand::Expire { before } => {
+            TopicCommand::Expire {
+                before,
+                keeps_failed,
+            } => {
                 self.effects.topics.insert(number);
-                return expire(batch, &*def?, before);
+                return expire(batch, &*def?, before, keeps_failed);
             }
             TopicCommand::Join {
                 group,
@@ -302,11 +305,22 @@ pub fn partition_of(def: &TopicDef, index: u16) -> Result<Partition, TopicReject
     }
 }
 
-fn expire(batch: &mut Batch, def: &TopicDef, before: Timestamp) -> Result<ApplyResult, ApplyError> {
+fn expire(
+    batch: &mut Batch,
+    def: &TopicDef,
+    before: Timestamp,
+    keeps_failed: bool,
+) -> Result<ApplyResult, ApplyError> {
     let mut removed = 0;
     for partition in def.all_partitions() {
         while removed < hot_tier::PURGE_KEYS_MAX {
-            match topic::expire(batch, partition, before, hot_tier::PURGE_KEYS_MAX - removed)? {
+            match topic::expire(
+                batch,
+                partition,
+                before,
+                hot_tier::PURGE_KEYS_MAX - removed,
+                keeps_failed,
+            )? {
                 0 => break,
                 count => removed += count,
             }
@@ -407,7 +421,8 @@ fn resolve_failed(
             topic::append(batch, partition, copy)?;
         }
     }
-    Ok(position.settle(batch)?)
+    position.settle(batch)?;
+    Ok(topic::remove_expired(batch, partition, offsets)?)
 }
 
 fn drop_group(batch: &mut Batch, def: &TopicDef, group: &GroupName) -> Result<(), ApplyError> {

@@ -157,9 +157,11 @@ impl GroupPosition {
 
     /// Deletes the group's progress in this partition.
     pub fn delete(mut self, batch: &mut Batch) -> Result<(), Error> {
+        let failed = self.failed_offsets(batch, 0..u64::MAX, usize::MAX)?;
         self.remove_failures_below(batch, u64::MAX)?;
         let key = (self.partition, self.group);
         POSITIONS.delete(batch, &key);
+        super::remove_expired(batch, key.0, &failed)?;
         clear_under(batch, WORDS.key(&key))
     }
 
@@ -226,10 +228,13 @@ pub(super) fn advance_all(
     batch: &mut Batch,
     partition: Partition,
     first: u64,
+    keeps_failed: bool,
 ) -> Result<(), Error> {
     for mut position in positions(batch, partition)? {
         if position.next < first || position.failed > 0 {
-            position.remove_failures_below(batch, first)?;
+            if !keeps_failed {
+                position.remove_failures_below(batch, first)?;
+            }
             position.missed += position.move_to(batch, first)?;
             position.settle(batch)?;
         }

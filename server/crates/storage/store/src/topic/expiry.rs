@@ -18,8 +18,6 @@ pub fn cutoff(reader: &impl Reader, def: &TopicDef, now: Timestamp) -> Result<Ti
     for partition in def.all_partitions() {
         for position in consumer_progress::positions(reader, partition)? {
             needed.extend((!position.has_only_acks).then_some((partition, position.next)));
-            let failed = position.failed_offsets(reader, 0..u64::MAX, 1)?;
-            needed.extend(failed.into_iter().map(|offset| (partition, offset)));
         }
     }
     for connector in CONNECTORS.all(reader)? {

@@ -84,6 +84,7 @@ impl LogGenerator {
             },
             0 => TopicCommand::Clear,
             1 => TopicCommand::Expire {
+                keeps_failed: false,
                 before: self.time().minus_ms(20_000),
             },
             2 => TopicCommand::DropGroup { group },
