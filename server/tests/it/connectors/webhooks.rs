@@ -184,6 +184,19 @@ async fn a_sink_sends_only_what_its_owner_may_read_and_nothing_of_an_erased_user
     wait_for(&root, "lag = 1 AND last_error LIKE 'the owner%'").await;
     run(&root, "ALTER SINK hook OWNER TO 'root'").await;
     receiver.wait_for("bob", 204, 2).await;
+
+    let listed = "SELECT group_id, user_id FROM system.failed_messages";
+    let failures = run(&root, listed).await;
+    assert_eq!(
+        serde_json::json!(failures),
+        serde_json::json!([["default.hook", "root"]])
+    );
+    run(
+        &root,
+        "ALTER TOPIC changes RETRY FAILED FOR GROUP 'default.hook'",
+    )
+    .await;
+    receiver.wait_for("root", 204, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -78,7 +78,7 @@ impl ConnectorDef {
         }
     }
 
-    /// Returns the consumer group that holds a sink's progress.
+    /// Returns the consumer group that holds a sink's progress, or a schedule's failed messages.
     #[must_use]
     pub fn group(&self) -> GroupName {
         GroupName::of_sink(self.number)

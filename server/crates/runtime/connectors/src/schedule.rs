@@ -174,7 +174,13 @@ impl RunningSchedule<'_> {
             skipped,
             missed,
         } = self.read(def.partition(0), offsets).await?;
-        (to.next, to.skipped) = (next, to.skipped + skipped);
+        (to.next, to.skipped) = (next, to.skipped + skipped.len() as u64);
+        if !skipped.is_empty() {
+            self.task
+                .engine
+                .fail_unreadable(def, self.task.def.group(), skipped)
+                .await?;
+        }
         let (size, at) = (next - start, format!("offset {start}"));
         let on_error = self.scheduler.on_error;
         if missed > 0 {
@@ -209,7 +215,8 @@ impl RunningSchedule<'_> {
 
     async fn read(&self, partition: Partition, offsets: Range<u64>) -> Result<MessageBatch, Error> {
         let (engine, owner) = (Arc::clone(&self.task.engine), self.task.owner()?);
-        blocking(move || Ok(engine.read_messages(&owner, partition, offsets)?)).await
+        let group = self.task.def.group();
+        blocking(move || Ok(engine.read_messages(&owner, &group, partition, offsets)?)).await
     }
 
     async fn commit(

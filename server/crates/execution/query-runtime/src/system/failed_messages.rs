@@ -1,14 +1,16 @@
-//! `system.failed_messages`: the topic messages that a consumer group has given up on.
+//! `system.failed_messages`: the topic messages that a consumer group, a sink or a schedule has given up on.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kalam_link_core::DataType;
+use kalam_store::connectors::CONNECTORS;
 use kalam_store::topic::failed_messages::FAILURES;
 
 use super::context::SystemContext;
-use super::paged_table::{self, OpenPages};
+use super::paged_table::{self, OpenPages, Pages};
 use super::{Rows, SYSTEM, SystemTable, number, optional_text, text, time, unsigned};
+use crate::error::Error;
 
 pub(super) const TABLE: SystemTable = SystemTable {
     namespace: SYSTEM,
@@ -32,10 +34,18 @@ fn open(context: &SystemContext<'_>) -> OpenPages {
     let names = BTreeMap::from_iter(topics.map(|def| (def.number, def.id.to_string())));
     Arc::new(move || {
         let names = names.clone();
+        let connectors = match CONNECTORS.all(&snapshot) {
+            Ok(all) => BTreeMap::from_iter(all.iter().map(|def| (def.group(), def.id.to_string()))),
+            Err(error) => return Box::new(std::iter::once(Err(Error::from(error)))) as Pages,
+        };
         paged_table::of_records(&FAILURES, &snapshot, move |failure| {
             vec![
                 optional_text(names.get(&failure.partition.topic)),
-                text(failure.group.as_str()),
+                text(
+                    connectors
+                        .get(&failure.group)
+                        .map_or(failure.group.as_str(), String::as_str),
+                ),
                 number(failure.partition.index),
                 unsigned(failure.offset),
                 text(failure.user.as_str()),

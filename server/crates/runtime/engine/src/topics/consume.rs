@@ -238,8 +238,7 @@ impl Engine {
             partition: skips.partition,
             incarnation: skips.incarnation,
             offsets: skips.offsets.clone(),
-            // All messages of a sink have the same consumer, and no statement could retry its failures.
-            failed_at: (!skips.group.is_sink()).then(Timestamp::now),
+            failed_at: Some(Timestamp::now()),
         };
         match self.topic_command(def, command).await {
             Ok(()) | Err(Error::Topic(TopicRejection::GroupDropped)) => {}

@@ -1,12 +1,12 @@
-//! Reads a topic for a schedule, which stores its own offset and therefore needs no consumer group.
+//! Reads a topic for a schedule, which stores its own offset. Its consumer group only has its failed messages.
 
 use std::ops::Range;
 use std::pin::pin;
 
-use kalam_model::Caller;
-use kalam_model::topic::{Message, Partition};
+use kalam_model::topic::{AckedOffsets, GroupName, Message, Partition, TopicCommand, TopicDef};
+use kalam_model::{Caller, Timestamp};
 use kalam_state::Error;
-use kalam_store::topic;
+use kalam_store::topic::{self, consumer_progress};
 
 use super::access_control::ConsumerPermissions;
 use crate::engine::Engine;
@@ -20,8 +20,8 @@ pub struct MessageBatch {
     pub messages: Vec<Message>,
     /// The offset at which the next batch starts.
     pub next: u64,
-    /// The number of messages that the reader may not read.
-    pub skipped: u64,
+    /// The offsets of the messages that the reader may not read.
+    pub skipped: Vec<u64>,
     /// The number of messages that have expired or were cleared. A batch with such a gap ends after the gap.
     pub missed: u64,
 }
@@ -40,10 +40,39 @@ impl Engine {
         }
     }
 
+    /// Lists messages that a schedule's owner may not read as failed. It is idempotent.
+    pub async fn fail_unreadable(
+        &self,
+        def: &TopicDef,
+        group: GroupName,
+        offsets: Vec<u64>,
+    ) -> Result<(), Error> {
+        let at = Timestamp::now();
+        // Unlike a join, an empty acknowledgement creates a group for which no message waits.
+        let create = TopicCommand::Acknowledge {
+            group: group.clone(),
+            partition: 0,
+            messages: AckedOffsets::Offsets(Vec::new()),
+            incarnation: None,
+            at,
+        };
+        self.topic_command(def, create).await?;
+        let position = consumer_progress::position(&self.snapshot(), def.partition(0), &group)?;
+        let skip = TopicCommand::Skip {
+            incarnation: position.ok_or(Error::Conflict)?.incarnation(),
+            group,
+            partition: 0,
+            offsets,
+            failed_at: Some(at),
+        };
+        self.topic_command(def, skip).await
+    }
+
     /// Reads the first messages in a range of assigned offsets. Blocks.
     pub fn read_messages(
         &self,
         reader: &Caller,
+        group: &GroupName,
         partition: Partition,
         offsets: Range<u64>,
     ) -> Result<MessageBatch, Error> {
@@ -68,14 +97,18 @@ impl Engine {
             for message in page {
                 batch.next = message.offset + 1;
                 bytes += message.bytes();
-                if message.retried_for.is_some() {
+                if message
+                    .retried_for
+                    .as_ref()
+                    .is_some_and(|other| other != group)
+                {
                     continue;
                 } else if access.is_shared(message.is_shared, &message.table)
                     || access.may_read_rows_of(&message.user)?
                 {
                     batch.messages.push(message);
                 } else {
-                    batch.skipped += 1;
+                    batch.skipped.push(message.offset);
                 }
                 if bytes >= BATCH_BYTES_MAX {
                     return Ok(batch);
