@@ -56,6 +56,21 @@ async fn healthy_server_fails_no_check() {
 }
 
 #[tokio::test]
+async fn accounts_that_need_a_review_are_named() {
+    let node = Node::start();
+    node.rows("CREATE USER mailer WITH INTERNAL ROLE service ALLOW IMPERSONATION")
+        .await;
+    node.rows("CREATE USER ann WITH OAUTH ROLE user").await;
+    let ran = node.run(&["doctor"]).ok();
+    for line in [
+        "ok    impersonation: other services can impersonate these service accounts: mailer\n",
+        "warn  upgrade: account ann\n",
+    ] {
+        assert!(ran.stdout.contains(line), "{ran:?}");
+    }
+}
+
+#[tokio::test]
 async fn connection_and_sign_in_problems_fail_a_check() {
     let node = Node::start();
     let url = format!("http://{}", kalam_testkit::unused_address());
