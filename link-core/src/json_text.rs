@@ -3,7 +3,6 @@
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
 use crate::json::{JsonError, Object, one_value};
@@ -64,20 +63,13 @@ impl fmt::Debug for JsonText {
 impl Serialize for JsonText {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         use serde::ser::Error as _;
-        if serializer.is_human_readable() {
-            let raw: &RawValue = serde_json::from_str(&self.0).map_err(S::Error::custom)?;
-            return raw.serialize(serializer);
-        }
-        let value: Json = serde_json::from_str(&self.0).map_err(S::Error::custom)?;
-        value.serialize(serializer)
+        let raw: &RawValue = serde_json::from_str(&self.0).map_err(S::Error::custom)?;
+        raw.serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for JsonText {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        if deserializer.is_human_readable() {
-            return Ok(Box::<RawValue>::deserialize(deserializer)?.into());
-        }
-        Ok(Self::of(&Json::deserialize(deserializer)?))
+        Ok(Box::<RawValue>::deserialize(deserializer)?.into())
     }
 }

@@ -29,49 +29,6 @@ use crate::ids::SeqId;
 /// so that older servers ignore it.
 pub const SKIP_UNCHANGED_HINT: &str = "/* kalamdb:skip_unchanged */";
 
-/// The encoding of WebSocket messages after authentication.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Serialization {
-    /// JSON in text frames.
-    #[default]
-    Json,
-    /// MessagePack maps in binary frames.
-    Msgpack,
-}
-
-impl Serialization {
-    /// Returns the wire name.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Json => "json",
-            Self::Msgpack => "msgpack",
-        }
-    }
-}
-
-/// The compression that the server may apply to its messages.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Compression {
-    #[default]
-    None,
-    /// Messages of 512 bytes or more are compressed if that makes them smaller. They are sent as binary frames.
-    Gzip,
-}
-
-impl Compression {
-    /// Returns the wire name.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::None => "none",
-            Self::Gzip => "gzip",
-        }
-    }
-}
-
 /// An optional protocol extension. The server sends a feature's messages and fields only to clients that request it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -109,10 +66,6 @@ impl Feature {
 /// The protocol options of a connection. The client requests them, and the server confirms them in `auth_success`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Protocol {
-    #[serde(default)]
-    pub serialization: Serialization,
-    #[serde(default)]
-    pub compression: Compression,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub features: Vec<Feature>,
 }

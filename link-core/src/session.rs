@@ -202,8 +202,7 @@ impl Session {
         self.bytes = bytes;
     }
 
-    /// Requests updates as deltas, starting with the next connection. Events still have whole rows. The request has no
-    /// effect with MessagePack or on older servers.
+    /// Requests updates as deltas, starting with the next connection. Events still have whole rows.
     pub fn request_deltas(&mut self) {
         self.requests_deltas = true;
     }
@@ -214,15 +213,14 @@ impl Session {
         self.requests_progress = true;
     }
 
-    /// Returns a JSON object that maps a subscription's array columns to their element types, if it has any. It needs
-    /// the JSON serialization.
+    /// Returns a JSON object that maps a subscription's array columns to their element types, if it has any.
     #[must_use]
     pub fn element_types(&self, id: &SubscriptionId) -> Option<&str> {
         self.subscriptions.get(id)?.element_types.as_deref()
     }
 
     /// Returns the JSON text of the server's last `error` message. It can have a `hint` and a `position`, which
-    /// [`SubscriptionError`] lacks. It needs the JSON serialization.
+    /// [`SubscriptionError`] lacks.
     #[must_use]
     pub fn last_error(&self) -> &str {
         &self.last_error

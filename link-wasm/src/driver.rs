@@ -4,7 +4,6 @@
 mod offline;
 
 use kalam_link_core::BytesEncoding;
-use kalam_link_core::codec::Frame;
 use kalam_link_core::ids::{SeqId, SubscriptionId};
 use kalam_link_core::message::{Credentials, Params, SubscribeOptions};
 use kalam_link_core::session::{
@@ -170,8 +169,8 @@ impl Link {
     /// Reports a text frame. It is passed as UTF-8 bytes, so that it is copied in one piece.
     pub fn frame(&mut self, connection: f64, text: Vec<u8>) {
         // JavaScript's `TextEncoder` always produces valid UTF-8.
-        let text = String::from_utf8(text).unwrap_or_default();
-        let (connection, frame) = (id(connection), Frame::Text(text));
+        let frame = String::from_utf8(text).unwrap_or_default();
+        let connection = id(connection);
         self.feed(Input::Frame { connection, frame });
     }
 
@@ -369,12 +368,7 @@ impl Link {
     fn perform(&mut self, output: Output) {
         match output {
             Output::Dial(dial) => self.host.dial(number(dial.connection.0), &dial.url),
-            Output::Send { connection, frame } => {
-                // The link negotiates JSON, so every frame is text.
-                if let Frame::Text(text) = frame {
-                    self.host.send(number(connection.0), &text);
-                }
-            }
+            Output::Send { connection, frame } => self.host.send(number(connection.0), &frame),
             Output::Close {
                 connection,
                 code,

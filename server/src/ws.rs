@@ -11,7 +11,6 @@
 
 mod background_tasks;
 mod frames;
-mod gzip;
 mod query_result;
 mod row_encoding;
 mod send_queue;

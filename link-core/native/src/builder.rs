@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_link_core::message::{Compression, Serialization};
 use kalam_link_core::offline::{Offline, OfflineOptions};
 use kalam_link_core::session::{
     AuthenticateBy, BackoffOptions, HeartbeatOptions, Session, SessionOptions,
@@ -36,8 +35,7 @@ pub struct ClientBuilder {
     urls: Vec<String>,
     auth: Auth,
     timeouts: Timeouts,
-    serialization: Serialization,
-    compression: Compression,
+
     authenticate_by: AuthenticateBy,
     backoff: BackoffOptions,
     heartbeat: Option<HeartbeatOptions>,
@@ -58,8 +56,7 @@ impl ClientBuilder {
                 connect: CONNECT_TIMEOUT,
                 request: REQUEST_TIMEOUT,
             },
-            serialization: Serialization::Json,
-            compression: Compression::None,
+
             authenticate_by: AuthenticateBy::Message,
             backoff: BackoffOptions::default(),
             heartbeat: None,
@@ -91,18 +88,6 @@ impl ClientBuilder {
     /// Sets the timeout for the response to a request. The default is 120 seconds.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.timeouts.request = timeout;
-        self
-    }
-
-    /// Sets the encoding of WebSocket messages. The default, JSON, is human-readable. MessagePack is smaller.
-    pub fn serialization(mut self, serialization: Serialization) -> Self {
-        self.serialization = serialization;
-        self
-    }
-
-    /// Sets whether the server may compress WebSocket messages. The default is no compression.
-    pub fn compression(mut self, compression: Compression) -> Self {
-        self.compression = compression;
         self
     }
 
@@ -243,8 +228,7 @@ impl ClientBuilder {
         let connect_timeout_ms = millis(self.timeouts.connect);
         SessionOptions {
             urls: sockets.collect(),
-            serialization: self.serialization,
-            compression: self.compression,
+
             authenticate_by: self.authenticate_by,
             backoff: self.backoff,
             heartbeat: self

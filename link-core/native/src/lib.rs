@@ -93,8 +93,7 @@ pub use kalam_link_core::http::{
 };
 pub use kalam_link_core::live_rows::{LiveRows, LiveStatus};
 pub use kalam_link_core::message::{
-    Change, ChangeType, Compression, Row, RowObject, Serialization, SubscribeOptions,
-    SubscriptionAck, TransactionState,
+    Change, ChangeType, Row, RowObject, SubscribeOptions, SubscriptionAck, TransactionState,
 };
 pub use kalam_link_core::offline::{Commit, OfflineOptions};
 pub use kalam_link_core::retry::Outcome;

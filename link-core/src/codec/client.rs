@@ -1,24 +1,15 @@
 //! Encodes client messages.
 
-use super::{Frame, msgpack};
+use super::Frame;
 use crate::json::{Object, append_string};
 use crate::message::{
-    Authenticate, ClientMessage, Credentials, Params, Protocol, Query, Serialization,
-    SubscribeOptions, SubscriptionRequest,
+    Authenticate, ClientMessage, Credentials, Params, Protocol, Query, SubscribeOptions,
+    SubscriptionRequest,
 };
 
-/// Encodes a client message in the negotiated serialization.
+/// Encodes a client message.
 #[must_use]
-pub fn encode_client(message: &ClientMessage<Params>, serialization: Serialization) -> Frame {
-    match serialization {
-        Serialization::Json => Frame::Text(text_of(message)),
-        Serialization::Msgpack => msgpack::encode_client(message),
-    }
-}
-
-/// Encodes a client message as JSON.
-#[must_use]
-pub fn text_of(message: &ClientMessage<Params>) -> String {
+pub fn encode_client(message: &ClientMessage<Params>) -> Frame {
     let mut object = Object::new();
     match message {
         ClientMessage::Authenticate(authenticate) => {
@@ -66,8 +57,6 @@ pub(crate) fn authenticate_object(authenticate: &Authenticate) -> Object {
 
 fn protocol_object(protocol: &Protocol) -> String {
     let mut object = Object::new();
-    object.text("serialization", protocol.serialization.as_str());
-    object.text("compression", protocol.compression.as_str());
     if !protocol.features.is_empty() {
         let mut features = String::from("[");
         for feature in &protocol.features {
@@ -80,19 +69,6 @@ fn protocol_object(protocol: &Protocol) -> String {
         object.raw("features", &features);
     }
     object.end()
-}
-
-/// Encodes a `subscribe` message. `seq_sum` is the checksum of the rows that a resuming client has. It needs JSON, which
-/// the server accepts regardless of the negotiated serialization.
-pub(crate) fn encode_subscribe(
-    subscription: SubscriptionRequest<Params>,
-    seq_sum: Option<u64>,
-    serialization: Serialization,
-) -> Frame {
-    if cfg!(feature = "msgpack") && seq_sum.is_none() {
-        return encode_client(&ClientMessage::Subscribe { subscription }, serialization);
-    }
-    Frame::Text(subscribe_text(&subscription, seq_sum))
 }
 
 pub(crate) fn subscribe_text(

@@ -6,13 +6,12 @@ use std::ops::Range;
 
 use serde::Serialize;
 
+use super::Frame;
 use crate::cell::{append_cell, append_text};
 use crate::ids::{SeqId, SubscriptionId};
-use crate::message::{BatchControl, ChangeReason, ChangeType, Serialization};
+use crate::json::append_string;
+use crate::message::{BatchControl, ChangeReason, ChangeType};
 use crate::value::Value;
-
-/// The name of the sequence number column, which every row has.
-const SEQ: &str = "_seq";
 
 /// A `Serialize` adapter that writes a value in its wire format.
 pub struct Cell<'a>(pub &'a Value);
@@ -60,7 +59,6 @@ impl Serialize for FloatCell {
 /// An encoder that writes rows with a fixed set of columns as objects.
 #[derive(Clone, Debug)]
 pub struct RowEncoder {
-    names: Vec<Box<str>>,
     /// The pre-encoded `"name":` prefix of each column.
     json_keys: Vec<Box<[u8]>>,
 }
@@ -68,41 +66,27 @@ pub struct RowEncoder {
 impl RowEncoder {
     /// Creates an encoder for the columns `names`. They must not include `_seq`, which is appended to every row.
     pub fn new<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
-        let names: Vec<Box<str>> = names.into_iter().map(Box::from).collect();
-        let json_keys = names.iter().map(|name| json_key(name)).collect();
-        Self { names, json_keys }
+        Self {
+            json_keys: names.into_iter().map(json_key).collect(),
+        }
     }
 
     /// Appends one row. `cells` must have one value per column.
     pub fn append<'v>(
         &self,
-        serialization: Serialization,
         cells: impl IntoIterator<Item = &'v Value>,
         seq: SeqId,
         out: &mut Vec<u8>,
     ) {
-        match serialization {
-            Serialization::Json => {
-                out.push(b'{');
-                for (key, value) in self.json_keys.iter().zip(cells) {
-                    out.extend_from_slice(key);
-                    append_cell(value, out);
-                    out.push(b',');
-                }
-                out.extend_from_slice(b"\"_seq\":\"");
-                append_number(seq.0, out);
-                out.extend_from_slice(b"\"}");
-            }
-            Serialization::Msgpack => {
-                append_map_header(self.names.len() + 1, out);
-                for (name, value) in self.names.iter().zip(cells) {
-                    append_msgpack(&**name, out);
-                    append_msgpack(&Cell(value), out);
-                }
-                append_msgpack(SEQ, out);
-                append_msgpack(&seq.0.to_string(), out);
-            }
+        out.push(b'{');
+        for (key, value) in self.json_keys.iter().zip(cells) {
+            out.extend_from_slice(key);
+            append_cell(value, out);
+            out.push(b',');
         }
+        out.extend_from_slice(b"\"_seq\":\"");
+        append_number(seq.0, out);
+        out.extend_from_slice(b"\"}");
     }
 }
 
@@ -113,42 +97,19 @@ fn json_key(name: &str) -> Box<[u8]> {
     key.into_boxed_slice()
 }
 
-/// Encodes an `initial_data_batch` message. `rows` holds `count` rows from [`RowEncoder::append`], separated by commas
-/// in JSON.
+/// Encodes an `initial_data_batch` message. `rows` holds rows from [`RowEncoder::append`], separated by commas.
 #[must_use]
-pub fn batch_frame(
-    serialization: Serialization,
-    subscription: &SubscriptionId,
-    rows: &[u8],
-    count: usize,
-    control: &BatchControl,
-) -> Vec<u8> {
+pub fn batch_frame(subscription: &SubscriptionId, rows: &[u8], control: &BatchControl) -> Frame {
     // Reserve space for the rest of the message.
     let mut out = Vec::with_capacity(rows.len() + subscription.as_str().len() + 192);
-    match serialization {
-        Serialization::Json => {
-            out.extend_from_slice(b"{\"type\":\"initial_data_batch\",\"subscription_id\":");
-            append_text(subscription.as_str(), &mut out);
-            out.extend_from_slice(b",\"rows\":[");
-            out.extend_from_slice(rows);
-            out.extend_from_slice(b"],\"batch_control\":");
-            append_json(control, &mut out);
-            out.push(b'}');
-        }
-        Serialization::Msgpack => {
-            append_map_header(4, &mut out);
-            append_msgpack("type", &mut out);
-            append_msgpack("initial_data_batch", &mut out);
-            append_msgpack("subscription_id", &mut out);
-            append_msgpack(subscription.as_str(), &mut out);
-            append_msgpack("rows", &mut out);
-            append_array_header(count, &mut out);
-            out.extend_from_slice(rows);
-            append_msgpack("batch_control", &mut out);
-            append_msgpack(control, &mut out);
-        }
-    }
-    out
+    out.extend_from_slice(b"{\"type\":\"initial_data_batch\",\"subscription_id\":");
+    append_text(subscription.as_str(), &mut out);
+    out.extend_from_slice(b",\"rows\":[");
+    out.extend_from_slice(rows);
+    out.push(b']');
+    append_field("batch_control", control, &mut out);
+    out.push(b'}');
+    String::from_utf8(out).expect("JSON is written as UTF-8")
 }
 
 /// The contents of a change. `new` and `old` are rows encoded by [`RowEncoder::append`].
@@ -162,193 +123,90 @@ pub struct ChangeParts<'a> {
     pub reason: Option<ChangeReason>,
 }
 
-/// A `change` message that is encoded in one serialization, except for its subscription id.
+/// A `change` message that is encoded except for its subscription id.
 #[derive(Clone, Debug)]
 pub struct ChangeBody {
-    serialization: Serialization,
-    /// The fields for all clients, followed by those for [`Feature::Seq`](crate::message::Feature::Seq).
-    fields: Box<[u8]>,
-    /// The offset at which the second group of fields starts.
+    fields: Box<str>,
+    /// The length of the fields that a client without [`Feature::Seq`](crate::message::Feature::Seq) receives.
     base_bytes: usize,
-    /// The number of fields in each group.
-    base_fields: usize,
-    seq_fields: usize,
-    /// The positions of the old and the new row in `fields`, if the change is an update in JSON.
-    update: Option<(Range<usize>, Range<usize>)>,
-    seq: SeqId,
+    /// The position of the old row in `fields`.
+    old: Option<Range<usize>>,
 }
 
 impl ChangeBody {
     #[must_use]
-    pub fn new(serialization: Serialization, parts: &ChangeParts<'_>) -> Self {
-        let mut writer = Fields {
-            serialization,
-            out: Vec::with_capacity(
-                parts.new.map_or(0, <[u8]>::len) + parts.old.map_or(0, <[u8]>::len) + 128,
-            ),
-            count: 0,
-        };
-        writer.field("change_type", &parts.change_type);
-        let new = parts.new.map(|row| writer.row("rows", row));
-        let old = parts.old.map(|row| writer.row("old_values", row));
-        let (base_bytes, base_fields) = (writer.out.len(), writer.count);
-        writer.field("seq", &parts.seq);
+    pub fn new(parts: &ChangeParts<'_>) -> Self {
+        let rows_bytes = parts.new.map_or(0, <[u8]>::len) + parts.old.map_or(0, <[u8]>::len);
+        let mut out = Vec::with_capacity(rows_bytes + 128);
+        append_field("change_type", &parts.change_type, &mut out);
+        if let Some(row) = parts.new {
+            append_row_field("rows", row, &mut out);
+        }
+        let old = parts
+            .old
+            .map(|row| append_row_field("old_values", row, &mut out));
+        let base_bytes = out.len();
+        append_field("seq", &parts.seq, &mut out);
         if let Some(old_seq) = &parts.old_seq {
-            writer.field("old_seq", old_seq);
+            append_field("old_seq", old_seq, &mut out);
         }
         if let Some(reason) = &parts.reason {
-            writer.field("reason", reason);
+            append_field("reason", reason, &mut out);
         }
+        let fields = String::from_utf8(out).expect("JSON is written as UTF-8");
         Self {
-            serialization,
+            fields: fields.into(),
             base_bytes,
-            base_fields,
-            update: old
-                .zip(new)
-                .filter(|_| serialization == Serialization::Json),
-            seq: parts.seq,
-            seq_fields: writer.count - base_fields,
-            fields: writer.out.into_boxed_slice(),
+            old,
         }
     }
 
-    /// Returns the old row, the new row and the sequence number, if the change is an update in JSON.
+    /// Returns the old row of an update or delete.
     #[must_use]
-    pub fn json_update(&self) -> Option<(&str, &str, SeqId)> {
-        let (old, new) = self.update.clone()?;
-        let text = |range: Range<usize>| str::from_utf8(&self.fields[range]).ok();
-        Some((text(old)?, text(new)?, self.seq))
+    pub fn old_row(&self) -> Option<&str> {
+        self.fields.get(self.old.clone()?)
     }
 
-    /// Returns the size of the body's heap allocation.
+    /// Builds the message for one subscription. `more` is true if further changes must follow before the client's rows
+    /// are consistent.
     #[must_use]
-    pub fn heap_bytes(&self) -> usize {
-        self.fields.len()
-    }
-
-    /// Builds the message for one subscription. Set `with_seq` if the client negotiated
-    /// [`Feature::Seq`](crate::message::Feature::Seq).
-    #[must_use]
-    pub fn frame(&self, subscription: &SubscriptionId, with_seq: bool) -> Vec<u8> {
-        self.frame_in_commit(subscription, with_seq, false)
-    }
-
-    /// Like [`frame`](Self::frame). `more` tells a client that negotiated
-    /// [`Feature::Commits`](crate::message::Feature::Commits) that the commit has further changes.
-    #[must_use]
-    pub fn frame_in_commit(
-        &self,
-        subscription: &SubscriptionId,
-        with_seq: bool,
-        more: bool,
-    ) -> Vec<u8> {
-        let (fields, count) = if with_seq {
-            (&*self.fields, self.base_fields + self.seq_fields)
+    pub fn frame(&self, subscription: &SubscriptionId, with_seq: bool, more: bool) -> Frame {
+        let mut out = String::with_capacity(self.fields.len() + subscription.as_str().len() + 64);
+        out.push_str("{\"type\":\"change\",\"subscription_id\":");
+        append_string(subscription.as_str(), &mut out);
+        out.push_str(if with_seq {
+            &self.fields
         } else {
-            (&self.fields[..self.base_bytes], self.base_fields)
-        };
-        let mut out = Vec::with_capacity(fields.len() + subscription.as_str().len() + 64);
-        match self.serialization {
-            Serialization::Json => {
-                out.extend_from_slice(b"{\"type\":\"change\",\"subscription_id\":");
-                append_text(subscription.as_str(), &mut out);
-                out.extend_from_slice(fields);
-                out.extend_from_slice(if more { b",\"more\":true}" } else { b"}" });
-            }
-            Serialization::Msgpack => {
-                append_map_header(count + 2 + usize::from(more), &mut out);
-                append_msgpack("type", &mut out);
-                append_msgpack("change", &mut out);
-                append_msgpack("subscription_id", &mut out);
-                append_msgpack(subscription.as_str(), &mut out);
-                out.extend_from_slice(fields);
-                if more {
-                    append_msgpack("more", &mut out);
-                    append_msgpack(&true, &mut out);
-                }
-            }
-        }
+            &self.fields[..self.base_bytes]
+        });
+        out.push_str(if more { ",\"more\":true}" } else { "}" });
         out
     }
 }
 
-/// A writer for consecutive fields of an object.
-struct Fields {
-    serialization: Serialization,
-    out: Vec<u8>,
-    count: usize,
-}
-
-impl Fields {
-    fn name(&mut self, name: &str) {
-        self.count += 1;
-        match self.serialization {
-            Serialization::Json => {
-                self.out.push(b',');
-                append_text(name, &mut self.out);
-                self.out.push(b':');
-            }
-            Serialization::Msgpack => append_msgpack(name, &mut self.out),
-        }
-    }
-
-    fn field(&mut self, name: &str, value: &impl Serialize) {
-        self.name(name);
-        match self.serialization {
-            Serialization::Json => append_json(value, &mut self.out),
-            Serialization::Msgpack => append_msgpack(value, &mut self.out),
-        }
-    }
-
-    /// Writes a field whose value is an array of one row, and returns the position of the row.
-    fn row(&mut self, name: &str, row: &[u8]) -> Range<usize> {
-        self.name(name);
-        match self.serialization {
-            Serialization::Json => self.out.push(b'['),
-            Serialization::Msgpack => append_array_header(1, &mut self.out),
-        }
-        let start = self.out.len();
-        self.out.extend_from_slice(row);
-        if self.serialization == Serialization::Json {
-            self.out.push(b']');
-        }
-        start..start + row.len()
-    }
-}
-
-fn append_json(value: &impl Serialize, out: &mut Vec<u8>) {
+/// Appends a field that follows another.
+fn append_field(name: &str, value: &impl Serialize, out: &mut Vec<u8>) {
+    append_name(name, out);
     serde_json::to_writer(out, value).expect("plain data is written to memory");
 }
 
-fn append_msgpack(value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) {
-    rmp_serde::encode::write_named(out, value).expect("plain data is written to memory");
+/// Appends a field whose value is an array of one row, and returns the position of the row.
+fn append_row_field(name: &str, row: &[u8], out: &mut Vec<u8>) -> Range<usize> {
+    append_name(name, out);
+    out.push(b'[');
+    let start = out.len();
+    out.extend_from_slice(row);
+    out.push(b']');
+    start..start + row.len()
+}
+
+fn append_name(name: &str, out: &mut Vec<u8>) {
+    out.push(b',');
+    append_text(name, out);
+    out.push(b':');
 }
 
 fn append_number(number: u64, out: &mut Vec<u8>) {
     use std::io::Write as _;
     write!(out, "{number}").expect("writing to memory cannot fail");
-}
-
-/// Appends a MessagePack map header: fixmap, map 16 or map 32.
-fn append_map_header(length: usize, out: &mut Vec<u8>) {
-    append_header(length, [0x80, 0xde, 0xdf], out);
-}
-
-/// Appends a MessagePack array header: fixarray, array 16 or array 32.
-fn append_array_header(length: usize, out: &mut Vec<u8>) {
-    append_header(length, [0x90, 0xdc, 0xdd], out);
-}
-
-fn append_header(length: usize, [fixed, short, long]: [u8; 3], out: &mut Vec<u8>) {
-    const FIXED_MAX: usize = 15;
-    if length <= FIXED_MAX {
-        out.push(fixed | length as u8);
-    } else if let Ok(length) = u16::try_from(length) {
-        out.push(short);
-        out.extend_from_slice(&length.to_be_bytes());
-    } else {
-        let length = u32::try_from(length).expect("a message has fewer than 2^32 items");
-        out.push(long);
-        out.extend_from_slice(&length.to_be_bytes());
-    }
 }

@@ -3,14 +3,13 @@
 use std::borrow::Cow;
 
 use super::delta::{DeltaDecoder, DeltaFields};
-use super::{Frame, msgpack};
+
 use crate::ids::{SeqId, SubscriptionId, UserId};
 use crate::json::{JsonError, JsonErrorKind, Reader};
 use crate::json_text::JsonText;
 use crate::message::{
-    BatchControl, BatchStatus, Change, ChangeReason, ChangeType, Compression, Feature, KeyField,
-    LiveErrorCode, OrderBy, Protocol, QueryReply, ResyncReason, Row, Serialization, ServerMessage,
-    SubscriptionAck,
+    BatchControl, BatchStatus, Change, ChangeReason, ChangeType, Feature, KeyField, LiveErrorCode,
+    OrderBy, Protocol, QueryReply, ResyncReason, Row, ServerMessage, SubscriptionAck,
 };
 use crate::value::{DataType, Field, FieldFlag};
 
@@ -19,45 +18,18 @@ use crate::value::{DataType, Field, FieldFlag};
 pub enum DecodeError {
     #[error("invalid protocol message: {0}")]
     Unreadable(#[from] JsonError),
-    #[error("invalid MessagePack protocol message: {0}")]
-    Msgpack(#[from] msgpack::Error),
-    /// A binary or decompressed frame that should contain JSON is not UTF-8.
-    #[error("not UTF-8")]
-    NotText,
     /// A message type from a newer server, which is safe to ignore. Any other error means that a message was lost.
     #[error("unknown message type `{0}`")]
     UnknownKind(String),
 }
 
-/// Decodes a server message. Decompress the frame first if it matches [`is_gzip`](super::is_gzip). With JSON, a binary
-/// frame is treated as decompressed text.
+/// Decodes a server message.
 ///
 /// # Errors
 ///
 /// Fails if the frame is not a message that this version knows.
-pub fn decode_server(
-    frame: &Frame,
-    serialization: Serialization,
-) -> Result<ServerMessage, DecodeError> {
-    decode_with_deltas(frame, serialization, None)
-}
-
-/// Like [`decode_server`], and converts a `delta` to its `change` if the connection has slots. `ServerMessage` is a
-/// released type, so it cannot gain a variant for deltas.
-pub(crate) fn decode_with_deltas(
-    frame: &Frame,
-    serialization: Serialization,
-    deltas: Option<&mut DeltaDecoder>,
-) -> Result<ServerMessage, DecodeError> {
-    let text = match (frame, serialization) {
-        (Frame::Text(text), _) => Cow::Borrowed(text.as_str()),
-        // A compressed text message arrives in a binary frame.
-        (Frame::Binary(bytes), Serialization::Json) => {
-            Cow::Borrowed(str::from_utf8(bytes).map_err(|_| DecodeError::NotText)?)
-        }
-        (Frame::Binary(bytes), Serialization::Msgpack) => Cow::Owned(msgpack::to_json(bytes)?),
-    };
-    read(&text, deltas)
+pub fn decode_server(text: &str) -> Result<ServerMessage, DecodeError> {
+    decode_with_deltas(text, None)
 }
 
 pub(super) fn decode_delta(
@@ -100,7 +72,11 @@ struct Fields<'a> {
     server_time_ms: Option<u64>,
 }
 
-fn read(text: &str, deltas: Option<&mut DeltaDecoder>) -> Result<ServerMessage, DecodeError> {
+/// Like [`decode_server`], and converts a `delta` to its `change` if the connection has slots.
+pub(crate) fn decode_with_deltas(
+    text: &str,
+    deltas: Option<&mut DeltaDecoder>,
+) -> Result<ServerMessage, DecodeError> {
     let mut fields = Fields::default();
     fields.read(text)?;
     let kind = fields.kind.take().ok_or_else(|| missing("type"))?;
@@ -302,20 +278,6 @@ fn protocol(reader: &mut Reader<'_>) -> Result<Protocol, JsonError> {
     let mut protocol = Protocol::default();
     reader.object(&mut |name, value| {
         match name {
-            "serialization" => {
-                protocol.serialization = match &*value.text()? {
-                    "json" => Serialization::Json,
-                    "msgpack" => Serialization::Msgpack,
-                    _ => return Err(missing("a known serialization")),
-                }
-            }
-            "compression" => {
-                protocol.compression = match &*value.text()? {
-                    "none" => Compression::None,
-                    "gzip" => Compression::Gzip,
-                    _ => return Err(missing("a known compression")),
-                }
-            }
             "features" => protocol.features = list(value, feature)?,
             _ => drop(value.raw()?),
         }

@@ -23,12 +23,10 @@ fn client_messages() -> Vec<(&'static str, ClientMessage)> {
             }),
         ),
         (
-            r#"{"type":"authenticate","method":"jwt","token":"t","protocol":{"serialization":"msgpack","compression":"gzip","features":["resync","seq"]}}"#,
+            r#"{"type":"authenticate","method":"jwt","token":"t","protocol":{"features":["resync","seq"]}}"#,
             ClientMessage::Authenticate(Authenticate {
                 credentials: Credentials::Jwt { token: "t".into() },
                 protocol: Some(Protocol {
-                    serialization: Serialization::Msgpack,
-                    compression: Compression::Gzip,
                     features: vec![Feature::Resync, Feature::Seq],
                 }),
             }),
@@ -76,16 +74,10 @@ fn client_messages() -> Vec<(&'static str, ClientMessage)> {
 }
 
 #[test]
-fn client_messages_have_their_documented_form_and_survive_both_serializations() {
+fn client_messages_have_their_documented_form() {
     for (json, message) in client_messages() {
-        assert_eq!(
-            Frame::encode(&message, Serialization::Json),
-            Frame::Text(json.into())
-        );
-        for serialization in [Serialization::Json, Serialization::Msgpack] {
-            let frame = Frame::encode(&message, serialization);
-            assert_eq!(decode_client(&frame, serialization).unwrap(), message);
-        }
+        assert_eq!(encode_json(&message), json);
+        assert_eq!(decode_client(json).unwrap(), message);
     }
 }
 
@@ -93,21 +85,10 @@ fn client_messages_have_their_documented_form_and_survive_both_serializations() 
 fn the_legacy_name_of_the_resume_point_is_accepted() {
     let text =
         r#"{"type":"subscribe","subscription":{"id":"a","sql":"x","options":{"from_seq_id":9}}}"#;
-    let ClientMessage::Subscribe { subscription } =
-        decode_client(&Frame::Text(text.into()), Serialization::Json).unwrap()
-    else {
+    let ClientMessage::Subscribe { subscription } = decode_client(text).unwrap() else {
         panic!("not a subscribe");
     };
     assert_eq!(subscription.options.unwrap().from, Some(SeqId(9)));
-}
-
-#[test]
-fn binary_frames_need_messagepack() {
-    let frame = Frame::Binary(vec![0x80]);
-    assert!(matches!(
-        decode_client(&frame, Serialization::Json),
-        Err(CodecError::UnsupportedData)
-    ));
 }
 
 #[test]
@@ -133,84 +114,65 @@ fn row() -> (RowEncoder, Vec<Value>) {
     (encoder, values)
 }
 
-fn written(serialization: Serialization) -> Vec<u8> {
+fn written() -> Vec<u8> {
     let (encoder, values) = row();
     let mut out = Vec::new();
-    encoder.append(serialization, &values, SeqId(5), &mut out);
+    encoder.append(&values, SeqId(5), &mut out);
     out
 }
 
-fn expected_row(serialization: Serialization) -> Row {
-    let row = Row::from_json(
+fn expected_row() -> Row {
+    Row::from_json(
         r#"{"id":"9223372036854775807","bo\"dy":"héllo \"x\"","score":"NaN","_seq":"5"}"#,
     )
-    .unwrap();
-    match serialization {
-        Serialization::Json => row,
-        // MessagePack rows are re-encoded as JSON with sorted keys.
-        Serialization::Msgpack => Row::from(&row.cells()),
-    }
+    .unwrap()
 }
 
 #[test]
 fn encoded_batches_decode_as_messages() {
     let control = BatchControl::new(0, true, Some(SeqId(5)));
-    for serialization in [Serialization::Json, Serialization::Msgpack] {
-        let bytes = batch_frame(
-            serialization,
-            &id("s\"1"),
-            &written(serialization),
-            1,
-            &control,
-        );
-        let frame = Frame::from_bytes(bytes, serialization);
-        assert_eq!(
-            decode_server(&frame, serialization).unwrap(),
-            ServerMessage::InitialDataBatch {
-                subscription_id: id("s\"1"),
-                rows: vec![expected_row(serialization)],
-                batch_control: control,
-            }
-        );
-    }
+    let frame = batch_frame(&id("s\"1"), &written(), &control);
+    assert_eq!(
+        decode_server(&frame).unwrap(),
+        ServerMessage::InitialDataBatch {
+            subscription_id: id("s\"1"),
+            rows: vec![expected_row()],
+            batch_control: control,
+        }
+    );
 }
 
 #[test]
 fn changes_carry_sequence_numbers_only_if_negotiated() {
-    for serialization in [Serialization::Json, Serialization::Msgpack] {
-        let row = written(serialization);
-        let body = ChangeBody::new(
-            serialization,
-            &ChangeParts {
-                change_type: ChangeType::Update,
-                new: Some(&row),
-                old: Some(&row),
-                seq: SeqId(5),
-                old_seq: Some(SeqId(4)),
-                reason: Some(ChangeReason::EnteredFilter),
-            },
+    let row = written();
+    let body = ChangeBody::new(&ChangeParts {
+        change_type: ChangeType::Update,
+        new: Some(&row),
+        old: Some(&row),
+        seq: SeqId(5),
+        old_seq: Some(SeqId(4)),
+        reason: Some(ChangeReason::EnteredFilter),
+    });
+    for with_seq in [true, false] {
+        let frame = body.frame(&id("s"), with_seq, false);
+        let expected = Change {
+            subscription_id: id("s"),
+            change_type: ChangeType::Update,
+            rows: Some(vec![expected_row()]),
+            old_values: Some(vec![expected_row()]),
+            seq: with_seq.then_some(SeqId(5)),
+            old_seq: with_seq.then_some(SeqId(4)),
+            reason: with_seq.then_some(ChangeReason::EnteredFilter),
+        };
+        assert_eq!(
+            decode_server(&frame).unwrap(),
+            ServerMessage::Change(expected)
         );
-        for with_seq in [true, false] {
-            let frame = Frame::from_bytes(body.frame(&id("s"), with_seq), serialization);
-            let expected = Change {
-                subscription_id: id("s"),
-                change_type: ChangeType::Update,
-                rows: Some(vec![expected_row(serialization)]),
-                old_values: Some(vec![expected_row(serialization)]),
-                seq: with_seq.then_some(SeqId(5)),
-                old_seq: with_seq.then_some(SeqId(4)),
-                reason: with_seq.then_some(ChangeReason::EnteredFilter),
-            };
-            assert_eq!(
-                decode_server(&frame, serialization).unwrap(),
-                ServerMessage::Change(expected)
-            );
-        }
     }
 }
 
 #[test]
-fn server_messages_survive_both_serializations() {
+fn server_messages_round_trip() {
     let ack = SubscriptionAck {
         subscription_id: id("s"),
         total_rows: 0,
@@ -253,9 +215,7 @@ fn server_messages_survive_both_serializations() {
         ServerMessage::Pong,
     ];
     for message in messages {
-        for serialization in [Serialization::Json, Serialization::Msgpack] {
-            let frame = Frame::encode(&message, serialization);
-            assert_eq!(decode_server(&frame, serialization).unwrap(), message);
-        }
+        let frame = encode_json(&message);
+        assert_eq!(decode_server(&frame).unwrap(), message);
     }
 }

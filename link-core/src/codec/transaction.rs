@@ -4,19 +4,18 @@
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use super::{CodecError, Frame, decode, decode_client};
-use crate::message::{ClientMessage, Query, Serialization};
+use super::{CodecError, decode, decode_client};
+use crate::message::{ClientMessage, Query};
 
 /// Decodes a client message like [`decode_client`], and also returns the id of the transaction that a `query` belongs
 /// to.
 pub fn decode_client_with_transaction(
-    frame: &Frame,
-    serialization: Serialization,
+    text: &str,
 ) -> Result<(ClientMessage, Option<String>), CodecError> {
     // Queries are the most frequent messages, so they are tried first and parsed only once.
-    match decode::<QueryMessage>(frame, serialization) {
+    match decode::<QueryMessage>(text) {
         Ok(message) => Ok(message.into_parts()),
-        Err(error) => match decode_client(frame, serialization)? {
+        Err(error) => match decode_client(text)? {
             // Only `transaction` is invalid. Ignoring it would run the query outside its transaction.
             ClientMessage::Query(_) => Err(error),
             message => Ok((message, None)),

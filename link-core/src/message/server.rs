@@ -284,9 +284,9 @@ live_error_codes! {
     ///
     /// [Errors]: https://github.invalid/owner/kalamdb/blob/main/docs/api/websocket.md#errors
     RateLimitExceeded = "RATE_LIMIT_EXCEEDED",
-    /// A binary message was sent without negotiating MessagePack.
+    /// The client sent a binary message. Messages are JSON in text frames.
     UnsupportedData = "UNSUPPORTED_DATA",
-    /// The message is not a valid client message. The socket is closed if the message is not valid JSON or MessagePack,
+    /// The message is not a valid client message. The socket is closed if the message is not valid JSON,
     /// or if the client has not authenticated yet.
     Protocol = "PROTOCOL",
 }

@@ -6,7 +6,7 @@ use super::{DisconnectReason, Output, Session, SessionEvent, SubscriptionError};
 use crate::codec::{DecodeError, Frame, decode_with_deltas, encode_client};
 use crate::ids::{SeqId, SubscriptionId};
 use crate::json::{field, fields, number_field, text_field};
-use crate::message::{Change, ClientMessage, LiveErrorCode, Params, Serialization, ServerMessage};
+use crate::message::{Change, ClientMessage, LiveErrorCode, Params, ServerMessage};
 use crate::time::Millis;
 
 /// Whether a change is the last one of its commit.
@@ -16,38 +16,33 @@ enum Commit {
     Ended,
 }
 
-/// Returns the text of a frame, for the fields that [`ServerMessage`] lacks. A MessagePack frame has none.
-fn json_text(frame: &Frame) -> &str {
-    str::from_utf8(frame.as_bytes()).unwrap_or_default()
-}
-
 impl Session {
-    pub(super) fn frame(&mut self, frame: &Frame, now: Millis) {
-        let (serialization, deltas) = match &mut self.link {
-            Link::Authenticating { .. } => (Serialization::Json, None),
+    pub(super) fn frame(&mut self, frame: &str, now: Millis) {
+        let deltas = match &mut self.link {
+            Link::Authenticating { .. } => None,
             Link::Ready(ready) => {
                 ready.heartbeat.record_frame(now);
-                (ready.serialization, Some(&mut ready.deltas))
+                Some(&mut ready.deltas)
             }
             _ => return,
         };
-        let decoded = decode_with_deltas(frame, serialization, deltas);
-        let text = || json_text(frame);
+        let decoded = decode_with_deltas(frame, deltas);
+
         match decoded {
             Ok(message) => {
                 let was_authenticating = matches!(self.link, Link::Authenticating { .. });
                 if was_authenticating {
-                    self.history = text_field(text(), "history").unwrap_or_default();
+                    self.history = text_field(frame, "history").unwrap_or_default();
                 }
                 self.message(message, frame, now);
                 if was_authenticating {
-                    self.restart_sync(field(text(), "sync") == Some("true"));
+                    self.restart_sync(field(frame, "sync") == Some("true"));
                 }
             }
             Err(DecodeError::UnknownKind(kind)) if kind == "synced" => {
-                self.on_synced(number_field(text(), "id").unwrap_or_default());
+                self.on_synced(number_field(frame, "id").unwrap_or_default());
             }
-            Err(DecodeError::UnknownKind(kind)) if kind == "progress" => self.on_progress(text()),
+            Err(DecodeError::UnknownKind(kind)) if kind == "progress" => self.on_progress(frame),
             // A message type from a newer server is safe to ignore.
             Err(DecodeError::UnknownKind(_)) => {}
             Err(error) => self.unreadable(&error, now),
@@ -73,7 +68,7 @@ impl Session {
         self.lost(reason, Socket::PROTOCOL, now);
     }
 
-    fn message(&mut self, message: ServerMessage, frame: &Frame, now: Millis) {
+    fn message(&mut self, message: ServerMessage, frame: &str, now: Millis) {
         match message {
             ServerMessage::AuthSuccess {
                 user_id,
@@ -86,7 +81,7 @@ impl Session {
             ServerMessage::SubscriptionAck(ack) => {
                 let wire = ack.subscription_id.clone();
                 self.with_subscription(&wire, |subscription, _| {
-                    subscription.on_ack(ack, json_text(frame), now);
+                    subscription.on_ack(ack, frame, now);
                 });
             }
             ServerMessage::InitialDataBatch {
@@ -120,7 +115,7 @@ impl Session {
                 code,
                 message,
             } => {
-                json_text(frame).clone_into(&mut self.last_error);
+                frame.clone_into(&mut self.last_error);
                 self.server_error(&subscription_id, code, message, now);
             }
             ServerMessage::Pong => {}
@@ -162,12 +157,9 @@ impl Session {
 
     /// Sends a message if the socket is open, and drops it otherwise.
     pub(super) fn send(&mut self, message: &ClientMessage<Params>) {
-        let serialization = match &self.link {
-            Link::Authenticating { .. } => Serialization::Json,
-            Link::Ready(ready) => ready.serialization,
-            _ => return,
-        };
-        self.send_frame(encode_client(message, serialization));
+        if let Link::Authenticating { .. } | Link::Ready(_) = self.link {
+            self.send_frame(encode_client(message));
+        }
     }
 
     pub(super) fn send_frame(&mut self, frame: Frame) {

@@ -28,7 +28,7 @@ pub enum Input {
         code: Option<u16>,
         reason: String,
     },
-    /// A frame arrived. Decompress it first if it matches [`is_gzip`](crate::codec::is_gzip).
+    /// A text frame arrived.
     Frame {
         connection: ConnectionId,
         frame: Frame,

@@ -1,6 +1,6 @@
 //! Session configuration.
 
-use crate::message::{Compression, Feature, Protocol, Serialization};
+use crate::message::{Feature, Protocol};
 
 /// The protocol features that every session requests.
 pub const FEATURES: [Feature; 5] = [
@@ -17,9 +17,6 @@ pub struct SessionOptions {
     /// The WebSocket URLs to try in turn, such as `ws://host:port/v1/ws`. There must be at least one.
     /// [`websocket_url`](crate::http::websocket_url) derives one from an HTTP URL.
     pub urls: Vec<String>,
-    pub serialization: Serialization,
-    /// The compression to request. A driver that requests gzip must decompress the frames that it receives.
-    pub compression: Compression,
     pub authenticate_by: AuthenticateBy,
     pub backoff: BackoffOptions,
     pub heartbeat: HeartbeatOptions,
@@ -30,13 +27,11 @@ pub struct SessionOptions {
 }
 
 impl SessionOptions {
-    /// Returns the defaults for one server: uncompressed JSON, credentials in the first message, and unlimited
-    /// reconnect attempts.
+    /// Returns the defaults for one server: credentials in the first message, and unlimited reconnect attempts.
     pub fn new(url: impl Into<String>) -> Self {
         Self {
             urls: vec![url.into()],
-            serialization: Serialization::Json,
-            compression: Compression::None,
+
             authenticate_by: AuthenticateBy::Message,
             backoff: BackoffOptions::default(),
             heartbeat: HeartbeatOptions::default(),
@@ -49,8 +44,6 @@ impl SessionOptions {
     #[must_use]
     pub fn protocol(&self) -> Protocol {
         Protocol {
-            serialization: self.serialization,
-            compression: self.compression,
             features: FEATURES.to_vec(),
         }
     }

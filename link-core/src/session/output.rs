@@ -44,7 +44,7 @@ impl std::fmt::Debug for Output {
             Self::Send { connection, frame } => f
                 .debug_struct("Send")
                 .field("connection", connection)
-                .field("bytes", &frame.as_bytes().len())
+                .field("bytes", &frame.len())
                 .finish(),
             Self::Close {
                 connection,

@@ -1,11 +1,11 @@
 //! Tracks WebSocket queries from submission until their response arrives.
 
 use super::{MESSAGE_BYTES_MAX, QUERIES_MAX, QueryError, QueryId, SocketQuery};
-use crate::codec::{Frame, encode_client, query_text};
+use crate::codec::{Frame, query_text};
 use crate::error::{ErrorCode, ServerError};
 use crate::json::{field, items, text_field};
 use crate::json_text::JsonText;
-use crate::message::{ClientMessage, Params, Query, QueryReply, Serialization};
+use crate::message::{Params, Query, QueryReply};
 use crate::retry::Outcome;
 
 /// The pending queries, in submission order.
@@ -68,17 +68,13 @@ impl Queries {
     }
 
     /// Marks the waiting queries as sent and returns their frames.
-    pub(super) fn send(&mut self, serialization: Serialization) -> Vec<Frame> {
+    pub(super) fn send(&mut self) -> Vec<Frame> {
         let mut frames = Vec::new();
         for open in &mut self.open {
             if !open.is_sent {
                 open.is_sent = true;
                 let query = message(open.number, &open.query);
-                frames.push(match open.transaction {
-                    // The server accepts JSON regardless of the negotiated serialization.
-                    Some(_) => Frame::Text(query_text(&query, open.transaction)),
-                    None => encode_client(&ClientMessage::Query(query), serialization),
-                });
+                frames.push(query_text(&query, open.transaction));
             }
         }
         frames

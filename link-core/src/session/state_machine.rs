@@ -8,10 +8,10 @@ use super::{
 };
 use crate::BytesEncoding;
 use crate::auth::Token;
-use crate::codec::{DeltaDecoder, Frame, authenticate_object};
+use crate::codec::{DeltaDecoder, authenticate_object};
 use crate::ids::{Role, UserId};
 use crate::json::comma_separated;
-use crate::message::{Authenticate, ClientMessage, Credentials, Feature, Protocol, Serialization};
+use crate::message::{Authenticate, ClientMessage, Credentials, Feature, Protocol};
 use crate::subscription::SeqSupport;
 use crate::time::Millis;
 
@@ -59,7 +59,7 @@ pub(super) enum Link {
 #[derive(Debug)]
 pub(super) struct Ready {
     since: Millis,
-    pub(super) serialization: Serialization,
+
     pub(super) seq: SeqSupport,
     pub(super) heartbeat: Heartbeat,
     pub(super) deltas: DeltaDecoder,
@@ -345,8 +345,7 @@ impl Session {
         if self.requests_progress {
             message.raw("progress", "true");
         }
-        // Always send JSON, which every server accepts regardless of the negotiated serialization.
-        self.send_frame(Frame::Text(message.end()));
+        self.send_frame(message.end());
     }
 
     pub(super) fn auth_success(
@@ -370,7 +369,7 @@ impl Session {
         };
         self.link = Link::Ready(Ready {
             since: now,
-            serialization: protocol.serialization,
+
             seq: if protocol.has(Feature::Seq) {
                 SeqSupport::Full
             } else {
@@ -583,10 +582,5 @@ impl Session {
 /// Builds the query string with which a client that authenticates by header requests its protocol options.
 fn upgrade_query(protocol: &Protocol) -> String {
     let features = protocol.features.iter().map(|feature| feature.as_str());
-    format!(
-        "?serialization={}&compression={}&features={}",
-        protocol.serialization.as_str(),
-        protocol.compression.as_str(),
-        comma_separated(features)
-    )
+    format!("?features={}", comma_separated(features))
 }

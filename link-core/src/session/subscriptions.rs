@@ -5,9 +5,9 @@ use super::{
     NAME_BYTES_MAX, Output, QueryError, SUBSCRIPTIONS_MAX, Session, SessionEvent, SocketQuery,
     Subscribe, SubscriptionError, SubscriptionEvent,
 };
-use crate::codec::{encode_subscribe, subscribe_text};
+use crate::codec::subscribe_text;
 use crate::ids::SubscriptionId;
-use crate::message::{ClientMessage, Serialization};
+use crate::message::ClientMessage;
 use crate::subscription::{SeqSupport, Subscription};
 use crate::time::Millis;
 
@@ -62,26 +62,23 @@ impl Session {
     }
 
     /// Starts or resumes a subscription, if the socket is open. A request for a new snapshot is sent directly behind
-    /// `authenticate`, which saves a round trip. Resuming and MessagePack depend on the response.
+    /// `authenticate`, which saves a round trip. Resuming depends on the response.
     fn attach(&mut self, id: &SubscriptionId) {
         let subscription = self.subscriptions.get_mut(id);
         let Some(subscription) = subscription.filter(|subscription| subscription.is_pending())
         else {
             return;
         };
-        let is_json = self.options.serialization == Serialization::Json;
-        let (request, serialization) = match &self.link {
-            Link::Ready(ready) => (
-                subscription.attach(self.wire_ids.assign(id), ready.seq, &self.history),
-                ready.serialization,
-            ),
-            Link::Authenticating { .. } if is_json && subscription.resume_point().is_none() => (
-                subscription.attach_pipelined(self.wire_ids.assign(id)),
-                Serialization::Json,
-            ),
+        let request = match &self.link {
+            Link::Ready(ready) => {
+                subscription.attach(self.wire_ids.assign(id), ready.seq, &self.history)
+            }
+            Link::Authenticating { .. } if subscription.resume_point().is_none() => {
+                subscription.attach_pipelined(self.wire_ids.assign(id))
+            }
             _ => return,
         };
-        let frame = encode_subscribe(request, subscription.seq_sum(), serialization);
+        let frame = subscribe_text(&request, subscription.seq_sum());
         self.send_frame(frame);
         self.emit_events(id);
     }
@@ -213,8 +210,8 @@ impl Session {
     }
 
     pub(super) fn send_queries(&mut self) {
-        if let Link::Ready(ready) = &self.link {
-            for frame in self.queries.send(ready.serialization) {
+        if let Link::Ready(_) = self.link {
+            for frame in self.queries.send() {
                 self.send_frame(frame);
             }
         }

@@ -2,7 +2,6 @@
 
 use super::Session;
 use super::state_machine::Link;
-use crate::codec::Frame;
 use crate::json::Object;
 
 /// The numbers of a session's `sync` messages. One is in flight at a time, and stands for all lower numbers.
@@ -61,7 +60,7 @@ impl Session {
             let mut message = Object::new();
             message.text("type", "sync");
             message.number("id", Some(syncs.wanted));
-            self.send_frame(Frame::Text(message.end()));
+            self.send_frame(message.end());
         }
     }
 }

@@ -1,8 +1,8 @@
 use serde_json::json;
 
 use super::*;
-use crate::codec::{Frame, decode_server};
-use crate::message::{Credentials, ResyncReason, Row, Serialization};
+use crate::codec::decode_server;
+use crate::message::{Credentials, ResyncReason, Row};
 #[cfg(target_arch = "wasm32")]
 use wasm_bindgen_test::wasm_bindgen_test as test;
 
@@ -93,8 +93,8 @@ impl Harness {
 
     fn receive(&mut self, message: &serde_json::Value) {
         let connection = self.connection();
-        let frame = Frame::Text(message.to_string());
-        decode_server(&frame, Serialization::Json).expect("a server message");
+        let frame = message.to_string();
+        decode_server(&frame).expect("a server message");
         self.input(Input::Frame { connection, frame });
     }
 

@@ -1,10 +1,10 @@
 //! Saves a subscription's columns, rows and resume point as one JSON object, and restores them. The rows keep their wire form.
 
 use super::{ELEMENT_TYPES, LoadOrder, Subscription};
-use crate::codec::{Frame, decode_server};
+use crate::codec::decode_server;
 use crate::ids::SeqId;
 use crate::json::{Object, array, field, items, number_field, text_field};
-use crate::message::{Row, Serialization, ServerMessage};
+use crate::message::{Row, ServerMessage};
 use crate::session::{Load, SubscriptionEvent};
 use crate::time::Millis;
 
@@ -28,16 +28,14 @@ impl Subscription {
 
     /// Starts offline with the saved rows. Text that is not a saved result is ignored, because the server has the rows too.
     pub(crate) fn restore(&mut self, saved: &str, now: Millis) {
-        let ack = Frame::Text(field(saved, "ack").unwrap_or_default().to_owned());
+        let ack = field(saved, "ack").unwrap_or_default();
         let rows = items(saved, "rows")
             .into_iter()
             .map(Row::from_json)
             .collect();
-        let (Ok(ServerMessage::SubscriptionAck(ack)), Ok(rows), Some(kept)) = (
-            decode_server(&ack, Serialization::Json),
-            rows,
-            &mut self.rows,
-        ) else {
+        let (Ok(ServerMessage::SubscriptionAck(ack)), Ok(rows), Some(kept)) =
+            (decode_server(ack), rows, &mut self.rows)
+        else {
             return;
         };
         self.order = LoadOrder::of(&ack);

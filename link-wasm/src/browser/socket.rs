@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use gloo_events::EventListener;
-use kalam_link_core::codec::Frame;
 use kalam_link_core::session::{Dial, Input};
 use wasm_bindgen::prelude::*;
 use web_sys::{CloseEvent, Event, MessageEvent, WebSocket};
@@ -26,7 +25,7 @@ impl Socket {
             send_input(if let Some(message) = event.dyn_ref::<MessageEvent>() {
                 Input::Frame {
                     connection,
-                    frame: Frame::Text(message.data().as_string().unwrap_or_default()),
+                    frame: message.data().as_string().unwrap_or_default(),
                 }
             } else if let Some(close) = event.dyn_ref::<CloseEvent>() {
                 match was_open.get() {

@@ -9,7 +9,6 @@ use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender};
 use gloo_events::EventListener;
 use gloo_timers::callback::Timeout;
 use kalam_link_core::SubscriptionId;
-use kalam_link_core::codec::Frame;
 use kalam_link_core::http::ReplyError;
 use kalam_link_core::message::Credentials;
 use kalam_link_core::session::{
@@ -120,13 +119,7 @@ impl Task {
             match (self.session.poll_output(now), &self.socket) {
                 (Output::Wait(deadline), _) => return self.wait(deadline, now),
                 (Output::Dial(dial), _) => self.dial(&dial),
-                (
-                    Output::Send {
-                        frame: Frame::Text(text),
-                        ..
-                    },
-                    Some(socket),
-                ) => socket.send(&text),
+                (Output::Send { frame, .. }, Some(socket)) => socket.send(&frame),
                 (Output::Close { code, reason, .. }, Some(socket)) => socket.close(code, reason),
                 (Output::Send { .. } | Output::Close { .. }, _) => {}
                 (Output::NeedCredentials(reason), _) => self.request_credentials(reason),

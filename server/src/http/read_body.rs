@@ -12,7 +12,6 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use kalam_executor::{RequestMemory, RequestReservation};
 use kalam_link_core::ErrorCode;
-use kalam_link_core::message::Serialization;
 use kalam_model::UserId;
 use kalam_serving::response::RequestError;
 use serde::de::DeserializeOwned;
@@ -64,9 +63,7 @@ impl BodyLimits {
             let (text, input) = self
                 .read_rest(&start, announced, body, memory, user)
                 .await?;
-            let reservation = memory
-                .reserve_decoding(user, input, &text, Serialization::Json)
-                .await?;
+            let reservation = memory.reserve_decoding(user, input, &text).await?;
             Ok((text, reservation))
         })
         .await

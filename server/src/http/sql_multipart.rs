@@ -20,7 +20,6 @@ use kalam_executor::{
 };
 use kalam_link_core::ErrorCode;
 use kalam_link_core::http::SqlRequest;
-use kalam_link_core::message::Serialization;
 use kalam_model::{ServerError, UserId};
 use kalam_serving::auth::credentials::authorization;
 use kalam_serving::metrics::RunningSql;
@@ -193,7 +192,7 @@ impl Form {
             let message = json!([texts.get("sql"), texts.get("namespace_id")]).to_string()
                 + texts.get("params").map_or("", String::as_str);
             self.memory = budget
-                .reserve_decoding(user, input, message.as_bytes(), Serialization::Json)
+                .reserve_decoding(user, input, message.as_bytes())
                 .await?;
         }
         request_of(texts)

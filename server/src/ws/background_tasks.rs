@@ -175,8 +175,8 @@ impl BackgroundTasks {
         self.0.as_ref().is_some_and(|running| running.queries > 0)
     }
 
-    /// Returns whether the socket may read another message. It may not during a login, which can change the
-    /// serialization of later messages.
+    /// Returns whether the socket may read another message. It may not during a login, because later
+    /// messages depend on its outcome.
     pub(super) fn accepts_messages(&self) -> bool {
         self.0
             .as_ref()

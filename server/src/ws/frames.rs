@@ -32,6 +32,8 @@ pub(super) mod close {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Incoming {
     Message(Frame),
+    /// A binary message, which the protocol has no use for.
+    Binary,
     Ping(Vec<u8>),
     Pong,
     Close(Option<u16>),
@@ -258,11 +260,11 @@ impl Reader {
 
 impl PartialMessage {
     fn complete(self) -> Result<Incoming, Violation> {
-        Ok(Incoming::Message(if self.is_text {
-            Frame::Text(String::from_utf8(self.bytes).map_err(|_| Violation::NotUtf8)?)
-        } else {
-            Frame::Binary(self.bytes)
-        }))
+        if !self.is_text {
+            return Ok(Incoming::Binary);
+        }
+        let text = String::from_utf8(self.bytes).map_err(|_| Violation::NotUtf8)?;
+        Ok(Incoming::Message(text))
     }
 }
 
@@ -306,7 +308,6 @@ fn unmask(bytes: &mut [u8], mut mask: [u8; 4], offset: usize) {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FrameKind {
     Text,
-    Binary,
     Ping,
     Pong,
     Close,
@@ -317,7 +318,7 @@ pub(super) fn header(kind: FrameKind, payload_bytes: usize) -> ([u8; HEADER_BYTE
     let header = FrameHeader {
         opcode: match kind {
             FrameKind::Text => OpCode::Data(Data::Text),
-            FrameKind::Binary => OpCode::Data(Data::Binary),
+
             FrameKind::Ping => OpCode::Control(Control::Ping),
             FrameKind::Pong => OpCode::Control(Control::Pong),
             FrameKind::Close => OpCode::Control(Control::Close),

@@ -8,20 +8,19 @@ use futures::FutureExt as _;
 use kalam_engine::Presence;
 use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
 use kalam_executor::{
-    EncodedColumns, EncodedRows, Freshness, RequestMeta, RequestReservation, RequestSettings,
-    ResponseReservation, RoundedParams, Session, StatementResult, TransactionStatus,
+    Freshness, RequestMeta, RequestReservation, RequestSettings, ResponseReservation,
+    RoundedParams, Session, TransactionStatus,
 };
 use kalam_link_core::codec::Frame;
-use kalam_link_core::http::{SqlRequest, Status};
-use kalam_link_core::message::{Serialization, TransactionState};
-use kalam_link_core::{BytesEncoding, ErrorCode, JsonText};
-use kalam_model::{Caller, Field, ServerError};
+use kalam_link_core::http::SqlRequest;
+use kalam_link_core::message::TransactionState;
+use kalam_link_core::{BytesEncoding, ErrorCode};
+use kalam_model::{Caller, ServerError};
 use kalam_serving::auth::SocketCredentials;
 use kalam_serving::metrics::RunningSql;
 use kalam_serving::response::{EncodedResponse, RequestError};
 use kalam_serving::statement_runner::{StatementRunner, rows_bytes, take_unsent};
 use serde::Serialize;
-use serde_json::value::RawValue;
 
 use crate::http::middleware::is_valid_request_id;
 
@@ -45,14 +44,14 @@ pub(super) struct QueryJob {
     pub _memory: RequestReservation,
     pub presence: Arc<Presence>,
     pub client_ip: IpAddr,
-    pub serialization: Serialization,
+
     pub bytes: BytesEncoding,
 }
 
 impl QueryJob {
     pub(super) async fn run(self) -> QueryResultFrame {
         let (response, _) = self.execute(None).await;
-        encode(self.id, response, None, self.serialization)
+        encode(self.id, response, None)
     }
 
     /// Runs the query in a session. Returns the session too, unless its transaction is closed.
@@ -61,7 +60,7 @@ impl QueryJob {
         mut session: Box<Session>,
     ) -> (QueryResultFrame, Option<Box<Session>>) {
         let (response, state) = self.execute(Some(&mut *session)).await;
-        let result = encode(self.id, response, Some(state), self.serialization);
+        let result = encode(self.id, response, Some(state));
         (
             result,
             (state != TransactionState::Closed).then_some(session),
@@ -134,88 +133,39 @@ pub(super) fn reject_query(
     id: String,
     error: ServerError,
     transaction: Option<TransactionState>,
-    serialization: Serialization,
 ) -> QueryResultFrame {
     let running = RunningSql::begin(&statements.metrics);
     let response = statements.rejected(&RequestError::from(error), running);
-    encode(id, response, transaction, serialization)
+    encode(id, response, transaction)
 }
 
-/// The wire format of a `query_result`.
+/// A `query_result` whose columns and rows are already encoded.
 #[derive(Serialize)]
 #[serde(tag = "type", rename = "query_result")]
-#[serde(bound = "Rows: Serialize, Columns: Serialize + AsRef<[Field]>")]
-struct Message<Rows, Columns> {
+struct Message {
     id: String,
-    status: Status,
-    results: Vec<StatementResult<Rows, Columns>>,
-    took: f64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<ServerError>,
+    #[serde(flatten)]
+    response: EncodedResponse,
     #[serde(skip_serializing_if = "Option::is_none")]
     transaction: Option<TransactionState>,
-}
-
-/// Columns that are serialized without their cached JSON.
-struct UncachedColumns(EncodedColumns);
-
-impl AsRef<[Field]> for UncachedColumns {
-    fn as_ref(&self) -> &[Field] {
-        &self.0
-    }
-}
-
-impl Serialize for UncachedColumns {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.iter().map(Field::for_clients))
-    }
 }
 
 fn encode(
     id: String,
     mut response: EncodedResponse,
     transaction: Option<TransactionState>,
-    serialization: Serialization,
 ) -> QueryResultFrame {
     let unsent = take_unsent(&mut response);
-    let frame = match serialization {
-        Serialization::Json => {
-            let mut text = Vec::with_capacity(rows_bytes(&response) + 512);
-            serde_json::to_writer(
-                &mut text,
-                &message(id, response, transaction, |rows| rows, |columns| columns),
-            )
-            .expect("messages are plain data, and writing to memory does not fail");
-            Frame::from_bytes(text, serialization)
-        }
-        Serialization::Msgpack => {
-            let rows = |rows: EncodedRows| JsonText::from(Box::<RawValue>::from(rows));
-            Frame::encode(
-                &message(id, response, transaction, rows, UncachedColumns),
-                serialization,
-            )
-        }
-    };
+    let mut text = Vec::with_capacity(rows_bytes(&response) + 512);
+    serde_json::to_writer(
+        &mut text,
+        &Message {
+            id,
+            response,
+            transaction,
+        },
+    )
+    .expect("messages are plain data, and writing to memory does not fail");
+    let frame = String::from_utf8(text).expect("JSON is written as UTF-8");
     QueryResultFrame { frame, unsent }
 }
-
-fn message<Rows, Columns>(
-    id: String,
-    response: EncodedResponse,
-    transaction: Option<TransactionState>,
-    rows: impl Fn(EncodedRows) -> Rows,
-    columns: impl Fn(EncodedColumns) -> Columns,
-) -> Message<Rows, Columns> {
-    let result = |result: StatementResult| result.map(|own| own.map(&rows), &columns);
-    Message {
-        id,
-        status: response.status,
-        results: response.results.into_iter().map(result).collect(),
-        took: response.took,
-        error: response.error,
-        transaction,
-    }
-}
-
-#[cfg(test)]
-mod tests;

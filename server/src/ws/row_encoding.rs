@@ -3,7 +3,6 @@
 
 use kalam_engine::live::Conn;
 use kalam_link_core::BytesEncoding;
-use kalam_link_core::codec::Frame;
 use serde::{Deserialize, Serialize};
 
 /// The requested options. An absent option leaves the connection as it is.
@@ -17,11 +16,8 @@ pub(super) struct RowEncoding {
 }
 
 impl RowEncoding {
-    /// Reads the options of an `authenticate` message. The first such message is always JSON text.
-    pub fn of_message(frame: &Frame) -> Result<Self, &'static str> {
-        let Frame::Text(text) = frame else {
-            return Ok(Self::default());
-        };
+    /// Reads the options of an `authenticate` message.
+    pub fn of_message(text: &str) -> Result<Self, &'static str> {
         serde_json::from_str(text).map_err(
             |_| "`bytes` must be `array` or `base64`, and `deltas`, `sync` and `progress` must be booleans",
         )

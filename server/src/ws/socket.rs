@@ -23,7 +23,7 @@ use kalam_engine::Presence;
 use kalam_engine::live::{Conn, Output, Peer};
 use kalam_executor::{RequestReservation, RoundedParams};
 use kalam_link_core::codec::Frame;
-use kalam_link_core::message::{Compression, Protocol};
+use kalam_link_core::message::Protocol;
 use kalam_model::{RaftGroup, Timestamp};
 use kalam_serving::auth::Grantor;
 use kalam_serving::client_stream::ClientStream;
@@ -34,7 +34,6 @@ use tokio_util::sync::WaitForCancellationFuture;
 
 use super::background_tasks::{BackgroundTasks, TaskOutcome};
 use super::frames::{FrameKind, Reader, close, close_payload};
-use super::gzip;
 use super::send_queue::{SLICES_MAX, SendQueue};
 use super::transactions::Transactions;
 use super::{PendingSocket, SocketContext};
@@ -492,8 +491,7 @@ impl Socket {
 
     fn perform(&mut self, output: Output) {
         match output {
-            Output::Send(frame) => self.send(frame, self.conn.compression()),
-            Output::SendPlain(frame) => self.send(frame, Compression::None),
+            Output::Send(frame) => self.send(frame),
             Output::Authenticate(credentials) => self.authenticate(credentials),
             // This is the first output of an authenticated connection.
             Output::Recheck(user) if !self.admit_account(&user) => {}
@@ -507,18 +505,9 @@ impl Socket {
         }
     }
 
-    fn send(&mut self, frame: Frame, compression: Compression) {
+    fn send(&mut self, frame: Frame) {
         self.sockets.metrics.socket_message_out();
-        let compressed = match compression {
-            Compression::None => None,
-            Compression::Gzip => gzip::gzip(frame.as_bytes()),
-        };
-        match (compressed, frame) {
-            (Some(bytes), _) | (None, Frame::Binary(bytes)) => {
-                self.send_queue.push(FrameKind::Binary, bytes);
-            }
-            (None, Frame::Text(text)) => self.send_queue.push(FrameKind::Text, text.into_bytes()),
-        }
+        self.send_queue.push(FrameKind::Text, frame.into_bytes());
     }
 }
 

@@ -9,7 +9,7 @@ use axum::extract::{Query, Request, State};
 use axum::http::header::{SEC_WEBSOCKET_VERSION, UPGRADE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::Response;
-use kalam_link_core::message::{Compression, Feature, Protocol, Serialization};
+use kalam_link_core::message::{Feature, Protocol};
 use kalam_link_core::{BytesEncoding, ErrorCode};
 use kalam_serving::auth::ConnectionAuth;
 use kalam_serving::auth::credentials::{Authorization, authorization};
@@ -45,8 +45,6 @@ pub(crate) struct PendingSocket {
 /// immediately. Otherwise, the first message must be `authenticate`. Browsers must connect from an allowed origin.
 #[utoipa::path(get, path = "/v1/ws", tag = "live", security((), ("bearer" = [])),
     params(
-        ("serialization" = Option<String>, Query, description = "`json` or `msgpack`"),
-        ("compression" = Option<String>, Query, description = "`none` or `gzip`"),
         ("bytes" = Option<String>, Query, description = "BYTES values as `array` or `base64`"),
         ("deltas" = Option<bool>, Query, description = "whether updates may arrive as `delta` messages"),
         ("sync" = Option<bool>, Query, description = "whether the client may send `sync` messages"),
@@ -153,10 +151,6 @@ async fn admit(
 /// The parameters of the query string.
 #[derive(Default, Deserialize)]
 struct UpgradeParams {
-    serialization: Option<Serialization>,
-    compression: Option<Compression>,
-    /// A parameter of older clients. Only `false` has a meaning, and no compression is the default anyway.
-    compress: Option<String>,
     features: Option<String>,
     bytes: Option<BytesEncoding>,
     deltas: Option<bool>,
@@ -173,14 +167,8 @@ fn query_string(uri: &Uri) -> Result<UpgradeParams, RequestError> {
 /// Returns the protocol that the query string requests, if any.
 fn protocol(uri: &Uri) -> Result<Option<Protocol>, RequestError> {
     let params = query_string(uri)?;
-    let negotiated = params.serialization.is_some()
-        || params.compression.is_some()
-        || params.compress.is_some()
-        || params.features.is_some();
-    Ok(negotiated.then(|| Protocol {
-        serialization: params.serialization.unwrap_or_default(),
-        compression: params.compression.unwrap_or_default(),
-        features: features(params.features.as_deref().unwrap_or_default()),
+    Ok(params.features.map(|list| Protocol {
+        features: features(&list),
     }))
 }
 
@@ -195,61 +183,4 @@ fn features(list: &str) -> Vec<Feature> {
         })
         .filter(|feature| *feature != Feature::Unknown)
         .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn negotiate(query: &str) -> Result<Option<Protocol>, ErrorCode> {
-        let uri = format!("/v1/ws{query}").parse().unwrap();
-        protocol(&uri).map_err(|failure| failure.error.code)
-    }
-
-    fn protocol_of(
-        serialization: Serialization,
-        compression: Compression,
-        features: &[Feature],
-    ) -> Result<Option<Protocol>, ErrorCode> {
-        Ok(Some(Protocol {
-            serialization,
-            compression,
-            features: features.to_vec(),
-        }))
-    }
-
-    #[test]
-    fn a_query_string_without_protocol_parameters_negotiates_nothing() {
-        for query in ["", "?", "?other=1"] {
-            assert_eq!(negotiate(query), Ok(None), "{query}");
-        }
-    }
-
-    #[test]
-    fn any_protocol_parameter_starts_negotiation() {
-        let plain = protocol_of(Serialization::Json, Compression::None, &[]);
-        for query in [
-            "?serialization=json",
-            "?compression=none",
-            "?compress=false",
-            "?compress=true",
-            "?features=",
-            "?features=time_travel",
-        ] {
-            assert_eq!(negotiate(query), plain, "{query}");
-        }
-        assert_eq!(
-            negotiate(
-                "?serialization=msgpack&compression=gzip&features=pong,%20seq,new,resync&x=y"
-            ),
-            protocol_of(
-                Serialization::Msgpack,
-                Compression::Gzip,
-                &[Feature::Pong, Feature::Seq, Feature::Resync]
-            )
-        );
-        for query in ["?serialization=xml", "?compression=zstd", "?compression="] {
-            assert_eq!(negotiate(query), Err(ErrorCode::InvalidInput), "{query}");
-        }
-    }
 }

@@ -1,4 +1,4 @@
-//! WebSocket tests: framing, the protocol, old clients, misbehaving clients and isolation between users.
+//! WebSocket tests: framing, the protocol,  misbehaving clients and isolation between users.
 
 mod account_totals;
 mod arrays;
@@ -9,8 +9,6 @@ mod fault_proxy;
 mod idle_memory;
 mod json_values;
 mod misbehaving_clients;
-mod msgpack_decoder;
-mod old_clients;
 mod policies;
 mod protocol;
 pub mod raw_client;

@@ -2,13 +2,11 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::io::Read as _;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use flate2::read::GzDecoder;
 use futures::{Sink, SinkExt as _, StreamExt as _};
-use kalam_link_core::codec::{Frame, is_gzip};
+use kalam_link_core::codec::Frame;
 use kalam_link_core::session::ConnectionId;
 use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
@@ -16,7 +14,7 @@ use tokio_tungstenite::tungstenite::{Error as SocketError, Message};
 
 use super::open_socket::Stream;
 
-/// The maximum size of a received message, both before and after decompression.
+/// The maximum size of a received message.
 pub(super) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
 // The timeout of the closing handshake.
@@ -63,10 +61,7 @@ impl Socket {
 
     /// Queues a frame. It is sent while [`receive`](Self::receive) is awaited.
     pub fn send(&mut self, frame: Frame) {
-        self.outbox.push_back(match frame {
-            Frame::Text(text) => Message::text(text),
-            Frame::Binary(bytes) => Message::binary(bytes),
-        });
+        self.outbox.push_back(Message::text(frame));
     }
 
     /// Sends the queued messages and returns the next received frame. This method is cancel safe.
@@ -97,9 +92,14 @@ impl Socket {
         loop {
             match ready!(self.stream.poll_next_unpin(context)) {
                 Some(Ok(Message::Text(text))) => {
-                    return Poll::Ready(Received::Frame(Frame::Text(text.as_str().to_owned())));
+                    return Poll::Ready(Received::Frame(text.as_str().to_owned()));
                 }
-                Some(Ok(Message::Binary(bytes))) => return Poll::Ready(binary(bytes.into())),
+                Some(Ok(Message::Binary(_))) => {
+                    return Poll::Ready(Received::Closed {
+                        code: None,
+                        reason: "the server sent a binary message".to_owned(),
+                    });
+                }
                 Some(Ok(Message::Close(frame))) => {
                     return Poll::Ready(Received::Closed {
                         code: frame.as_ref().map(|frame| frame.code.into()),
@@ -139,27 +139,5 @@ fn broken(error: &SocketError) -> Received {
     Received::Closed {
         code: None,
         reason: error.to_string(),
-    }
-}
-
-fn binary(bytes: Vec<u8>) -> Received {
-    if !is_gzip(&bytes) {
-        return Received::Frame(Frame::Binary(bytes));
-    }
-    let mut inflated = Vec::new();
-    let limit = MESSAGE_BYTES_MAX as u64 + 1;
-    match GzDecoder::new(&bytes[..])
-        .take(limit)
-        .read_to_end(&mut inflated)
-    {
-        Ok(_) if inflated.len() <= MESSAGE_BYTES_MAX => Received::Frame(Frame::Binary(inflated)),
-        Ok(_) => Received::Closed {
-            code: None,
-            reason: format!("a decompressed message exceeds {MESSAGE_BYTES_MAX} bytes"),
-        },
-        Err(error) => Received::Closed {
-            code: None,
-            reason: format!("cannot decompress a message: {error}"),
-        },
     }
 }

@@ -381,7 +381,7 @@ async fn a_token_can_be_sent_in_the_upgrade_request() {
         assert_eq!(peer.authorization, "Bearer 2");
         assert_eq!(
             peer.query,
-            "serialization=json&compression=none&features=resync,auth_expiring,pong,seq,commits&deltas=true&progress=true"
+            "features=resync,auth_expiring,pong,seq,commits&deltas=true&progress=true"
         );
         peer.accept().await;
         peer

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use kalam_link::{
-    Auth, Client, Compression, Error, Isolation, Json, Link, ProviderError, Serialization,
-    SqlRequest, SubscribeOptions, SubscriptionEvent, TransactionOptions, Transport, json,
+    Auth, Client, Error, Isolation, Json, Link, ProviderError, SqlRequest, SubscribeOptions,
+    SubscriptionEvent, TransactionOptions, Transport, json,
 };
 
 use crate::mock_server::{Arrival, Exchange, Peer, Server, ack, batch, insert, row, success};
@@ -268,8 +268,6 @@ async fn settings() -> Result<(), Error> {
     let client = Client::builder("http://db1.example.com:8080")
         .url("http://db2.example.com:8080")
         .auth(Auth::jwt(token))
-        .serialization(Serialization::Msgpack)
-        .compression(Compression::Gzip)
         .request_timeout(Duration::from_secs(10))
         .build()?;
     assert!(matches!(&*client.link().borrow(), Link::Offline));

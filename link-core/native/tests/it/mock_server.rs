@@ -257,11 +257,6 @@ impl Peer {
         }
     }
 
-    pub async fn frame(&mut self) -> Message {
-        let frame = self.socket.recv().await;
-        frame.expect("the client is connected").unwrap()
-    }
-
     pub async fn send(&mut self, message: &Json) {
         self.send_frame(Message::text(message.to_string())).await;
     }
@@ -285,13 +280,9 @@ impl Peer {
     }
 
     pub async fn accept(&mut self) {
-        self.accept_with("json", "none").await;
-    }
-
-    pub async fn accept_with(&mut self, serialization: &str, compression: &str) {
         self.send(
             &json!({"type": "auth_success", "user_id": "alice", "user": "alice", "role": "user",
-            "protocol": {"serialization": serialization, "compression": compression,
+            "protocol": {"serialization": "json", "compression": "none",
                 "features": ["resync", "auth_expiring", "pong", "seq"]}}),
         )
         .await;

@@ -1,20 +1,15 @@
 //! Tests for the WebSocket: queries, connecting, reconnecting and closing.
 
-use std::io::Write as _;
 use std::time::Duration;
 
 use axum::extract::ws::Message;
-use flate2::Compression as Level;
-use flate2::write::GzEncoder;
-use kalam_link::core::codec::{Frame, decode_client};
-use kalam_link::core::message::ClientMessage;
 use kalam_link::{
-    Auth, Client, Compression, DisconnectReason, Error, HeartbeatOptions, Json, Link, NetworkHint,
-    QueryError, Role, Serialization, SqlRequest, SubscribeOptions, Transport, json,
+    Auth, Client, DisconnectReason, Error, HeartbeatOptions, Json, Link, NetworkHint, QueryError,
+    Role, SqlRequest, SubscribeOptions, Transport, json,
 };
 use tokio::join;
 
-use crate::mock_server::{ClosedPort, Peer, Server, ack, batch, failure, row, success};
+use crate::mock_server::{ClosedPort, Peer, Server, ack, failure, success};
 use crate::{NO_BACKOFF, builder, client, next_summaries, next_summary};
 
 fn result(id: &Json, mut response: Json) -> Json {
@@ -132,50 +127,7 @@ async fn the_response_to_an_abandoned_query_is_ignored() {
 }
 
 #[tokio::test]
-async fn messagepack_and_gzip_are_used_if_the_server_accepts_them() {
-    let mut server = Server::start().await;
-    let client = builder(&server)
-        .serialization(Serialization::Msgpack)
-        .compression(Compression::Gzip)
-        .build()
-        .unwrap();
-    let mut subscription = client
-        .subscribe("SELECT * FROM t", &[], SubscribeOptions::default())
-        .await
-        .unwrap();
-    let mut peer = server.socket().await;
-    let hello = peer.receive().await;
-    assert_eq!(hello["protocol"]["serialization"], "msgpack");
-    assert_eq!(hello["protocol"]["compression"], "gzip");
-    peer.accept_with("msgpack", "gzip").await;
-    let Message::Binary(bytes) = peer.frame().await else {
-        panic!("MessagePack was negotiated");
-    };
-    let frame = Frame::Binary(bytes.to_vec());
-    let Ok(ClientMessage::Subscribe {
-        subscription: request,
-    }) = decode_client(&frame, Serialization::Msgpack)
-    else {
-        panic!("the client subscribes");
-    };
-    let id = request.id.as_str();
-    peer.send_frame(Message::binary(packed(ack(id)))).await;
-    let mut gzip = GzEncoder::new(Vec::new(), Level::default());
-    gzip.write_all(&packed(batch(id, &[row(1, "a", 1)], Some(1), false)))
-        .unwrap();
-    peer.send_frame(Message::binary(gzip.finish().unwrap()))
-        .await;
-    let words = next_summaries(&mut subscription, 3).await;
-    assert_eq!(words, ["fresh", "batch 1", "live"]);
-}
-
-fn packed(message: Json) -> Vec<u8> {
-    let frame = Frame::encode(&message, Serialization::Msgpack);
-    frame.as_bytes().to_vec()
-}
-
-#[tokio::test]
-async fn a_frame_that_cannot_be_decompressed_closes_the_connection() {
+async fn a_binary_message_closes_the_connection() {
     let mut server = Server::start().await;
     let client = client(&server);
     let mut subscription = client

@@ -1,7 +1,6 @@
 //! Tests for requesting, sending and renewing credentials, and for rejections.
 
 use super::*;
-use crate::message::{Compression, Serialization};
 #[cfg(target_arch = "wasm32")]
 use wasm_bindgen_test::wasm_bindgen_test as test;
 
@@ -34,7 +33,7 @@ fn the_first_message_requests_all_features() {
         harness.sent(),
         [
             json!({"type": "authenticate", "method": "jwt", "token": "token", "protocol":
-            {"serialization": "json", "compression": "none", "features": ["resync", "auth_expiring", "pong", "seq", "commits"]}})
+            { "features": ["resync", "auth_expiring", "pong", "seq", "commits"]}})
         ]
     );
 }
@@ -43,8 +42,7 @@ fn the_first_message_requests_all_features() {
 fn a_token_can_be_sent_in_the_upgrade_request() {
     let options = SessionOptions {
         authenticate_by: AuthenticateBy::Upgrade,
-        serialization: Serialization::Msgpack,
-        compression: Compression::Gzip,
+
         ..SessionOptions::new("ws://server/v1/ws")
     };
     let mut harness = Harness::with(options);
@@ -58,7 +56,7 @@ fn a_token_can_be_sent_in_the_upgrade_request() {
             assert_eq!(dial.bearer.as_deref(), Some("secret"));
             assert_eq!(
                 dial.url,
-                "ws://server/v1/ws?serialization=msgpack&compression=gzip&features=resync,auth_expiring,pong,seq,commits"
+                "ws://server/v1/ws?features=resync,auth_expiring,pong,seq,commits"
             );
             assert!(!format!("{dial:?}").contains("secret"));
         }
@@ -258,34 +256,6 @@ fn unrequested_credentials_are_ignored() {
     harness.take();
     harness.input(credentials("late"));
     assert_eq!(harness.take(), []);
-}
-
-#[test]
-fn messages_follow_the_serialization_that_was_granted() {
-    let options = SessionOptions {
-        serialization: Serialization::Msgpack,
-        ..SessionOptions::new("ws://server/v1/ws")
-    };
-    let mut harness = Harness::with(options);
-    harness.input(Input::Subscribe(subscribe()));
-    harness.input(Input::Connect);
-    harness.input(credentials("token"));
-    let connection = harness.connection();
-    harness.input(Input::Opened { connection });
-    let mut success = auth_success();
-    success["protocol"]["serialization"] = json!("msgpack");
-    harness.receive(&success);
-    let sent = harness.take();
-    assert!(matches!(
-        sent.last(),
-        Some(Output::Send {
-            frame: Frame::Binary(_),
-            ..
-        })
-    ));
-    let frame = Frame::encode(&error("s", "NOT_FOUND"), Serialization::Msgpack);
-    harness.input(Input::Frame { connection, frame });
-    assert_eq!(harness.event_summaries(), ["ended: NOT_FOUND: no"]);
 }
 
 /// Opens a socket, and returns the type and the subscription id of each message that is sent before any response.

@@ -14,7 +14,7 @@ fn c3_events_from_an_old_socket_are_ignored() {
     for input in [
         Input::Frame {
             connection: old,
-            frame: Frame::Text(ack("s").to_string()),
+            frame: ack("s").to_string(),
         },
         Input::Closed {
             connection: old,

@@ -217,7 +217,7 @@ impl Model {
 
     fn push(&mut self, connection: ConnectionId, message: &Json) {
         if let Some(peer) = self.connections.get_mut(&connection) {
-            let frame = Frame::Text(message.to_string());
+            let frame = message.to_string();
             peer.ready.push(PeerOutput::Frame(frame));
         }
     }

@@ -70,7 +70,7 @@ fn feed(harness: &mut Harness, input: &str) {
     let connection = harness.connection();
     let text = |message: serde_json::Value| Input::Frame {
         connection,
-        frame: Frame::Text(message.to_string()),
+        frame: message.to_string(),
     };
     let closed = |code| Input::Closed {
         connection,

@@ -2,7 +2,6 @@ use std::future::poll_fn;
 
 use kalam_engine::live::{ConnOptions, Identity, Output, Peer};
 use kalam_engine::{Engine, EngineOptions};
-use kalam_link_core::codec::Frame;
 use kalam_link_core::message::{ClientMessage, SubscriptionRequest};
 use kalam_link_core::{Role, SubscriptionId, UserId};
 use kalam_model::{Caller, Timestamp};
@@ -16,7 +15,7 @@ async fn next(tasks: &mut BackgroundTasks) -> TaskOutcome {
 
 fn result_frame() -> QueryResultFrame {
     QueryResultFrame {
-        frame: Frame::Text(String::new()),
+        frame: String::new(),
         unsent: Vec::new(),
     }
 }

@@ -47,7 +47,7 @@ fn read(bytes: &[u8], chop: usize, max: usize) -> (Vec<Incoming>, Option<Violati
 }
 
 fn text(text: &str) -> Incoming {
-    Incoming::Message(Frame::Text(text.to_owned()))
+    Incoming::Message(text.to_owned())
 }
 
 fn check(bytes: &[u8], expected: &[Incoming], violation: Option<Violation>) {
@@ -62,11 +62,7 @@ fn check(bytes: &[u8], expected: &[Incoming], violation: Option<Violation>) {
 fn frames_become_messages() {
     check(&whole(1, b"hello"), &[text("hello")], None);
     check(&whole(1, b""), &[text("")], None);
-    check(
-        &whole(2, &[0, 255]),
-        &[Incoming::Message(Frame::Binary(vec![0, 255]))],
-        None,
-    );
+    check(&whole(2, &[0, 255]), &[Incoming::Binary], None);
     let long = "x".repeat(70_000);
     check(&whole(1, long.as_bytes()), &[text(&long)], None);
     check(
@@ -143,7 +139,7 @@ fn the_size_limit_covers_all_fragments_of_a_message() {
 fn headers_use_the_shortest_length_encoding() {
     for (kind, bytes, expected) in [
         (FrameKind::Text, 125, &[0x81, 125][..]),
-        (FrameKind::Binary, 126, &[0x82, 126, 0, 126]),
+        (FrameKind::Text, 126, &[0x81, 126, 0, 126]),
         (FrameKind::Text, 65_535, &[0x81, 126, 255, 255]),
         (
             FrameKind::Text,
@@ -209,11 +205,7 @@ proptest! {
                         }
                     }
                     bytes.extend(frame(opcode, true, mask, b""));
-                    expected.push(Incoming::Message(if is_text {
-                        Frame::Text(payload)
-                    } else {
-                        Frame::Binary(payload.into_bytes())
-                    }));
+                    expected.push(if is_text { Incoming::Message(payload) } else { Incoming::Binary });
                 }
             }
         }

@@ -28,10 +28,10 @@ proptest! {
         let mut send_queue = SendQueue::default();
         let mut expected = Vec::new();
         for payload in payloads {
-            let (header, length) = header(FrameKind::Binary, payload.len());
+            let (header, length) = header(FrameKind::Text, payload.len());
             expected.extend_from_slice(&header[..length]);
             expected.extend_from_slice(&payload);
-            send_queue.push(FrameKind::Binary, payload);
+            send_queue.push(FrameKind::Text, payload);
         }
         let mut sent = Vec::new();
         let mut taken = taken.into_iter().cycle();
@@ -69,10 +69,10 @@ async fn a_response_is_counted_only_until_its_own_frame_is_sent() {
         outcome.results.pop()?.rows?.take_unsent()
     };
     let mut send_queue = SendQueue::default();
-    send_queue.push(FrameKind::Binary, vec![0; 100]);
+    send_queue.push(FrameKind::Text, vec![0; 100]);
     send_queue.attach_guards(vec![run_query().await.unwrap()]);
     let response_bytes = send_queue.bytes();
-    send_queue.push(FrameKind::Binary, vec![0; 100]);
+    send_queue.push(FrameKind::Text, vec![0; 100]);
     send_queue.advance(response_bytes - 1);
     assert!(run_query().await.is_none());
     send_queue.advance(1);

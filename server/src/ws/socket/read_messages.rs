@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, ready};
 
 use kalam_executor::{RequestReservation, RoundedParams, rounded_params, write_out_rounded};
-use kalam_link_core::codec::{CodecError, Frame, decode_client_with_transaction};
+use kalam_link_core::codec::{CodecError, decode_client_with_transaction};
 use kalam_link_core::message::ClientMessage;
 use kalam_link_core::{ErrorCode, SubscriptionId};
 use kalam_model::{ServerError, Timestamp};
@@ -107,6 +107,11 @@ impl Socket {
     fn handle_incoming(&mut self, incoming: Incoming) {
         match incoming {
             Incoming::Message(frame) => self.admit_message(frame),
+            Incoming::Binary => {
+                self.large_message = None;
+                self.sockets.metrics.socket_message_in();
+                self.conn.handle_bad_message(&CodecError::UnsupportedData);
+            }
             Incoming::Ping(payload) => self.send_queue.push(FrameKind::Pong, payload),
             Incoming::Pong => {}
             Incoming::Close(code) => {
@@ -117,9 +122,9 @@ impl Socket {
         }
     }
 
-    pub(super) fn handle_message(&mut self, frame: &Frame, memory: RequestReservation) {
+    pub(super) fn handle_message(&mut self, frame: &str, memory: RequestReservation) {
         self.sockets.metrics.socket_message_in();
-        match decode_client_with_transaction(frame, self.conn.serialization()) {
+        match decode_client_with_transaction(frame) {
             Ok((mut message, transaction)) => {
                 self.transaction = transaction;
                 if matches!(message, ClientMessage::Query(_)) {
@@ -149,13 +154,13 @@ impl Socket {
     }
 
     /// Passes on a decoded message, together with the `seq_sum` that its frame has.
-    fn pass_to_conn(&mut self, message: ClientMessage, frame: &Frame) {
+    fn pass_to_conn(&mut self, message: ClientMessage, frame: &str) {
         let mut seq_sum = None;
-        if let (ClientMessage::Subscribe { subscription }, Frame::Text(text)) = (&message, frame)
+        if let ClientMessage::Subscribe { subscription } = &message
             && self.conn.is_authenticated()
             && subscription.id.is_valid()
         {
-            let Ok(checksum) = serde_json::from_str::<RowChecksum>(text) else {
+            let Ok(checksum) = serde_json::from_str::<RowChecksum>(frame) else {
                 let message = "`seq_sum` must be an unsigned 64-bit integer";
                 return self.conn.reject_subscription(&subscription.id, message);
             };
@@ -167,9 +172,9 @@ impl Socket {
 
     /// Fails only the query or subscription if the message is valid JSON with a value that cannot be represented, such as
     /// an unpaired surrogate. After a close, the client would reconnect and send the same message again.
-    fn reject_undecodable(&mut self, frame: &Frame, error: &CodecError) {
+    fn reject_undecodable(&mut self, frame: &str, error: &CodecError) {
         let has_bad_value = matches!(error, CodecError::Json(cause) if cause.is_syntax());
-        let ids = serde_json::from_slice::<MessageIds>(frame.as_bytes()).ok();
+        let ids = serde_json::from_str::<MessageIds>(frame).ok();
         let Some(ids) = ids.filter(|_| has_bad_value && self.conn.is_authenticated()) else {
             return self.conn.handle_bad_message(error);
         };
@@ -198,15 +203,12 @@ impl Socket {
 }
 
 /// Finds the parameters that JSON parsing rounded. For a query, returns them. For a subscription, restores their exact
-/// digits in place. MessagePack numbers are binary and are never rounded.
-fn rounded(message: &mut ClientMessage, frame: &Frame) -> Option<Box<RoundedParams>> {
-    let Frame::Text(text) = frame else {
-        return None;
-    };
+/// digits in place.
+fn rounded(message: &mut ClientMessage, frame: &str) -> Option<Box<RoundedParams>> {
     match message {
-        ClientMessage::Query(query) => rounded_params(query.params.as_deref()?, text.as_bytes()),
+        ClientMessage::Query(query) => rounded_params(query.params.as_deref()?, frame.as_bytes()),
         ClientMessage::Subscribe { subscription } => {
-            write_out_rounded(subscription.params.as_mut()?, text.as_bytes());
+            write_out_rounded(subscription.params.as_mut()?, frame.as_bytes());
             None
         }
         _ => None,

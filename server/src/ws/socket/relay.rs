@@ -11,7 +11,6 @@ use std::time::Duration;
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use kalam_engine::cluster::{Cluster, Tunnel};
-use kalam_link_core::codec::Frame;
 use kalam_link_core::message::Protocol;
 use kalam_model::{MemberId, RaftGroup, versioned_msgpack};
 use kalam_serving::auth::ConnectionAuth;
@@ -43,7 +42,7 @@ pub(in crate::ws) struct Handshake {
     encoding: RowEncoding,
     /// The Bearer token of the upgrade request.
     token: Option<String>,
-    /// The `authenticate` message, which is always JSON.
+    /// The `authenticate` message.
     message: Option<String>,
     /// The bytes that followed.
     unparsed: Bytes,
@@ -70,8 +69,8 @@ impl Handshake {
         })
     }
 
-    pub(super) fn record_message(&mut self, frame: &Frame) {
-        self.message = Some(String::from_utf8_lossy(frame.as_bytes()).into_owned());
+    pub(super) fn record_message(&mut self, frame: &str) {
+        self.message = Some(frame.to_owned());
     }
 }
 
@@ -218,10 +217,7 @@ async fn open(
     if let Some(failure) = failure {
         socket.close(close::TRY_AGAIN, &failure.error.message);
     } else if let Some(message) = message {
-        socket.handle_message(
-            &Frame::Text(message),
-            kalam_executor::RequestReservation::default(),
-        );
+        socket.handle_message(&message, kalam_executor::RequestReservation::default());
     }
     socket.reader.feed(&unparsed);
     socket

@@ -8,7 +8,6 @@ use futures::future::BoxFuture;
 use kalam_engine::live::LoadJob;
 use kalam_executor::{Error, RequestMemory, RequestReservation};
 use kalam_link_core::codec::Frame;
-use kalam_link_core::message::Serialization;
 use kalam_model::{Timestamp, UserId};
 use tokio::time::Instant;
 
@@ -49,20 +48,16 @@ impl Socket {
     /// Handles a small message immediately, and a large one when there is memory to decode it.
     pub(super) fn admit_message(&mut self, frame: Frame) {
         let state = self.large_message.take();
-        let Some((budget, user)) = self.payer(frame.as_bytes().len()) else {
+        let Some((budget, user)) = self.payer(frame.len()) else {
             return self.handle_message(&frame, RequestReservation::default());
-        };
-        let serialization = match frame {
-            Frame::Text(_) => Serialization::Json,
-            Frame::Binary(_) => Serialization::Msgpack,
         };
         self.wait(async move {
             let input = match state.map(|state| *state) {
                 Some(LargeMessage::Receiving { memory, .. }) => memory,
-                _ => budget.reserve_input(&user, frame.as_bytes().len()).await?,
+                _ => budget.reserve_input(&user, frame.len()).await?,
             };
             let memory = budget
-                .reserve_decoding(&user, input, frame.as_bytes(), serialization)
+                .reserve_decoding(&user, input, frame.as_bytes())
                 .await?;
             Ok((memory, Some(frame)))
         });

@@ -164,14 +164,14 @@ impl Socket {
             _memory: memory,
             presence: Arc::clone(presence),
             client_ip: self.address,
-            serialization: self.conn.serialization(),
+
             bytes: self.conn.bytes_encoding(),
         })
     }
 
     fn send_rejection(&mut self, id: String, error: ServerError, state: Option<TransactionState>) {
         let frame = self.rejection(id, error, state).frame;
-        self.send(frame, self.conn.compression());
+        self.send(frame);
     }
 
     fn rejection(
@@ -180,7 +180,6 @@ impl Socket {
         error: ServerError,
         state: Option<TransactionState>,
     ) -> QueryResultFrame {
-        let serialization = self.conn.serialization();
-        reject_query(&self.sockets.statements, id, error, state, serialization)
+        reject_query(&self.sockets.statements, id, error, state)
     }
 }

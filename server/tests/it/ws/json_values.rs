@@ -1,8 +1,5 @@
 //! JSON values in live queries and in the parameters of a socket's messages.
 
-use kalam_link_core::SubscriptionId;
-use kalam_link_core::codec::{Frame, encode_client};
-use kalam_link_core::message::{ClientMessage, Params, Query, Serialization, SubscriptionRequest};
 use serde_json::json;
 use tungstenite::Message;
 
@@ -17,40 +14,18 @@ async fn start() -> (TestNode, Client) {
     (node, client)
 }
 
-/// Sends a message as a client does that has negotiated MessagePack.
-async fn send(client: &mut Client, message: &ClientMessage<Params>) {
-    let Frame::Text(text) = encode_client(message, Serialization::Msgpack) else {
-        panic!("MessagePack cannot represent {message:?}");
-    };
-    client.send_frame(Message::text(text)).await;
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_parameter_that_cannot_be_decoded_fails_only_its_call() {
     let (node, mut client) = start().await;
     client.subscribe("other", "SELECT id FROM t").await;
     let deep = "[".repeat(128) + &"]".repeat(128);
     for text in [r#"["\ud83d"]"#, "[1e999]", deep.as_str()] {
-        let (sql, params) = (
-            "SELECT id FROM t WHERE j = $1".to_owned(),
-            Some(Params::from_json(text).unwrap()),
-        );
-        let subscription = SubscriptionRequest {
-            id: SubscriptionId::new("bad"),
-            sql: sql.clone(),
-            params: params.clone(),
-            options: None,
-        };
-        send(&mut client, &ClientMessage::Subscribe { subscription }).await;
+        let fields = format!(r#""id":"bad","sql":"SELECT id FROM t WHERE j = $1","params":{text}"#);
+        let subscribe = format!(r#"{{"type":"subscribe","subscription":{{{fields}}}}}"#);
+        client.send_frame(Message::text(subscribe)).await;
         assert_eq!(client.code_of("bad").await, "INVALID_SQL");
-        let query = Query {
-            id: "bad".to_owned(),
-            sql,
-            params,
-            namespace_id: None,
-            request_id: None,
-        };
-        send(&mut client, &ClientMessage::Query(query)).await;
+        let query = format!(r#"{{"type":"query",{fields}}}"#);
+        client.send_frame(Message::text(query)).await;
         let result = client
             .next_where(|message| is_type(message, "query_result"))
             .await;

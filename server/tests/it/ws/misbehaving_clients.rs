@@ -4,7 +4,6 @@ use futures::StreamExt as _;
 use kalam_testkit::{by_form, short_or_long};
 use serde_json::{Value, json};
 
-use super::msgpack_decoder;
 use super::raw_client::{
     BINARY, CLOSE, CONTINUATION, Frame, PING, PONG, RawSocket, Received, TEXT, assert_known,
 };
@@ -111,7 +110,7 @@ impl Outcome {
 
 impl Sequence<'_> {
     async fn run(&mut self) {
-        match self.rng.below(24) {
+        match self.rng.below(22) {
             0 => self.unauthenticated_sends_a_request().await,
             1 => self.unauthenticated_sends_garbage().await,
             2 => self.unauthenticated_sends_bad_credentials().await,
@@ -129,9 +128,8 @@ impl Sequence<'_> {
             16 => self.known_peer_sends_too_much().await,
             17 => self.known_peer_stops_in_the_middle().await,
             18 => self.known_peer_leaves_a_load().await,
-            19 | 20 => self.known_peer_sends_bad_messagepack().await,
-            21 => self.known_peer_queries_garbage().await,
-            22 => self.known_peer_does_not_read().await,
+            19 => self.known_peer_queries_garbage().await,
+            20 => self.known_peer_does_not_read().await,
             _ => self.known_peer_sends_binary().await,
         }
     }
@@ -141,10 +139,9 @@ impl Sequence<'_> {
     }
 
     /// Opens an authenticated socket.
-    async fn authenticated(&self, serialization: &str) -> RawSocket {
+    async fn authenticated(&self) -> RawSocket {
         let mut socket = self.unauthenticated().await;
-        let protocol =
-            json!({"serialization": serialization, "features": ["pong", "seq", "resync"]});
+        let protocol = json!({ "features": ["pong", "seq", "resync"]});
         socket.authenticate(self.token, &protocol).await;
         socket
     }
@@ -331,7 +328,7 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_mutates_messages(&mut self) {
-        let mut socket = self.authenticated("json").await;
+        let mut socket = self.authenticated().await;
         for _ in 0..=self.size(5) {
             let valid = self.valid_message().to_string().into_bytes();
             let bytes = self.mutated(valid);
@@ -341,7 +338,7 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_sends_wrong_types(&mut self) {
-        let mut socket = self.authenticated("json").await;
+        let mut socket = self.authenticated().await;
         let mut message = self.valid_message();
         let values = [
             json!(null),
@@ -361,7 +358,7 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_names_unknown_ids(&mut self) {
-        let mut socket = self.authenticated("json").await;
+        let mut socket = self.authenticated().await;
         for _ in 0..=self.size(10) {
             let id = message(&mut self.rng);
             let kind = self.pick(&["next_batch", "unsubscribe"]);
@@ -374,7 +371,7 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_names_invalid_ids(&mut self) {
-        let mut socket = self.authenticated("json").await;
+        let mut socket = self.authenticated().await;
         let id = self.pick(&[String::new(), "x".repeat(257), "ü".repeat(1_000)]);
         let subscription = json!({"id": id, "sql": ALL});
         socket
@@ -390,7 +387,7 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_subscribes_twice(&mut self) {
-        let mut socket = self.authenticated("json").await;
+        let mut socket = self.authenticated().await;
         let options = self.pick(&[
             json!({"batch_size": 1}),
             json!({"last_rows": 0}),
@@ -454,7 +451,7 @@ impl Sequence<'_> {
             "DROP TABLE",
             "KILL LIVE QUERY",
         ];
-        let mut socket = self.authenticated("json").await;
+        let mut socket = self.authenticated().await;
         for n in 0..=self.size(5) {
             let words: Vec<&str> = (0..self.size(25)).map(|_| self.pick(WORDS)).collect();
             let sql = if n == 0 {
@@ -476,7 +473,7 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_floods(&mut self) {
-        let mut socket = self.authenticated("json").await;
+        let mut socket = self.authenticated().await;
         let mut bytes = Vec::new();
         let frame = match self.rng.below(3) {
             0 => Frame::new(PING, "x"),
@@ -492,14 +489,14 @@ impl Sequence<'_> {
 
     /// Sends random bytes and disconnects. The server may or may not send a close frame.
     async fn known_peer_sends_random_bytes(&mut self) {
-        let mut socket = self.authenticated("json").await;
+        let mut socket = self.authenticated().await;
         let bytes = self.bytes(300);
         socket.send(&bytes).await;
         drop(socket);
     }
 
     async fn known_peer_breaks_frames(&mut self) {
-        let mut socket = self.authenticated("json").await;
+        let mut socket = self.authenticated().await;
         let opcode = self.pick(&[3, 4, 5, 6, 7, 11, 12, 13, 14, 15]);
         let bits = 1 + u8::try_from(self.size(7)).unwrap();
         let wrong = [
@@ -524,7 +521,7 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_sends_too_much(&mut self) {
-        let mut socket = self.authenticated("json").await;
+        let mut socket = self.authenticated().await;
         if self.rng.below(2) == 0 {
             let bytes = self.pick(&[1_048_577, 1 << 30, 1 << 62]);
             socket
@@ -543,7 +540,7 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_stops_in_the_middle(&mut self) {
-        let mut socket = self.authenticated("json").await;
+        let mut socket = self.authenticated().await;
         let whole = Frame::new(TEXT, self.valid_message().to_string()).bytes();
         let end = self.size(whole.len());
         socket.send(&whole[..end]).await;
@@ -555,7 +552,7 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_leaves_a_load(&mut self) {
-        let mut socket = self.authenticated("json").await;
+        let mut socket = self.authenticated().await;
         let batch_size = 1 + self.size(50);
         for n in 0..=self.size(5) {
             let subscription =
@@ -569,25 +566,8 @@ impl Sequence<'_> {
         }
     }
 
-    async fn known_peer_sends_bad_messagepack(&mut self) {
-        let mut socket = self.authenticated("msgpack").await;
-        let bytes = match self.rng.below(3) {
-            0 => self.bytes(200),
-            1 => {
-                let bomb = [0xdf_u8, 0xff, 0xff, 0xff, 0xff];
-                bomb[..1 + self.size(5)].to_vec()
-            }
-            _ => {
-                let valid = msgpack_decoder::write(&self.valid_message());
-                self.mutated(valid)
-            }
-        };
-        socket.send_frame(&Frame::new(BINARY, bytes)).await;
-        self.outcome(&mut socket).await;
-    }
-
     async fn known_peer_queries_garbage(&mut self) {
-        let mut socket = self.authenticated("json").await;
+        let mut socket = self.authenticated().await;
         let sql = message(&mut self.rng);
         let params = self.pick(&[json!(null), json!([]), json!([1, "x", null, {"a": 1}])]);
         let query = json!({"type": "query", "id": sql, "sql": sql, "params": params, "namespace_id": "no\u{0}such"});
@@ -608,7 +588,7 @@ impl Sequence<'_> {
 
     /// Lets responses pile up until the client disconnects.
     async fn known_peer_does_not_read(&mut self) {
-        let mut socket = self.authenticated("json").await;
+        let mut socket = self.authenticated().await;
         for n in 0..5 {
             let subscription = json!({"id": n.to_string(), "sql": ALL, "options": {}});
             socket
@@ -620,7 +600,7 @@ impl Sequence<'_> {
     }
 
     async fn known_peer_sends_binary(&mut self) {
-        let mut socket = self.authenticated("json").await;
+        let mut socket = self.authenticated().await;
         let bytes = self.bytes(100);
         socket.send_frame(&Frame::new(BINARY, bytes)).await;
         self.assert_rejected(&mut socket, &["UNSUPPORTED_DATA"])

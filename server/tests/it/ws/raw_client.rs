@@ -3,15 +3,13 @@
 
 use std::time::Duration;
 
-use kalam_link_core::codec::{self, decode_server};
+use kalam_link_core::codec::decode_server;
 use kalam_link_core::diagnostics::{ErrorFields, Notice};
-use kalam_link_core::message::{QueryResult, Serialization, ServerMessage, TransactionState};
+use kalam_link_core::message::{QueryResult, ServerMessage, TransactionState};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
-
-use super::msgpack_decoder;
 
 pub const CONTINUATION: u8 = 0;
 pub const TEXT: u8 = 1;
@@ -120,7 +118,7 @@ pub fn fragments(opcode: u8, payload: &[u8], size: usize) -> Vec<Frame> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Received {
     Text(String),
-    Binary(Vec<u8>),
+
     Ping(Vec<u8>),
     Pong(Vec<u8>),
     /// A close frame with its code, if it has one.
@@ -130,11 +128,11 @@ pub enum Received {
 }
 
 impl Received {
-    /// Decodes the message in an uncompressed data frame.
+    /// Decodes the message in a data frame.
     pub fn message(&self) -> Option<Value> {
         match self {
             Self::Text(text) => Some(serde_json::from_str(text).unwrap()),
-            Self::Binary(bytes) => Some(msgpack_decoder::read(bytes)),
+
             _ => None,
         }
     }
@@ -368,11 +366,8 @@ fn control(opcode: u8, payload: Vec<u8>) -> Received {
 }
 
 fn data(opcode: u8, payload: Vec<u8>) -> Received {
-    if opcode == TEXT {
-        Received::Text(String::from_utf8(payload).unwrap())
-    } else {
-        Received::Binary(payload)
-    }
+    assert_eq!(opcode, TEXT, "the server sent a binary message");
+    Received::Text(String::from_utf8(payload).unwrap())
 }
 
 /// Asserts that a message is one that this server version may send, with no extra fields.
@@ -396,9 +391,8 @@ pub fn assert_known(message: &Value) {
         );
         return;
     }
-    let frame = codec::Frame::Text(message.to_string());
-    let typed = decode_server(&frame, Serialization::Json)
-        .unwrap_or_else(|error| panic!("{error}: {message}"));
+    let frame = message.to_string();
+    let typed = decode_server(&frame).unwrap_or_else(|error| panic!("{error}: {message}"));
     let written = match &typed {
         ServerMessage::QueryResult(reply) => {
             let result: QueryResult = serde_json::from_str(reply.text.as_str()).unwrap();

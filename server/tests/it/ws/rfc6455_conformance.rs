@@ -13,8 +13,7 @@ use std::fmt::Write as _;
 use futures::StreamExt as _;
 use serde_json::{Value, json};
 
-use super::msgpack_decoder;
-use super::raw_client::{BINARY, Frame, RawSocket, Received, TEXT, assert_known};
+use super::raw_client::{Frame, RawSocket, Received, TEXT, assert_known};
 use crate::harness::TestNode;
 
 /// The number of cases that run concurrently.
@@ -23,50 +22,11 @@ const PARALLEL: usize = 8;
 /// The smallest `ping` message in JSON.
 const PING_JSON: &str = r#"{"type":"ping"}"#;
 
-/// The serialization of a case's messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum MessageFormat {
-    Json,
-    Msgpack,
-}
-
-impl MessageFormat {
-    const BOTH: [Self; 2] = [Self::Json, Self::Msgpack];
-
-    fn opcode(self) -> u8 {
-        match self {
-            Self::Json => TEXT,
-            Self::Msgpack => BINARY,
-        }
-    }
-
-    /// Builds a `ping` message of `size` bytes. Size 0 yields an empty payload, which is not a valid message.
-    fn ping(self, size: usize) -> Vec<u8> {
-        if size == 0 {
-            return Vec::new();
-        }
-        let bytes = match self {
-            Self::Json => {
-                let mut text = PING_JSON.as_bytes().to_vec();
-                text.resize(size, b' ');
-                text
-            }
-            Self::Msgpack => {
-                let padded = |padding: usize| {
-                    msgpack_decoder::write(&json!({"type": "ping", "x": "x".repeat(padding)}))
-                };
-                let around = padded(0).len();
-                // The padding's length prefix takes up to four more bytes.
-                (0..=4)
-                    .filter_map(|length| size.checked_sub(around + length))
-                    .map(padded)
-                    .find(|bytes| bytes.len() == size)
-                    .unwrap()
-            }
-        };
-        assert_eq!(bytes.len(), size);
-        bytes
-    }
+/// Builds a `ping` message of `size` bytes.
+fn padded_ping(size: usize) -> Vec<u8> {
+    let mut text = PING_JSON.as_bytes().to_vec();
+    text.resize(size, b' ');
+    text
 }
 
 /// The expected end of a case.
@@ -87,7 +47,6 @@ const INVALID_UTF8: ExpectedClose = ExpectedClose::Failed(&[1007]);
 #[derive(Clone, Debug)]
 struct Case {
     number: String,
-    form: MessageFormat,
     sent: Vec<Sent>,
     /// The number of `ping` messages that get a response.
     responses: usize,
@@ -104,19 +63,14 @@ struct Sent {
 }
 
 impl Case {
-    fn new(number: impl Into<String>, form: MessageFormat) -> Self {
+    fn new(number: impl Into<String>) -> Self {
         Self {
             number: number.into(),
-            form,
             sent: Vec::new(),
             responses: 0,
             pongs: Vec::new(),
             end: ExpectedClose::Normal,
         }
-    }
-
-    fn json(number: impl Into<String>) -> Self {
-        Self::new(number, MessageFormat::Json)
     }
 
     /// Sends a frame in a separate write.
@@ -133,7 +87,7 @@ impl Case {
 
     /// Sends a `ping` message in one frame, and expects a response.
     fn ping(mut self, size: usize) -> Self {
-        let frame = Frame::new(self.form.opcode(), self.form.ping(size));
+        let frame = Frame::new(TEXT, padded_ping(size));
         self.responses += 1;
         self.frame(&frame)
     }
@@ -185,12 +139,7 @@ impl Case {
 
     async fn run(&self, url: &str, token: &str) {
         let mut socket = RawSocket::open(url, "/v1/ws", &[]).await.unwrap();
-        let serialization = match self.form {
-            MessageFormat::Json => "json",
-            MessageFormat::Msgpack => "msgpack",
-        };
-        let protocol =
-            json!({"serialization": serialization, "compression": "none", "features": ["pong"]});
+        let protocol = json!({ "features": ["pong"]});
         socket.authenticate(token, &protocol).await;
         for sent in &self.sent {
             socket.send_in_chunks(&sent.bytes, sent.chunk_bytes).await;

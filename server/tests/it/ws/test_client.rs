@@ -2,10 +2,8 @@
 //! protocol's types.
 
 use std::collections::VecDeque;
-use std::io::Read as _;
 
 use futures::{SinkExt as _, StreamExt as _};
-use kalam_link_core::codec::is_gzip;
 use kalam_link_core::message::ClientMessage;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
@@ -13,27 +11,8 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, connect_async};
 
-use super::msgpack_decoder;
 use super::raw_client::{HANG_TIMEOUT, assert_known};
 use crate::harness::TestNode;
-
-/// The kind of frame in which a message arrived.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FrameEncoding {
-    Text,
-    Binary,
-    Gzip,
-}
-
-/// A received message, with its frame encoding and sizes.
-#[derive(Clone, Debug)]
-pub struct Delivery {
-    pub message: Value,
-    pub encoding: FrameEncoding,
-    /// The size before decompression. `message_bytes` is the size after it.
-    pub frame_bytes: usize,
-    pub message_bytes: usize,
-}
 
 /// The close code of a socket, or `None` if it ended without a close frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,16 +21,9 @@ pub struct CloseStatus(pub Option<u16>);
 /// A test connection to `/v1/ws`.
 pub struct Client {
     socket: WebSocketStream<MaybeTlsStream<TcpStream>>,
-    serialization: Serialization,
     /// Messages that have been received but not consumed by the test yet.
     waiting: VecDeque<Value>,
     queries: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Serialization {
-    Json,
-    Msgpack,
 }
 
 /// Everything that a subscription sent before its live changes.
@@ -101,7 +73,7 @@ impl Client {
         let (socket, _) = connect_async(request).await.unwrap();
         Self {
             socket,
-            serialization: Serialization::Json,
+
             waiting: VecDeque::new(),
             queries: 0,
         }
@@ -126,7 +98,6 @@ impl Client {
 
     /// Authenticates, and asserts that it succeeds.
     pub async fn authenticate(&mut self, token: &str, protocol: Value) {
-        let msgpack = protocol["serialization"] == "msgpack";
         let mut message = json!({"type": "authenticate", "method": "jwt", "token": token});
         if !protocol.is_null() {
             message["protocol"] = protocol;
@@ -138,14 +109,6 @@ impl Client {
             })
             .await;
         assert_eq!(response["type"], "auth_success", "{response}");
-        if msgpack {
-            self.set_serialization(Serialization::Msgpack);
-        }
-    }
-
-    /// Switches the serialization for all later messages.
-    pub fn set_serialization(&mut self, serialization: Serialization) {
-        self.serialization = serialization;
     }
 
     pub async fn send(&mut self, message: Value) {
@@ -157,11 +120,7 @@ impl Client {
     /// Sends a value that need not be a valid message. Write errors are ignored, because a closed socket is noticed on
     /// the next read.
     pub async fn send_unchecked(&mut self, message: Value) {
-        let frame = match self.serialization {
-            Serialization::Json => Message::text(message.to_string()),
-            Serialization::Msgpack => Message::binary(msgpack_decoder::write(&message)),
-        };
-        self.send_frame(frame).await;
+        self.send_frame(Message::text(message.to_string())).await;
     }
 
     /// Sends JSON messages in one write, so that they reach the server together.
@@ -180,7 +139,7 @@ impl Client {
     }
 
     /// Returns the next message from the wire, or the close status.
-    pub async fn receive(&mut self) -> Result<Delivery, CloseStatus> {
+    pub async fn receive(&mut self) -> Result<Value, CloseStatus> {
         loop {
             let next = tokio::time::timeout(HANG_TIMEOUT, self.socket.next())
                 .await
@@ -188,14 +147,10 @@ impl Client {
             match next {
                 Some(Ok(Message::Text(text))) => {
                     let message = serde_json::from_str(&text).unwrap();
-                    return Ok(delivery(
-                        message,
-                        FrameEncoding::Text,
-                        text.len(),
-                        text.len(),
-                    ));
+                    assert_known(&message);
+                    return Ok(message);
                 }
-                Some(Ok(Message::Binary(bytes))) => return Ok(self.decode(&bytes)),
+                Some(Ok(Message::Binary(_))) => panic!("the server sent a binary message"),
                 Some(Ok(Message::Close(frame))) => {
                     self.wait_for_the_connection_to_end().await;
                     return Err(CloseStatus(frame.map(|frame| frame.code.into())));
@@ -214,27 +169,6 @@ impl Client {
             .expect("the server closes the connection");
     }
 
-    fn decode(&self, bytes: &[u8]) -> Delivery {
-        if !is_gzip(bytes) {
-            assert_eq!(self.serialization, Serialization::Msgpack, "a binary frame");
-            return delivery(
-                msgpack_decoder::read(bytes),
-                FrameEncoding::Binary,
-                bytes.len(),
-                bytes.len(),
-            );
-        }
-        let mut inflated = Vec::new();
-        flate2::read::GzDecoder::new(bytes)
-            .read_to_end(&mut inflated)
-            .unwrap();
-        let message = match self.serialization {
-            Serialization::Json => serde_json::from_slice(&inflated).unwrap(),
-            Serialization::Msgpack => msgpack_decoder::read(&inflated),
-        };
-        delivery(message, FrameEncoding::Gzip, bytes.len(), inflated.len())
-    }
-
     /// Returns the next message that has not been consumed yet.
     pub async fn next(&mut self) -> Value {
         match self.waiting.pop_front() {
@@ -245,7 +179,7 @@ impl Client {
 
     async fn next_from_wire(&mut self) -> Value {
         match self.receive().await {
-            Ok(delivery) => delivery.message,
+            Ok(message) => message,
             Err(ending) => panic!("the socket closed with {ending:?}"),
         }
     }
@@ -330,7 +264,7 @@ impl Client {
         let mut messages: Vec<Value> = self.waiting.drain(..).collect();
         loop {
             match self.receive().await {
-                Ok(delivery) => messages.push(delivery.message),
+                Ok(message) => messages.push(message),
                 Err(ending) => return (messages, ending),
             }
         }
@@ -416,19 +350,4 @@ impl Client {
 
 pub fn is_type(message: &Value, wanted: &str) -> bool {
     message["type"] == wanted
-}
-
-fn delivery(
-    message: Value,
-    encoding: FrameEncoding,
-    frame_bytes: usize,
-    message_bytes: usize,
-) -> Delivery {
-    assert_known(&message);
-    Delivery {
-        message,
-        encoding,
-        frame_bytes,
-        message_bytes,
-    }
 }

@@ -44,8 +44,7 @@ async fn pipeline(client: &mut Client, statements: &[&str]) -> Vec<Value> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pipelined_statements_run_in_order() {
     let node = prepared(&[TABLE]).await;
-    let msgpack = json!({"serialization": "msgpack", "compression": "none"});
-    let mut client = Client::open_with(&node, "root", msgpack).await;
+    let mut client = Client::open(&node, "root").await;
     // More than the socket queues, and each one matches only after the one before it.
     let updates: Vec<String> = (0..200)
         .map(|n| format!("UPDATE app.t SET n = n + 1 WHERE id = 1 AND n = {n}"))

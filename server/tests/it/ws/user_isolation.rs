@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::prepared;
-use super::test_client::{Client, Serialization};
+use super::test_client::Client;
 use crate::harness::TestNode;
 
 /// Returns every form of subscription: SQL, parameters and options. `other` is the other user's name, and `seq` is the
@@ -157,15 +157,8 @@ struct Listener {
 }
 
 impl Listener {
-    async fn open(node: &TestNode, me: &'static str, form: Serialization, seq: u64) -> Self {
-        let serialization = match form {
-            Serialization::Json => "json",
-            Serialization::Msgpack => "msgpack",
-        };
-        let protocol = json!({
-            "serialization": serialization, "compression": "none", "features": ["resync", "pong", "seq"]
-        });
-        let mut client = Client::open_with(node, me, protocol).await;
+    async fn open(node: &TestNode, me: &'static str, seq: u64) -> Self {
+        let mut client = Client::open(node, me).await;
         for (n, mut subscription) in forms(other_of(me), seq).into_iter().enumerate() {
             subscription["id"] = json!(n.to_string());
             client
@@ -289,9 +282,7 @@ async fn i8_subscriptions_of_every_form_send_each_user_only_their_own_rows() {
     for me in USERS {
         let other_seqs = &all_seqs[usize::from(me == "alice")];
         let seq = *other_seqs.first().unwrap();
-        for form in [Serialization::Json, Serialization::Msgpack] {
-            listeners.push(Listener::open(&node, me, form, seq).await);
-        }
+        listeners.push(Listener::open(&node, me, seq).await);
     }
     for round in 0..3 {
         for (user, seqs) in USERS.into_iter().zip(&mut all_seqs) {

@@ -12,10 +12,9 @@ mod sync;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use kalam_link_core::codec::{CodecError, Frame};
+use kalam_link_core::codec::{CodecError, Frame, encode_json};
 use kalam_link_core::message::{
-    ClientMessage, Compression, Credentials, Feature, LiveErrorCode, Protocol, Query,
-    Serialization, ServerMessage,
+    ClientMessage, Credentials, Feature, LiveErrorCode, Protocol, Query, ServerMessage,
 };
 use kalam_link_core::{BytesEncoding, ErrorCode, SubscriptionId, UserId};
 use kalam_model::{Caller, ServerError, Timestamp};
@@ -88,8 +87,6 @@ impl Default for ConnOptions {
 pub enum Output {
     /// Send a message.
     Send(Frame),
-    /// Send a message uncompressed, because the client does not know the negotiated protocol yet.
-    SendPlain(Frame),
     /// Verify the credentials, then call [`Conn::authenticated`] or [`Conn::auth_failed`]. Pass in no further message
     /// until then, because a client may send messages without waiting.
     Authenticate(Credentials),
@@ -214,12 +211,6 @@ impl Conn {
         self.caller().is_some()
     }
 
-    /// Returns the serialization of all further messages.
-    #[must_use]
-    pub fn serialization(&self) -> Serialization {
-        self.protocol.serialization
-    }
-
     /// Returns the encoding of BYTES values.
     #[must_use]
     pub fn bytes_encoding(&self) -> BytesEncoding {
@@ -234,14 +225,9 @@ impl Conn {
         }
     }
 
-    /// Sends further updates as deltas, unless the connection uses MessagePack.
+    /// Sends further updates as deltas.
     pub fn enable_deltas(&mut self) {
         self.deltas.is_requested = true;
-    }
-
-    #[must_use]
-    pub fn compression(&self) -> Compression {
-        self.protocol.compression
     }
 
     /// Returns the next action. There is none after [`Output::Close`].
@@ -496,7 +482,7 @@ impl Conn {
     }
 
     fn message(&mut self, message: &impl Serialize) {
-        let frame = Frame::encode(message, self.protocol.serialization);
+        let frame = encode_json(message);
         self.output.push_back(Output::Send(frame));
     }
 

@@ -15,10 +15,8 @@ use std::hash::Hash;
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame, RowEncoder};
-use kalam_link_core::message::{
-    ChangeReason, ChangeType, SKIP_UNCHANGED_HINT, Serialization, SubscribeOptions,
-};
+use kalam_link_core::codec::{ChangeBody, ChangeParts, RowEncoder, encode_json};
+use kalam_link_core::message::{ChangeReason, ChangeType, SKIP_UNCHANGED_HINT, SubscribeOptions};
 use kalam_link_core::{BytesEncoding, DataType, SubscriptionId, Value};
 use kalam_model::{Change, ChangeKind, PolicyFilter, Restriction, Row, SeqId, Timestamp};
 use kalam_sql::{LiveQuery, Predicate};
@@ -128,7 +126,7 @@ impl QueryShape {
     /// Encodes a row that has its computed values.
     pub(crate) fn append_row(
         &self,
-        serialization: Serialization,
+
         bytes: BytesEncoding,
         row: &Row,
         seq: SeqId,
@@ -148,10 +146,10 @@ impl QueryShape {
                 seq,
                 bytes,
             };
-            return out.extend_from_slice(Frame::encode(&object, serialization).as_bytes());
+            return out.extend_from_slice(encode_json(&object).as_bytes());
         }
         let values = self.query.carried.iter().map(|index| &row.0[*index]);
-        self.append(&self.row, (serialization, bytes), values, seq, out);
+        self.append(&self.row, bytes, values, seq, out);
     }
 
     /// Returns the delta between two rows that have their computed values, if it is worth one.
@@ -165,36 +163,36 @@ impl QueryShape {
         let columns = self.query.carried.iter().copied();
         VersionedDelta::between(old, new, seq, columns, |row, seq| {
             let mut out = Vec::new();
-            self.append_row(Serialization::Json, bytes, row, seq, &mut out);
-            Frame::from_bytes(out, Serialization::Json)
+            self.append_row(bytes, row, seq, &mut out);
+            String::from_utf8(out).expect("JSON is written as UTF-8")
         })
     }
 
     /// Encodes the old values of a delete of which only the primary key is known.
     pub(crate) fn append_key(
         &self,
-        serialization: Serialization,
+
         bytes: BytesEncoding,
         key: &[Value],
         seq: SeqId,
         out: &mut Vec<u8>,
     ) {
-        self.append(&self.key, (serialization, bytes), key.iter(), seq, out);
+        self.append(&self.key, bytes, key.iter(), seq, out);
     }
 
     fn append<'v>(
         &self,
         encoder: &RowEncoder,
-        (serialization, bytes): (Serialization, BytesEncoding),
+        bytes: BytesEncoding,
         values: impl Iterator<Item = &'v Value>,
         seq: SeqId,
         out: &mut Vec<u8>,
     ) {
         if self.converts(bytes) {
             let values: Vec<_> = values.map(|cell| bytes.apply(cell)).collect();
-            encoder.append(serialization, values.iter().map(|cell| &**cell), seq, out);
+            encoder.append(values.iter().map(|cell| &**cell), seq, out);
         } else {
-            encoder.append(serialization, values, seq, out);
+            encoder.append(values, seq, out);
         }
     }
 
@@ -574,11 +572,10 @@ pub(crate) struct RoutedChange {
     base64_bodies: OnceLock<Box<Bodies>>,
 }
 
-/// The cached encoding of a change in each serialization.
+/// The cached encodings of a change.
 #[derive(Debug, Default)]
 struct Bodies {
-    json: OnceLock<ChangeBody>,
-    msgpack: OnceLock<ChangeBody>,
+    whole: OnceLock<ChangeBody>,
     delta: OnceLock<Option<Arc<VersionedDelta>>>,
 }
 
@@ -624,13 +621,8 @@ impl RoutedChange {
         self.change.seq
     }
 
-    pub(crate) fn body(&self, serialization: Serialization, bytes: BytesEncoding) -> &ChangeBody {
-        let bodies = self.bodies(bytes);
-        let cell = match serialization {
-            Serialization::Json => &bodies.json,
-            Serialization::Msgpack => &bodies.msgpack,
-        };
-        cell.get_or_init(|| self.encode(serialization, bytes))
+    pub(crate) fn body(&self, bytes: BytesEncoding) -> &ChangeBody {
+        self.bodies(bytes).whole.get_or_init(|| self.encode(bytes))
     }
 
     /// Returns the change as a delta, if it is an update that is worth one.
@@ -654,12 +646,11 @@ impl RoutedChange {
         }
     }
 
-    fn encode(&self, serialization: Serialization, bytes: BytesEncoding) -> ChangeBody {
+    fn encode(&self, bytes: BytesEncoding) -> ChangeBody {
         let seq = self.change.seq;
         let encoded = |row: &Row, seq| {
             let mut out = Vec::new();
-            self.shape
-                .append_row(serialization, bytes, row, seq, &mut out);
+            self.shape.append_row(bytes, row, seq, &mut out);
             out
         };
         let (change_type, new, old, old_seq, reason) = match (&self.change.kind, self.effect) {
@@ -693,16 +684,13 @@ impl RoutedChange {
             ),
             (kind, effect) => unreachable!("{effect:?} does not follow from {kind:?}"),
         };
-        ChangeBody::new(
-            serialization,
-            &ChangeParts {
-                change_type,
-                new: new.as_deref(),
-                old: old.as_deref(),
-                seq,
-                old_seq,
-                reason,
-            },
-        )
+        ChangeBody::new(&ChangeParts {
+            change_type,
+            new: new.as_deref(),
+            old: old.as_deref(),
+            seq,
+            old_seq,
+            reason,
+        })
     }
 }

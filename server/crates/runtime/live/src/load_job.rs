@@ -138,7 +138,7 @@ impl LoadResult {
         if let LoadOutcome::Subscribed { frames, next, .. }
         | LoadOutcome::Continued { frames, next } = &outcome
         {
-            let frame_bytes = frames.iter().map(|frame| frame.as_bytes().len());
+            let frame_bytes = frames.iter().map(|frame| frame.len());
             charge.resize(frame_bytes.sum::<usize>() + next.memory_bytes());
         }
         Self {

@@ -9,9 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kalam_link_core::codec::decode_server;
-use kalam_link_core::message::{
-    ClientMessage, Credentials, Protocol, ResyncReason, Serialization, ServerMessage,
-};
+use kalam_link_core::message::{ClientMessage, Credentials, Protocol, ResyncReason, ServerMessage};
 use kalam_link_core::{ErrorCode, Role, SeqId};
 use kalam_model::{
     AccessLevel, ApplyResult, Caller, ColumnDef, ColumnId, Command, DataType, GroupId, MetaCommand,
@@ -247,8 +245,8 @@ impl Client {
     fn drain(&mut self) {
         while let Some(output) = self.conn.poll_output() {
             match output {
-                Output::Send(frame) | Output::SendPlain(frame) => {
-                    let message = decode_server(&frame, Serialization::Json).unwrap();
+                Output::Send(frame) => {
+                    let message = decode_server(&frame).unwrap();
                     self.sent.push(message);
                 }
                 Output::Load(job) => self.jobs.push(job),

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{prepared, root};
 use crate::harness::{TestNode, TestResponse};
-use crate::ws::test_client::{Client, Serialization, all_features};
+use crate::ws::test_client::{Client, all_features};
 
 const FILES: &str = "CREATE TABLE app.files (k BYTES PRIMARY KEY, data BYTES)";
 const BASE64: &str = "application/json; bytes=base64";
@@ -81,10 +81,9 @@ async fn subscribers_of_one_query_each_get_their_own_encoding() {
     let mut in_band = Client::connect(&node.url(), "", None).await;
     in_band.send(authenticate(&token, "base64")).await;
     assert_eq!(in_band.next().await["type"], "auth_success");
-    let query = "?serialization=msgpack&features=seq,pong&bytes=base64";
+    let query = "?features=seq,pong&bytes=base64";
     let mut on_upgrade = Client::connect(&node.url(), query, Some(&token)).await;
     assert_eq!(on_upgrade.next().await["type"], "auth_success");
-    on_upgrade.set_serialization(Serialization::Msgpack);
     let mut clients = [
         (in_band, json!(["+/8=", "AA==", "Ag=="])),
         (on_upgrade, json!(["+/8=", "AA==", "Ag=="])),

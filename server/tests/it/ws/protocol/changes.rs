@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{BOARD, board, ids, keys, post, prepared, root, seq};
 use crate::harness::TestNode;
 use crate::ws::client_rows::ClientRows;
-use crate::ws::test_client::{Client, InitialSnapshot, all_features};
+use crate::ws::test_client::{Client, InitialSnapshot};
 
 const ALL: &str = "SELECT * FROM app.board";
 
@@ -124,7 +124,7 @@ async fn clients_without_features_get_no_new_fields() {
     for protocol in [
         Value::Null,
         json!({"serialization": "json"}),
-        json!({"serialization": "msgpack", "features": ["pong", "resync"]}),
+        json!({"features": ["pong", "resync"]}),
     ] {
         let mut client = Client::open_with(&node, "root", protocol.clone()).await;
         client
@@ -216,12 +216,7 @@ async fn many_subscribers_get_the_same_changes() {
     let mut clients = Vec::new();
     for n in 0..12 {
         let user = if n % 2 == 0 { "root" } else { "alice" };
-        let protocol = if n % 3 == 0 {
-            json!({"serialization": "msgpack", "compression": "gzip", "features": ["pong", "seq"]})
-        } else {
-            all_features()
-        };
-        let mut client = Client::open_with(&node, user, protocol).await;
+        let mut client = Client::open(&node, user).await;
         for id in ["all", "some"] {
             let filter = if id == "some" { " WHERE n % 2 = 0" } else { "" };
             client

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{NOTES, prepared, prepared_with, root};
 use crate::harness::TestNode;
-use crate::ws::test_client::{Client, Serialization, all_features};
+use crate::ws::test_client::{Client, all_features};
 
 /// Two subscribers of one query, of which one has requested deltas.
 struct Pair {
@@ -204,20 +204,14 @@ async fn i16_a_delta_never_refers_to_a_hidden_version() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_query_string_requests_deltas_except_with_messagepack() {
+async fn the_query_string_requests_deltas() {
     let node = prepared(&[NOTES, &insert("app.notes", 1)]).await;
     let token = node.token("root").await;
-    for (name, serialization, expected) in [
-        ("json", Serialization::Json, "delta"),
-        ("msgpack", Serialization::Msgpack, "change"),
-    ] {
-        let query = format!("?serialization={name}&features=seq,pong&deltas=true");
-        let mut client = Client::connect(&node.url(), &query, Some(&token)).await;
-        assert_eq!(client.next().await["type"], "auth_success");
-        client.set_serialization(serialization);
-        client.subscribe("s", "SELECT * FROM app.notes").await;
-        root(&node, "UPDATE app.notes SET n = n + 1").await;
-        assert_eq!(client.next_of("s").await["type"], expected);
-    }
+    let mut client =
+        Client::connect(&node.url(), "?features=seq,pong&deltas=true", Some(&token)).await;
+    assert_eq!(client.next().await["type"], "auth_success");
+    client.subscribe("s", "SELECT * FROM app.notes").await;
+    root(&node, "UPDATE app.notes SET n = n + 1").await;
+    client.next_typed("s", "delta").await;
     node.stop().await;
 }

@@ -177,20 +177,16 @@ async fn values_are_encoded_as_in_a_select() {
         .iter()
         .map(|field| field["name"].as_str().unwrap())
         .collect();
-    let plain = json!({"serialization": "json", "features": ["pong"]});
-    let msgpack = json!({"serialization": "msgpack", "features": ["pong"]});
-    for protocol in [plain, msgpack] {
-        let mut client = Client::open_with(&node, "root", protocol.clone()).await;
-        let load = client.subscribe("s", "SELECT * FROM app.all_types").await;
-        assert_eq!(load.rows.len(), 2);
-        for (row, cells) in load.rows.iter().zip(result["rows"].as_array().unwrap()) {
-            let same: Vec<Value> = columns.iter().map(|name| row[*name].clone()).collect();
-            assert_eq!(&json!(same), cells, "{protocol}");
-            let mut expected = columns.clone();
-            expected.push("_seq");
-            expected.sort_unstable();
-            assert_eq!(keys(row), expected, "null columns are included");
-        }
+    let mut client = Client::open(&node, "root").await;
+    let load = client.subscribe("s", "SELECT * FROM app.all_types").await;
+    assert_eq!(load.rows.len(), 2);
+    for (row, cells) in load.rows.iter().zip(result["rows"].as_array().unwrap()) {
+        let same: Vec<Value> = columns.iter().map(|name| row[*name].clone()).collect();
+        assert_eq!(&json!(same), cells);
+        let mut expected = columns.clone();
+        expected.push("_seq");
+        expected.sort_unstable();
+        assert_eq!(keys(row), expected, "null columns are included");
     }
     node.stop().await;
 }

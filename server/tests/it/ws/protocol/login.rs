@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{BOARD, board, keys, prepared_with};
 use crate::harness::{ROOT_PASSWORD, TestNode, USER_PASSWORD};
 use crate::ws::raw_client::{Frame, PING, RawSocket, Received, TEXT};
-use crate::ws::test_client::{Client, CloseStatus, FrameEncoding, all_features, is_type};
+use crate::ws::test_client::{Client, CloseStatus, all_features, is_type};
 
 const NO_PROTOCOL: Value = Value::Null;
 
@@ -16,7 +16,7 @@ async fn basic(node: &TestNode, user: &str, password: &str) -> (Client, Value) {
     let message =
         json!({"type": "authenticate", "method": "basic", "username": user, "password": password});
     client.send(message).await;
-    let response = client.receive().await.unwrap().message;
+    let response = client.receive().await.unwrap();
     (client, response)
 }
 
@@ -54,9 +54,8 @@ async fn a_token_authenticates_in_band_and_the_protocol_is_confirmed() {
             json!({"type": "authenticate", "method": "jwt", "token": token, "protocol": protocol});
         client.send(message).await;
         let response = client.receive().await.unwrap();
-        assert_eq!(response.encoding, FrameEncoding::Text);
-        assert_eq!(response.message["type"], "auth_success");
-        assert_eq!(response.message["protocol"], protocol);
+        assert_eq!(response["type"], "auth_success");
+        assert_eq!(response["protocol"], protocol);
     }
     node.stop().await;
 }
@@ -106,10 +105,9 @@ async fn a_token_on_the_upgrade_gets_auth_success_without_a_message() {
     ] {
         let mut client = Client::connect(&node.url(), query, Some(&token)).await;
         let response = client.receive().await.unwrap();
-        assert_eq!(response.encoding, FrameEncoding::Text, "{query}");
-        assert_eq!(response.message["type"], "auth_success", "{query}");
-        assert_eq!(response.message["user"], "root", "{query}");
-        assert_eq!(response.message["protocol"], protocol, "{query}");
+        assert_eq!(response["type"], "auth_success", "{query}");
+        assert_eq!(response["user"], "root", "{query}");
+        assert_eq!(response["protocol"], protocol, "{query}");
     }
     node.stop().await;
 }

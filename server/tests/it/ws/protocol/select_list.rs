@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{TYPING, board, ids, keys, post, prepared, root, selected};
 use crate::text_generator::SeededRng;
 use crate::ws::client_rows::ClientRows;
-use crate::ws::test_client::{Client, InitialSnapshot, Serialization, all_features};
+use crate::ws::test_client::{Client, InitialSnapshot};
 
 const SHOUTED: &str = "SELECT id AS post, upper(body) AS body, n + 1 AS later FROM app.board";
 const RATIO: &str = "SELECT id, 60 / n AS ratio FROM app.board";
@@ -56,40 +56,35 @@ async fn names_types_and_values_equal_those_of_a_query() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn i6_changes_and_resumes_use_the_aliases_in_both_serializations() {
-    for serialization in ["json", "msgpack"] {
-        let node = board().await;
-        post(&node, 1..=2).await;
-        let mut protocol = all_features();
-        protocol["serialization"] = json!(serialization);
-        let mut client = Client::open_with(&node, "root", protocol).await;
-        let load = client.subscribe("s", SHOUTED).await;
-        assert_eq!(load.ack["key"][0]["name"], "post");
-        assert_eq!(keys(&load.rows[0]), ["_seq", "body", "later", "post"]);
+async fn i6_changes_and_resumes_use_the_aliases() {
+    let node = board().await;
+    post(&node, 1..=2).await;
+    let mut client = Client::open(&node, "root").await;
+    let load = client.subscribe("s", SHOUTED).await;
+    assert_eq!(load.ack["key"][0]["name"], "post");
+    assert_eq!(keys(&load.rows[0]), ["_seq", "body", "later", "post"]);
 
-        root(&node, "UPDATE app.board SET body = 'new' WHERE id = 1").await;
-        root(&node, "DELETE FROM app.board WHERE id = 2").await;
-        let changes = client.changes("s", 2).await;
-        assert_eq!(changes[0]["old_values"][0]["body"], "ROW 1");
-        assert_eq!(changes[0]["rows"][0]["body"], "NEW");
-        assert_eq!(changes[1]["old_values"][0]["post"], "2");
+    root(&node, "UPDATE app.board SET body = 'new' WHERE id = 1").await;
+    root(&node, "DELETE FROM app.board WHERE id = 2").await;
+    let changes = client.changes("s", 2).await;
+    assert_eq!(changes[0]["old_values"][0]["body"], "ROW 1");
+    assert_eq!(changes[0]["rows"][0]["body"], "NEW");
+    assert_eq!(changes[1]["old_values"][0]["post"], "2");
 
-        let options = json!({"from": load.last_seq()});
-        let resumed = client.subscribe_with("r", SHOUTED, options).await;
-        assert_eq!(resumed.column("body"), [json!("NEW")]);
-        assert_eq!(resumed.changes[0]["old_values"][0]["post"], "2");
-        node.stop().await;
-    }
+    let options = json!({"from": load.last_seq()});
+    let resumed = client.subscribe_with("r", SHOUTED, options).await;
+    assert_eq!(resumed.column("body"), [json!("NEW")]);
+    assert_eq!(resumed.changes[0]["old_values"][0]["post"], "2");
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn computed_bytes_have_the_requested_encoding() {
     let node = board().await;
     let token = node.token("root").await;
-    let query = "?serialization=msgpack&features=seq,pong&bytes=base64";
+    let query = "?features=seq,pong&bytes=base64";
     let mut base64 = Client::connect(&node.url(), query, Some(&token)).await;
     assert_eq!(base64.next().await["type"], "auth_success");
-    base64.set_serialization(Serialization::Msgpack);
     let mut clients = [
         (base64, json!("+/8=")),
         (Client::open(&node, "root").await, json!([251, 255])),

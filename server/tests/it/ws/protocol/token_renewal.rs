@@ -150,20 +150,3 @@ async fn a_renewal_with_a_bad_token_closes_the_socket() {
     }
     node.stop().await;
 }
-
-/// A renewal does not change the negotiated protocol.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_renewal_keeps_the_protocol() {
-    let node = node().await;
-    let protocol = json!({"serialization": "msgpack", "compression": "none", "features": ["pong"]});
-    let mut client = Client::open_with(&node, "root", protocol.clone()).await;
-    let later = token(&node, "root", LATER).await;
-    client
-        .send(json!({"type": "authenticate", "method": "jwt", "token": later}))
-        .await;
-    let response = client.receive().await.unwrap();
-    assert_eq!(response.message["type"], "auth_success");
-    assert_eq!(response.message["protocol"], protocol);
-    client.assert_quiet().await;
-    node.stop().await;
-}

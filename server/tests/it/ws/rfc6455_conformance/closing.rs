@@ -1,6 +1,6 @@
 //! Autobahn section 7: the close handshake.
 
-use super::{Case, ExpectedClose, MessageFormat, PING_JSON, PROTOCOL_ERROR, hex, run};
+use super::{Case, ExpectedClose, PING_JSON, PROTOCOL_ERROR, hex, run};
 use crate::ws::raw_client::{CLOSE, CONTINUATION, Frame, PING, TEXT};
 
 const ECHOED: [u16; 13] = [
@@ -26,56 +26,50 @@ async fn autobahn_7_closing() {
         Frame::new(CONTINUATION, "fragment2"),
     );
     let cases = vec![
-        Case::json("7.1.1").ping(100).frame(&close()).ends(NORMAL),
-        Case::json("7.1.2")
+        Case::new("7.1.1").ping(100).frame(&close()).ends(NORMAL),
+        Case::new("7.1.2")
             .frames([&close(), &close()])
             .in_one_write()
             .ends(NORMAL),
-        Case::json("7.1.3")
+        Case::new("7.1.3")
             .frames([&close(), &Frame::new(PING, "")])
             .in_one_write()
             .ends(NORMAL),
-        Case::json("7.1.4")
+        Case::new("7.1.4")
             .frames([&close(), &ping])
             .in_one_write()
             .ends(NORMAL),
-        Case::json("7.1.5")
+        Case::new("7.1.5")
             .frames([&first_fragment, &close(), &last_fragment])
             .in_one_write()
             .ends(NORMAL),
-        Case::json("7.1.6")
+        Case::new("7.1.6")
             .ping(262_144)
             .ping(100)
             .frame(&close())
             .frame(&Frame::new(PING, ""))
             .ends(NORMAL),
-        Case::json("7.3.1")
+        Case::new("7.3.1")
             .frame(&Frame::new(CLOSE, ""))
             .ends(ExpectedClose::Closed(None)),
-        Case::json("7.3.2")
+        Case::new("7.3.2")
             .frame(&Frame::new(CLOSE, "a"))
             .ends(PROTOCOL_ERROR),
-        Case::json("7.3.3").frame(&close()).ends(NORMAL),
-        Case::json("7.3.4")
+        Case::new("7.3.3").frame(&close()).ends(NORMAL),
+        Case::new("7.3.4")
             .frame(&Frame::close(1000, "Hello World!"))
             .ends(NORMAL),
-        Case::json("7.3.5")
+        Case::new("7.3.5")
             .frame(&Frame::close(1000, "*".repeat(123)))
             .ends(NORMAL),
-        Case::json("7.3.6")
+        Case::new("7.3.6")
             .frame(&Frame::close(1000, "*".repeat(124)))
             .ends(PROTOCOL_ERROR),
-        Case::json("a close byte by byte")
+        Case::new("a close byte by byte")
             .frame(&Frame::close(1000, "Hello World!"))
             .in_chunks(1)
             .ends(NORMAL),
-        Case::new(
-            "a close of a socket that speaks MessagePack",
-            MessageFormat::Msgpack,
-        )
-        .ping(100)
-        .frame(&close())
-        .ends(NORMAL),
+        ,
     ];
     println!("{} cases", run(cases).await);
 }
@@ -84,7 +78,7 @@ async fn autobahn_7_closing() {
 async fn autobahn_7_close_codes() {
     let mut cases = Vec::new();
     for code in ECHOED {
-        let case = |how: &str| Case::json(format!("7.7 code {code} {how}"));
+        let case = |how: &str| Case::new(format!("7.7 code {code} {how}"));
         cases.extend(
             [
                 case("alone").frame(&Frame::close(code, "")),
@@ -94,7 +88,7 @@ async fn autobahn_7_close_codes() {
         );
     }
     for code in INVALID_CODES {
-        let case = |how: &str| Case::json(format!("7.9 and 7.13 code {code} {how}"));
+        let case = |how: &str| Case::new(format!("7.9 and 7.13 code {code} {how}"));
         cases.extend(
             [
                 case("alone").frame(&Frame::close(code, "")),
@@ -108,7 +102,7 @@ async fn autobahn_7_close_codes() {
         b"\xff",
         b"\xc3",
     ] {
-        let case = Case::json(format!("7.5.1 reason {}", hex(reason)));
+        let case = Case::new(format!("7.5.1 reason {}", hex(reason)));
         // Either code is correct: the reason is not UTF-8, and the frame is malformed.
         cases.push(
             case.frame(&Frame::close(1000, reason))

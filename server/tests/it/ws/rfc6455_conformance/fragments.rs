@@ -1,7 +1,7 @@
 //! Autobahn section 5 (fragmented messages, with other frames in between) and section 10 (automatic fragmentation by a
 //! client library).
 
-use super::{Case, MessageFormat, PING_JSON, PROTOCOL_ERROR, run};
+use super::{Case, PING_JSON, PROTOCOL_ERROR, padded_ping, run};
 use crate::ws::raw_client::{CONTINUATION, Frame, PING, PONG, TEXT, fragments};
 
 /// Returns a `ping` message in two frames.
@@ -30,24 +30,24 @@ fn control(opcode: u8) -> Frame {
 async fn autobahn_5_fragmentation() {
     let [first, second] = halves();
     let fragmented_control = |number: &str, opcode: u8| {
-        Case::json(number)
+        Case::new(number)
             .frame(&Frame::new(opcode, "frag").more())
             .frame(&Frame::new(CONTINUATION, "ment"))
             .ends(PROTOCOL_ERROR)
     };
-    let with_ping_between = Case::json("5.6 to 5.8")
+    let with_ping_between = Case::new("5.6 to 5.8")
         .frames([&first, &control(PING), &second])
         .pong("control")
         .responses(1);
     let continues_nothing = |number: &str, stray: &Frame| {
-        Case::json(number)
+        Case::new(number)
             .frames([stray, &whole()])
             .ends(PROTOCOL_ERROR)
     };
     let five_frames = {
         let frames = fragments(TEXT, PING_JSON.as_bytes(), 3);
         assert_eq!(frames.len(), 5);
-        Case::json("5.19 and 5.20")
+        Case::new("5.19 and 5.20")
             .frames(&frames[..2])
             .frame(&Frame::new(PING, "pongme 1!"))
             .frames(&frames[2..4])
@@ -60,17 +60,17 @@ async fn autobahn_5_fragmentation() {
     let groups = [
         fragmented_control("5.1", PING),
         fragmented_control("5.2", PONG),
-        Case::json("5.3 to 5.5")
+        Case::new("5.3 to 5.5")
             .frames(&[first.clone(), second.clone()])
             .responses(1),
         with_ping_between,
         continues_nothing("5.9 to 5.11", &stray()),
         continues_nothing("5.12 to 5.14", &stray().more()),
-        Case::json("5.15")
+        Case::new("5.15")
             .frames([&first, &second, &stray().more(), &whole()])
             .responses(1)
             .ends(PROTOCOL_ERROR),
-        Case::json("5.16")
+        Case::new("5.16")
             .frames([
                 &stray().more(),
                 &first,
@@ -80,10 +80,10 @@ async fn autobahn_5_fragmentation() {
                 &second,
             ])
             .ends(PROTOCOL_ERROR),
-        Case::json("5.17")
+        Case::new("5.17")
             .frames([&stray(), &first, &second, &stray(), &first, &second])
             .ends(PROTOCOL_ERROR),
-        Case::json("5.18")
+        Case::new("5.18")
             .frames([&first, &Frame::new(TEXT, "second")])
             .ends(PROTOCOL_ERROR),
         five_frames,
@@ -97,35 +97,30 @@ async fn autobahn_5_fragmentation() {
 fn more_fragmentation() -> Vec<Case> {
     let [first, second] = halves();
     let mut cases = vec![
-        Case::json("a message that never ends").frame(&first),
-        Case::json("pongs between fragments")
+        Case::new("a message that never ends").frame(&first),
+        Case::new("pongs between fragments")
             .frames([&first, &control(PONG), &control(PONG), &second])
             .responses(1),
-        Case::json("a whole message inside another")
+        Case::new("a whole message inside another")
             .frames([&first, &whole(), &second])
             .ends(PROTOCOL_ERROR),
-        Case::json("a close in fragments")
+        Case::new("a close in fragments")
             .frame(&Frame::close(1000, "").more())
             .ends(PROTOCOL_ERROR),
-        Case::json("an end without a beginning")
+        Case::new("an end without a beginning")
             .frames([&second])
             .ends(PROTOCOL_ERROR),
-        Case::json("a ping after every byte")
+        Case::new("a ping after every byte")
             .frames(&interleaved(&fragments(TEXT, PING_JSON.as_bytes(), 1)))
             .responses(1),
     ];
     let pongs = PING_JSON.len() - 1;
     let last = cases.last_mut().unwrap();
     last.pongs = vec![b"control".to_vec(); pongs];
-    for form in MessageFormat::BOTH {
-        let payload = form.ping(200);
-        for size in [1, 2, 3, 199] {
-            let case = Case::new(format!("{form:?} in frames of {size}"), form);
-            cases.push(
-                case.frames(&fragments(form.opcode(), &payload, size))
-                    .responses(1),
-            );
-        }
+    let payload = padded_ping(200);
+    for size in [1, 2, 3, 199] {
+        let case = Case::new(format!("in frames of {size}"));
+        cases.push(case.frames(&fragments(TEXT, &payload, size)).responses(1));
     }
     cases
 }
@@ -143,12 +138,10 @@ fn interleaved(frames: &[Frame]) -> Vec<Frame> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn autobahn_10_automatic_fragmentation() {
     let mut cases = Vec::new();
-    for form in MessageFormat::BOTH {
-        for size in [1_300, 4_096, 65_535] {
-            let frames = fragments(form.opcode(), &form.ping(65_536), size);
-            let case = Case::new(format!("10.1.1 {form:?} in frames of {size}"), form);
-            cases.push(case.frames(&frames).responses(1));
-        }
+    for size in [1_300, 4_096, 65_535] {
+        let frames = fragments(TEXT, &padded_ping(65_536), size);
+        let case = Case::new(format!("10.1.1 in frames of {size}"));
+        cases.push(case.frames(&frames).responses(1));
     }
     println!("{} cases", run(cases).await);
 }

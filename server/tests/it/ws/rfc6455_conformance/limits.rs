@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{Case, ExpectedClose, MessageFormat, PING_JSON, run};
+use super::{Case, ExpectedClose, PING_JSON, padded_ping, run};
 use crate::harness::TestNode;
 use crate::ws::raw_client::{CONTINUATION, Frame, PING, RawSocket, Received, TEXT, fragments};
 
@@ -12,24 +12,22 @@ const MESSAGE_BYTES_MAX: usize = 1_048_576;
 #[ignore = "slow"]
 async fn autobahn_9_large_messages() {
     let mut cases = Vec::new();
-    for (number, form) in [1, 2].into_iter().zip(MessageFormat::BOTH) {
-        for size in [65_536, 262_144, MESSAGE_BYTES_MAX] {
-            cases.push(Case::new(format!("9.{number} {size} bytes"), form).ping(size));
-        }
-        let whole = form.ping(MESSAGE_BYTES_MAX);
-        for size in [64, 256, 1_024, 4_096, 16_384, 65_536, 262_144] {
-            let frames = fragments(form.opcode(), &whole, size);
-            let case = Case::new(format!("9.{} in frames of {size}", number + 2), form);
-            cases.push(case.frames(&frames).in_one_write().responses(1));
-        }
-        for size in [64, 128, 256, 512, 1_024, 2_048] {
-            let case = Case::new(format!("9.{} in chops of {size}", number + 4), form);
-            cases.push(case.ping(MESSAGE_BYTES_MAX).in_chunks(size));
-        }
-        for size in [16, 64, 256, 1_024, 4_096, 16_384] {
-            let case = Case::new(format!("9.{} 1,000 messages of {size}", number + 6), form);
-            cases.push((0..1_000).fold(case, |case, _| case.ping(size)));
-        }
+    for size in [65_536, 262_144, MESSAGE_BYTES_MAX] {
+        cases.push(Case::new(format!("9.1 {size} bytes")).ping(size));
+    }
+    let whole = padded_ping(MESSAGE_BYTES_MAX);
+    for size in [64, 256, 1_024, 4_096, 16_384, 65_536, 262_144] {
+        let frames = fragments(TEXT, &whole, size);
+        let case = Case::new(format!("9.3 in frames of {size}"));
+        cases.push(case.frames(&frames).in_one_write().responses(1));
+    }
+    for size in [64, 128, 256, 512, 1_024, 2_048] {
+        let case = Case::new(format!("9.5 in chops of {size}"));
+        cases.push(case.ping(MESSAGE_BYTES_MAX).in_chunks(size));
+    }
+    for size in [16, 64, 256, 1_024, 4_096, 16_384] {
+        let case = Case::new(format!("9.7 1,000 messages of {size}"));
+        cases.push((0..1_000).fold(case, |case, _| case.ping(size)));
     }
     println!("{} cases", run(cases).await);
 }
@@ -42,7 +40,7 @@ async fn autobahn_9_messages_one_after_another() {
     for n in 0..1_000 {
         let size = PING_JSON.len() + n * 7 % 5_000;
         socket
-            .send_frame(&Frame::new(TEXT, MessageFormat::Json.ping(size)))
+            .send_frame(&Frame::new(TEXT, padded_ping(size)))
             .await;
         assert_eq!(socket.next().await, pong(), "{n}");
     }
@@ -54,7 +52,7 @@ async fn autobahn_9_messages_one_after_another() {
 async fn autobahn_9_messages_over_many_round_trips() {
     let node = TestNode::start().await;
     let mut socket = authenticated(&node).await;
-    let frames = fragments(TEXT, &MessageFormat::Json.ping(20_000), 97);
+    let frames = fragments(TEXT, &padded_ping(20_000), 97);
     let (last, before) = frames.split_last().unwrap();
     for (n, frame) in before.iter().enumerate() {
         socket.send_frame(frame).await;
@@ -88,24 +86,22 @@ fn pong() -> Received {
 async fn autobahn_9_messages_over_the_limit_are_rejected() {
     const TOO_LARGE: ExpectedClose = ExpectedClose::Failed(&[1009]);
     let mut cases = Vec::new();
-    for form in MessageFormat::BOTH {
-        for bytes in [MESSAGE_BYTES_MAX + 1, 4 << 20, 8 << 20, 16 << 20, 1 << 40] {
-            let frame = Frame::new(form.opcode(), "").declared(bytes as u64);
-            let case = Case::new(format!("9 {form:?} {bytes} bytes"), form);
-            cases.push(case.frame(&frame).ends(TOO_LARGE));
-        }
-        for size in [1_024, 65_536, MESSAGE_BYTES_MAX] {
-            let mut frames = fragments(form.opcode(), &form.ping(MESSAGE_BYTES_MAX), size);
-            let last = frames.pop().unwrap().more();
-            let one_more = Frame::new(CONTINUATION, "x");
-            let case = Case::new(format!("9 {form:?} too large in frames of {size}"), form);
-            cases.push(
-                case.frames(&frames)
-                    .frames([&last, &one_more])
-                    .in_one_write()
-                    .ends(TOO_LARGE),
-            );
-        }
+    for bytes in [MESSAGE_BYTES_MAX + 1, 4 << 20, 8 << 20, 16 << 20, 1 << 40] {
+        let frame = Frame::new(TEXT, "").declared(bytes as u64);
+        let case = Case::new(format!("9 {bytes} bytes"));
+        cases.push(case.frame(&frame).ends(TOO_LARGE));
+    }
+    for size in [1_024, 65_536, MESSAGE_BYTES_MAX] {
+        let mut frames = fragments(TEXT, &padded_ping(MESSAGE_BYTES_MAX), size);
+        let last = frames.pop().unwrap().more();
+        let one_more = Frame::new(CONTINUATION, "x");
+        let case = Case::new(format!("9 too large in frames of {size}"));
+        cases.push(
+            case.frames(&frames)
+                .frames([&last, &one_more])
+                .in_one_write()
+                .ends(TOO_LARGE),
+        );
     }
     println!("{} cases", run(cases).await);
 }
@@ -116,7 +112,7 @@ async fn a_message_over_the_limit_gets_an_error_message() {
     let node = TestNode::start_with(&[("KALAMDB_WEBSOCKET_MESSAGE_BYTES_MAX", "100000")]).await;
     let mut socket = authenticated(&node).await;
     socket
-        .send_frame(&Frame::new(TEXT, MessageFormat::Json.ping(100_000)))
+        .send_frame(&Frame::new(TEXT, padded_ping(100_000)))
         .await;
     assert_eq!(socket.next().await, pong(), "as large as allowed");
     let frame = Frame::new(TEXT, "").declared(100_001);

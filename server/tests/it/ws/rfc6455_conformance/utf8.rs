@@ -159,7 +159,7 @@ async fn autobahn_6_text_is_utf8() {
     for (number, bytes) in valid() {
         let message = ping_containing(&bytes);
         assert!(std::str::from_utf8(&message).is_ok(), "{number}");
-        let case = |how: &str| Case::json(format!("{number} {how}")).responses(1);
+        let case = |how: &str| Case::new(format!("{number} {how}")).responses(1);
         cases.extend([
             case("whole").frame(&Frame::new(TEXT, message.as_slice())),
             case("in frames of a byte").frames(&fragments(TEXT, &message, 1)),
@@ -177,7 +177,7 @@ async fn autobahn_6_invalid_utf8_closes_with_1007() {
     for (number, bytes) in invalid() {
         let message = ping_containing(&bytes);
         assert!(std::str::from_utf8(&message).is_err(), "{number}");
-        let case = |how: &str| Case::json(format!("{number} {how}")).ends(INVALID_UTF8);
+        let case = |how: &str| Case::new(format!("{number} {how}")).ends(INVALID_UTF8);
         cases.extend([
             case("whole").frame(&Frame::new(TEXT, message.as_slice())),
             case("alone").frame(&Frame::new(TEXT, bytes.as_slice())),
@@ -196,17 +196,17 @@ async fn autobahn_6_truncated_text() {
     let (nothing, end) = (Frame::new(TEXT, "").more(), Frame::new(CONTINUATION, ""));
     let middle = Frame::new(CONTINUATION, PING_JSON).more();
     let mut cases = vec![
-        Case::json("6.1.1")
+        Case::new("6.1.1")
             .frame(&Frame::new(TEXT, ""))
             .ends(PROTOCOL_ERROR),
-        Case::json("6.1.2")
+        Case::new("6.1.2")
             .frames([&nothing, &end])
             .ends(PROTOCOL_ERROR),
-        Case::json("6.1.3")
+        Case::new("6.1.3")
             .frames([&nothing, &middle, &end])
             .responses(1),
         // NUL is valid UTF-8 but not valid in JSON.
-        Case::json("6.7.1")
+        Case::new("6.7.1")
             .frame(&Frame::new(TEXT, ping_containing(b"\0")))
             .ends(PROTOCOL_ERROR),
     ];
@@ -217,7 +217,7 @@ async fn autobahn_6_truncated_text() {
         } else {
             INVALID_UTF8
         };
-        let case = Case::json(format!("6.6.{length}")).ends(end);
+        let case = Case::new(format!("6.6.{length}")).ends(end);
         cases.push(case.frame(&Frame::new(TEXT, bytes)));
     }
     println!("{} cases", run(cases).await);

@@ -8,7 +8,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_link_core::message::Serialization;
 use kalam_model::UserId;
 use serde_json::Value as Json;
 
@@ -75,10 +74,9 @@ impl RequestMemory {
         user: &UserId,
         mut input: RequestReservation,
         message: &[u8],
-        serialization: Serialization,
     ) -> Result<RequestReservation, Error> {
         input.shrink_to(message.len() * INPUT_COPIES);
-        let bytes = request_size::decoded_bytes(message, serialization);
+        let bytes = request_size::decoded_bytes(message);
         input.merge(self.wait(&self.parameters, user, bytes).await?);
         Ok(input)
     }

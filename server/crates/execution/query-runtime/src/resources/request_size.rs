@@ -2,7 +2,6 @@
 //!
 //! The sizes of tokens were measured as the peak resident memory of statements with long IN and VALUES lists.
 
-use kalam_link_core::message::Serialization;
 use kalam_link_core::statements::{Piece, parameter_number, pieces};
 use kalam_sql::{CODE_BYTES_MAX, PARAMETERS_MAX};
 use serde_json::Value as Json;
@@ -30,10 +29,7 @@ const OBJECT_BYTES: usize = 640;
 const ARRAY_BYTES: usize = 4 * size_of::<Json>();
 
 /// Returns the memory of the values in a message, apart from the bytes of its strings.
-pub(super) fn decoded_bytes(message: &[u8], serialization: Serialization) -> usize {
-    if serialization == Serialization::Msgpack {
-        return message.len() / 2 * size_of::<Json>();
-    }
+pub(super) fn decoded_bytes(message: &[u8]) -> usize {
     let (mut rest, mut is_in_string, mut bytes) = (message.iter(), false, 0);
     while let Some(byte) = rest.next() {
         match byte {

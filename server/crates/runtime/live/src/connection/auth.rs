@@ -2,7 +2,7 @@
 //! they expire or are revoked.
 
 use chrono::{DateTime, SecondsFormat, Utc};
-use kalam_link_core::codec::Frame;
+use kalam_link_core::codec::encode_json;
 use kalam_link_core::message::{Authenticate, Feature, Protocol, ServerMessage};
 use kalam_model::{Caller, Timestamp, UserId};
 use kalam_store::history::History;
@@ -183,8 +183,7 @@ impl Conn {
                 .filter(|own| own.parent().is_some())
                 .map(|own| own.id),
         };
-        self.output
-            .push_back(Output::SendPlain(Frame::json(&success)));
+        self.output.push_back(Output::Send(encode_json(&success)));
         let expiring_ms = match (&self.auth, identity.expires_at) {
             // After a renewal, warn no earlier than halfway to the expiry. With short-lived tokens, the client would
             // otherwise renew in an endless loop.
@@ -205,8 +204,7 @@ impl Conn {
         let error = ServerMessage::AuthError {
             message: message.to_owned(),
         };
-        self.output
-            .push_back(Output::SendPlain(Frame::json(&error)));
+        self.output.push_back(Output::Send(encode_json(&error)));
         self.close(close::POLICY, "authentication failed");
     }
 

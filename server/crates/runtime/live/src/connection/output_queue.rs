@@ -96,7 +96,7 @@ impl Conn {
 
 fn frame_bytes(output: &Output) -> usize {
     match output {
-        Output::Send(frame) => frame.as_bytes().len(),
+        Output::Send(frame) => frame.len(),
         _ => 0,
     }
 }

@@ -556,7 +556,7 @@ impl Conn {
                 let frame = self.deltas.frame(
                     &self.protocol,
                     (slot, &sub.id),
-                    || change.body(self.protocol.serialization, self.bytes),
+                    || change.body(self.bytes),
                     change.more,
                     || change.delta(self.bytes),
                 );
@@ -618,7 +618,7 @@ impl Conn {
         let feed = &registration.feed;
         let encoder = WindowChangeEncoder {
             feed,
-            serialization: self.protocol.serialization,
+
             bytes: self.bytes,
         };
         let mut changes = changes(window, feed).into_iter().peekable();

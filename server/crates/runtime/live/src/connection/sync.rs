@@ -4,7 +4,7 @@
 //! is in a subscription's hands. The response then waits for the subscriptions that are loading or re-executing.
 
 use kalam_link_core::SubscriptionId;
-use kalam_link_core::codec::Frame;
+use kalam_link_core::codec::encode_json;
 use kalam_link_core::message::LiveErrorCode;
 use kalam_model::Timestamp;
 use serde::Serialize;
@@ -77,7 +77,7 @@ impl Conn {
                 r#type: "synced",
                 id: sync.id,
             };
-            self.send(Frame::json(&synced));
+            self.send(encode_json(&synced));
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame};
 use kalam_link_core::message::{
-    BatchControl, ChangeType, Feature, KeyField, OrderBy, Protocol, Serialization, SubscriptionAck,
+    BatchControl, ChangeType, Feature, KeyField, OrderBy, Protocol, SubscriptionAck,
 };
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{BytesEncoding, DataType, Field, SubscriptionId};
@@ -138,7 +138,7 @@ fn schema(query: &LiveQuery, def: &kalam_model::TableDef) -> Vec<Field> {
 /// An encoder for the changes to a LIMIT window.
 pub(crate) struct WindowChangeEncoder<'a> {
     pub(crate) feed: &'a Feed,
-    pub(crate) serialization: Serialization,
+
     pub(crate) bytes: BytesEncoding,
 }
 
@@ -156,11 +156,10 @@ impl WindowChangeEncoder<'_> {
     /// Encodes one window change. `seq` belongs to the row change that caused it, or to the snapshot in which it was
     /// found.
     pub(crate) fn body(&self, change: &WindowChange, seq: SeqId) -> ChangeBody {
-        let serialization = self.serialization;
         let shape: &QueryShape = &self.feed.shape;
         let row = |(seq, row): &SeqRow| {
             let mut out = Vec::new();
-            shape.append_row(serialization, self.bytes, row, *seq, &mut out);
+            shape.append_row(self.bytes, row, *seq, &mut out);
             out
         };
         let (change_type, new, old, old_seq, reason) = match change {
@@ -176,7 +175,7 @@ impl WindowChangeEncoder<'_> {
             ),
             WindowChange::Delete { row: old, reason } => {
                 let mut out = Vec::new();
-                shape.append_row(serialization, self.bytes, &old.1, seq, &mut out);
+                shape.append_row(self.bytes, &old.1, seq, &mut out);
                 (ChangeType::Delete, None, Some(out), Some(old.0), *reason)
             }
         };
@@ -188,7 +187,7 @@ impl WindowChangeEncoder<'_> {
             old_seq,
             reason,
         };
-        ChangeBody::new(serialization, &parts)
+        ChangeBody::new(&parts)
     }
 }
 
@@ -200,10 +199,9 @@ pub(crate) fn change_frame(
     body: &ChangeBody,
     more: bool,
 ) -> Frame {
-    let bytes = body.frame_in_commit(
+    body.frame(
         id,
         protocol.has(Feature::Seq),
         more && protocol.has(Feature::Commits),
-    );
-    Frame::from_bytes(bytes, protocol.serialization)
+    )
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use kalam_link_core::SubscriptionId;
 use kalam_link_core::codec::{ChangeBody, DELTA_SLOTS, Frame, RowDelta};
-use kalam_link_core::message::{Feature, Protocol, Serialization};
+use kalam_link_core::message::{Feature, Protocol};
 use kalam_model::{Row, SeqId, Value};
 
 use super::encode_ack_and_window::change_frame;
@@ -77,11 +77,7 @@ impl VersionedDelta {
                 (before, after) => (before.clone(), after.clone()),
             };
         }
-        let (Frame::Text(old_rest), Frame::Text(new_rest)) =
-            (encode(&old_rest, old.seq), encode(&new_rest, new.seq))
-        else {
-            unreachable!("JSON is text");
-        };
+        let (old_rest, new_rest) = (encode(&old_rest, old.seq), encode(&new_rest, new.seq));
         let bytes = omitted_bytes + new_rest.len();
         if bytes < ROW_BYTES_MIN {
             return None;
@@ -121,8 +117,7 @@ impl DeltaSlots {
         more: bool,
         delta: impl FnOnce() -> Option<Arc<VersionedDelta>>,
     ) -> Frame {
-        let is_enabled = self.is_requested && protocol.serialization == Serialization::Json;
-        let Some(update) = is_enabled.then(delta).flatten() else {
+        let Some(update) = self.is_requested.then(delta).flatten() else {
             return change_frame(protocol, id, body().borrow(), more);
         };
         let large = self.slots.iter().filter(|slot| slot.is_large);
@@ -143,11 +138,9 @@ impl DeltaSlots {
         });
         let body = known.is_none().then(body);
         let body = body.as_ref().map(<Body as Borrow<ChangeBody>>::borrow);
-        let old = body.and_then(ChangeBody::json_update).map(|(old, ..)| old);
-        Frame::Text(
-            update
-                .delta
-                .message(id, slot, old, more && protocol.has(Feature::Commits)),
-        )
+        let old = body.and_then(ChangeBody::old_row);
+        update
+            .delta
+            .message(id, slot, old, more && protocol.has(Feature::Commits))
     }
 }

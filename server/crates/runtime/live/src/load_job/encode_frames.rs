@@ -1,7 +1,7 @@
-//! Encodes the results of a load job as WebSocket frames, in the format that the client negotiated.
+//! Encodes the results of a load job as WebSocket frames.
 
-use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame, batch_frame};
-use kalam_link_core::message::{BatchControl, ChangeType, Feature, ServerMessage};
+use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame, batch_frame, encode_json};
+use kalam_link_core::message::{BatchControl, ChangeType, Feature};
 
 use super::JobContext;
 use crate::feed::encode_ack_and_window::{
@@ -11,10 +11,6 @@ use crate::feed::read_snapshot_or_changes::{LoadBatch, RemovedRow};
 use crate::feed::{Feed, Subscriber};
 
 impl JobContext<'_> {
-    pub(super) fn encode(&self, message: &ServerMessage) -> Frame {
-        Frame::encode(message, self.client.protocol.serialization)
-    }
-
     pub(super) fn ack(&self, feed: &Feed, subscriber: &Subscriber, control: BatchControl) -> Frame {
         let mut ack = acknowledgement(feed, subscriber.id.clone(), control, (self.clock)());
         if feed.is_window()
@@ -25,7 +21,7 @@ impl JobContext<'_> {
         }
         let element_types = element_types(feed);
         let message = AckMessage { ack, element_types };
-        Frame::encode(&message, self.client.protocol.serialization)
+        encode_json(&message)
     }
 
     pub(super) fn rows(
@@ -35,23 +31,15 @@ impl JobContext<'_> {
         step: &LoadBatch,
         control: &BatchControl,
     ) -> Frame {
-        let serialization = self.client.protocol.serialization;
         let mut rows = Vec::new();
         for (index, (seq, row)) in step.rows.iter().enumerate() {
-            if index > 0 && serialization == kalam_link_core::message::Serialization::Json {
+            if index > 0 {
                 rows.push(b',');
             }
             feed.shape
-                .append_row(serialization, self.client.bytes, row, *seq, &mut rows);
+                .append_row(self.client.bytes, row, *seq, &mut rows);
         }
-        let bytes = batch_frame(
-            serialization,
-            &subscriber.id,
-            &rows,
-            step.rows.len(),
-            control,
-        );
-        Frame::from_bytes(bytes, serialization)
+        batch_frame(&subscriber.id, &rows, control)
     }
 
     pub(super) fn delete_frame(
@@ -61,14 +49,9 @@ impl JobContext<'_> {
         removed: &RemovedRow,
     ) -> Frame {
         let mut old = Vec::new();
-        let serialization = self.client.protocol.serialization;
-        feed.shape.append_key(
-            serialization,
-            self.client.bytes,
-            &removed.key,
-            removed.seq,
-            &mut old,
-        );
+
+        feed.shape
+            .append_key(self.client.bytes, &removed.key, removed.seq, &mut old);
         let parts = ChangeParts {
             change_type: ChangeType::Delete,
             new: None,
@@ -84,11 +67,6 @@ impl JobContext<'_> {
     /// consistent only after the last batch or a `commit` message.
     pub(super) fn change(&self, subscriber: &Subscriber, parts: &ChangeParts<'_>) -> Frame {
         let protocol = &self.client.protocol;
-        change_frame(
-            protocol,
-            &subscriber.id,
-            &ChangeBody::new(protocol.serialization, parts),
-            true,
-        )
+        change_frame(protocol, &subscriber.id, &ChangeBody::new(parts), true)
     }
 }

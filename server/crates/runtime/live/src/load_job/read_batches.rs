@@ -133,13 +133,8 @@ impl JobContext<'_> {
         }
         for (seq, row) in &step.rows {
             let mut new = Vec::new();
-            feed.shape.append_row(
-                self.client.protocol.serialization,
-                self.client.bytes,
-                row,
-                *seq,
-                &mut new,
-            );
+            feed.shape
+                .append_row(self.client.bytes, row, *seq, &mut new);
             let parts = ChangeParts {
                 change_type: ChangeType::Insert,
                 new: Some(&new),
@@ -179,7 +174,7 @@ impl JobContext<'_> {
         let protocol = &self.client.protocol;
         let encoder = WindowChangeEncoder {
             feed,
-            serialization: protocol.serialization,
+
             bytes: self.client.bytes,
         };
         let frames = changes

@@ -79,7 +79,7 @@ impl LoadJob {
             };
             if let LoadOutcome::Subscribed { frames, .. } = &result.outcome {
                 for frame in frames {
-                    bytes += frame.as_bytes().len();
+                    bytes += frame.len();
                 }
             }
             results.push(result);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use kalam_link_core::codec::encode_json;
 use kalam_link_core::message::{
     BatchControl, Feature, LiveErrorCode, ResyncReason, ServerMessage, SubscribeOptions,
 };
@@ -248,7 +249,7 @@ impl JobContext<'_> {
                 subscription_id: subscriber.id.clone(),
                 reason,
             };
-            frames.push(self.encode(&resync));
+            frames.push(encode_json(&resync));
         }
         if sent.is_none() && options.last_rows == Some(0) {
             let mut load = RowLoader::all(feed, view)?;

@@ -10,7 +10,7 @@ fn reported_seq(client: &mut Client) -> Option<SeqId> {
     while let Some(output) = client.conn.poll_output() {
         assert_eq!(seq, None, "a report follows the changes that it covers");
         match output {
-            Output::SendPlain(frame) => {
+            Output::Send(frame) if frame.contains("\"progress\"") => {
                 let report: serde_json::Value = serde_json::from_slice(frame.as_bytes()).unwrap();
                 seq = report["seqs"]["s"].as_u64().map(SeqId);
             }
@@ -30,7 +30,7 @@ fn resume(client: &mut Client) -> usize {
     for result in results {
         if let load_job::LoadOutcome::Subscribed { frames, .. } = &result.outcome {
             for frame in frames {
-                bytes += frame.as_bytes().len();
+                bytes += frame.len();
             }
         }
         client.conn.loaded(result, START);

@@ -7,7 +7,6 @@ use kalam_engine::InjectedBug;
 use kalam_engine::live::{Conn, ConnOptions, Identity, Output, Peer};
 use kalam_executor::{NumberedWrite, RequestMeta, WriteBatch, WriteStatus, Writer};
 use kalam_link_core::Role;
-use kalam_link_core::codec::Frame;
 use kalam_link_core::message::Credentials;
 use kalam_model::{Caller, Command, GroupId, Timestamp};
 use serde_json::{Value as Json, json};
@@ -218,7 +217,7 @@ impl Socket {
         }
     }
 
-    pub fn receive(&mut self, frame: &Frame) {
+    pub fn receive(&mut self, frame: &str) {
         let message: Json = serde_json::from_slice(frame.as_bytes()).unwrap();
         match message["type"].as_str() {
             Some("sync") => self
@@ -243,9 +242,8 @@ impl Socket {
         loop {
             conn.take_events(Timestamp::now());
             match conn.poll_output()? {
-                Output::Send(frame) | Output::SendPlain(frame) => {
-                    self.unread
-                        .push_back(String::from_utf8(frame.as_bytes().to_vec()).unwrap());
+                Output::Send(frame) => {
+                    self.unread.push_back(frame);
                 }
                 Output::Authenticate(Credentials::Jwt { token }) => {
                     conn.authenticated(identity(&token))

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use kalam_link_core::codec::Frame;
 use kalam_link_core::live_rows::LiveStatus;
 use kalam_link_core::message::Credentials;
 use kalam_link_core::offline::{
@@ -144,7 +143,7 @@ impl Tab {
                 };
                 let input = Input::Frame {
                     connection: *connection,
-                    frame: Frame::Text(text),
+                    frame: text,
                 };
                 self.session.handle_input(input, now.monotonic);
             }

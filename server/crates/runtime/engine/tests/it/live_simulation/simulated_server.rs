@@ -10,10 +10,8 @@ use kalam_engine::live::{
     Conn, ConnOptions, Identity, Live, LoadJob, LoadResult, Output, Peer, QueueLimits,
 };
 use kalam_link_core::Role;
-use kalam_link_core::codec::{Frame, decode_client, decode_server};
-use kalam_link_core::message::{
-    BatchStatus, ChangeReason, ChangeType, Query, Serialization, ServerMessage,
-};
+use kalam_link_core::codec::{Frame, decode_client, decode_server, encode_json};
+use kalam_link_core::message::{BatchStatus, ChangeReason, ChangeType, Query, ServerMessage};
 use kalam_link_core::session::ConnectionId;
 use kalam_link_core::testing::{self, PeerOutput};
 use kalam_link_core::time::Millis;
@@ -448,7 +446,7 @@ impl SimulatedServer {
         };
         while let Some(output) = link.conn.poll_output() {
             match output {
-                Output::Send(frame) | Output::SendPlain(frame) => {
+                Output::Send(frame) => {
                     if let Some(frame) = distorted(frame, cause, bug) {
                         link.ready.push(PeerOutput::Frame(frame));
                     }
@@ -522,7 +520,7 @@ fn item(row: &Row) -> Item {
 /// Returns the frame as a server with the injected bug would send it.
 fn distorted(frame: Frame, cause: Cause, bug: Option<Bug>) -> Option<Frame> {
     let Some(bug) = bug else { return Some(frame) };
-    let Ok(mut message) = decode_server(&frame, Serialization::Json) else {
+    let Ok(mut message) = decode_server(&frame) else {
         return Some(frame);
     };
     let loaded = matches!(cause, Cause::Loaded { .. });
@@ -541,7 +539,7 @@ fn distorted(frame: Frame, cause: Cause, bug: Option<Bug>) -> Option<Frame> {
             if batch_control.status == BatchStatus::Ready =>
         {
             batch_control.last_seq_id = batch_control.last_seq_id.map(|seq| SeqId(seq.0 + 1));
-            Some(Frame::json(&message))
+            Some(encode_json(&message))
         }
         _ => Some(frame),
     }
@@ -571,7 +569,7 @@ impl testing::Peer for SimulatedServer {
             && !link.closed
         {
             link.conn.frame_received(time);
-            let message = decode_client(&frame, link.conn.serialization()).unwrap();
+            let message = decode_client(&frame).unwrap();
             let json = serde_json::from_slice::<serde_json::Value>(frame.as_bytes());
             let seq_sum = json.ok().and_then(|json| json["seq_sum"].as_u64());
             link.conn.handle_message_with(message, seq_sum, time);

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use kalam_link_core::codec::Frame;
+use kalam_link_core::codec::encode_json;
 use kalam_link_core::message::{BatchControl, Feature, LiveErrorCode, ResyncReason, ServerMessage};
 use kalam_model::{SeqId, Timestamp};
 
@@ -138,7 +138,7 @@ impl Conn {
             subscription_id: subscriber.id.clone(),
             reason: resync.reason,
         });
-        let resync = resync.map(|resync| Frame::encode(&resync, self.protocol.serialization));
+        let resync = resync.map(|resync| encode_json(&resync));
         let frames = resync.into_iter().chain([encoder.ack(control, now)]);
         self.output.extend(frames.map(Output::Send));
         if has_rows {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use kalam_link_core::codec::Frame;
+use kalam_link_core::codec::encode_json;
 use kalam_model::{SeqId, Timestamp};
 use kalam_store::raft_groups;
 use serde::Serialize;
@@ -79,12 +79,11 @@ impl Conn {
             }
         }
         if !seqs.is_empty() {
-            let frame = Frame::json(&ProgressReport {
+            let frame = encode_json(&ProgressReport {
                 r#type: "progress",
                 seqs,
             });
-            // A MessagePack client would not recognise compressed JSON.
-            self.output.push_back(Output::SendPlain(frame));
+            self.output.push_back(Output::Send(frame));
         }
     }
 }

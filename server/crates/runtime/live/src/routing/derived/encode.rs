@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame, batch_frame};
+use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame, batch_frame, encode_json};
 use kalam_link_core::message::{
-    BatchControl, ChangeType, KeyField, OrderBy, Protocol, Serialization, SubscriptionAck,
+    BatchControl, ChangeType, KeyField, OrderBy, Protocol, SubscriptionAck,
 };
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{BytesEncoding, SubscriptionId};
@@ -69,23 +69,18 @@ impl ResultEncoder<'_> {
         let element_types = (layout.fields.iter())
             .filter_map(|field| Some((field.name.as_str(), field.element_type()?)))
             .collect();
-        Frame::encode(
-            &AckMessage { ack, element_types },
-            self.protocol.serialization,
-        )
+        encode_json(&AckMessage { ack, element_types })
     }
 
     pub(crate) fn batch(&self, rows: &[Arc<ResultRow>], control: &BatchControl) -> Frame {
-        let serialization = self.protocol.serialization;
         let mut encoded = Vec::new();
         for (index, row) in rows.iter().enumerate() {
-            if index > 0 && serialization == Serialization::Json {
+            if index > 0 {
                 encoded.push(b',');
             }
             encoded.extend_from_slice(self.row(&row.row, row.seq).as_bytes());
         }
-        let bytes = batch_frame(serialization, self.id, &encoded, rows.len(), control);
-        Frame::from_bytes(bytes, serialization)
+        batch_frame(self.id, &encoded, control)
     }
 
     /// Encodes a change. `more` is true unless it is the last change to the result.
@@ -133,13 +128,13 @@ impl ResultEncoder<'_> {
         let deleted = change.old.as_ref().filter(|_| new.is_none());
         let parts = ChangeParts {
             change_type,
-            new: new.as_ref().map(Frame::as_bytes),
-            old: old.as_ref().map(Frame::as_bytes),
+            new: new.as_ref().map(String::as_bytes),
+            old: old.as_ref().map(String::as_bytes),
             seq,
             old_seq: deleted.map(|old| old.seq),
             reason: None,
         };
-        ChangeBody::new(self.protocol.serialization, &parts)
+        ChangeBody::new(&parts)
     }
 
     fn row(&self, row: &Row, seq: SeqId) -> Frame {
@@ -156,6 +151,6 @@ impl ResultEncoder<'_> {
             seq,
             bytes: self.bytes,
         };
-        Frame::encode(&object, self.protocol.serialization)
+        encode_json(&object)
     }
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use kalam_link_core::SubscriptionId;
 use kalam_link_core::codec::decode_server;
 use kalam_link_core::message::{
-    Change, ChangeType, ClientMessage, Feature, Protocol, Row, Serialization, ServerMessage,
-    SubscribeOptions, SubscriptionRequest,
+    Change, ChangeType, ClientMessage, Feature, Protocol, Row, ServerMessage, SubscribeOptions,
+    SubscriptionRequest,
 };
 use kalam_live::{Conn, ConnOptions, Identity, Output, Peer};
 use kalam_model::{Caller, Role, SeqId};
@@ -76,10 +76,8 @@ async fn serve(node: Node, subscriber: Arc<Mutex<Subscriber>>) {
             }
         };
         match output {
-            Output::Send(frame) | Output::SendPlain(frame) => {
-                subscriber
-                    .lock()
-                    .receive(decode_server(&frame, Serialization::Json).unwrap());
+            Output::Send(frame) => {
+                subscriber.lock().receive(decode_server(&frame).unwrap());
             }
             Output::Recheck(_) => connection.rechecked(Some(identity())),
             Output::Load(job) => {
