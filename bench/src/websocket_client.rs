@@ -25,19 +25,12 @@ pub struct Socket {
     received: Vec<u8>,
     taken: usize,
     out: Vec<u8>,
+    /// Whether `progress` messages are returned instead of skipped.
+    pub keeps_progress: bool,
 }
 
 impl Socket {
     pub async fn connect(port: u16, authorization: &str) -> Result<Self, Failure> {
-        Self::connect_with(port, authorization, "").await
-    }
-
-    /// Connects with further `options` in the query string, each of which starts with `&`.
-    pub async fn connect_with(
-        port: u16,
-        authorization: &str,
-        options: &str,
-    ) -> Result<Self, Failure> {
         let stream = dial(port).await?;
         stream.set_nodelay(true)?;
         let mut socket = Self {
@@ -45,8 +38,9 @@ impl Socket {
             received: Vec::with_capacity(64 * 1_024),
             taken: 0,
             out: Vec::new(),
+            keeps_progress: false,
         };
-        let request = websocket_frame::upgrade(authorization, options);
+        let request = websocket_frame::upgrade(authorization);
         socket.stream.write_all(request.as_bytes()).await?;
         socket.taken = loop {
             socket.read().await?;
@@ -129,7 +123,11 @@ impl Socket {
         while let Some(received) = websocket_frame::first(&self.received[self.taken..])? {
             let payload = self.taken + received.bytes - received.payload.len();
             self.taken += received.bytes;
+            let is_kept =
+                self.keeps_progress && received.payload.starts_with(websocket_frame::PROGRESS);
             match received.opcode {
+                websocket_frame::TEXT
+                    if websocket_frame::is_bookkeeping(received.payload) && !is_kept => {}
                 websocket_frame::TEXT => return Ok(Some(&self.received[payload..self.taken])),
                 websocket_frame::PING => Side::Client.append(
                     &mut self.out,

@@ -7,13 +7,23 @@ pub const CLOSE: u8 = 8;
 pub const PING: u8 = 9;
 pub const PONG: u8 = 10;
 
-/// Builds an upgrade request for `/v1/ws` that enables the current protocol features. `options` extends its query string.
-pub fn upgrade(authorization: &str, options: &str) -> String {
+/// The start of a `progress` message.
+pub const PROGRESS: &[u8] = br#"{"type":"progress","#;
+
+/// Builds an upgrade request for `/v1/ws` that requests deltas.
+pub fn upgrade(authorization: &str) -> String {
     format!(
-        "GET /v1/ws?serialization=json&compression=none&features=resync,pong,seq&deltas=true{options} HTTP/1.1\r\n\
+        "GET /v1/ws?deltas=true HTTP/1.1\r\n\
          Host: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
          Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nAuthorization: {authorization}\r\n\r\n"
     )
+}
+
+/// Returns whether a message carries neither rows nor a response.
+pub fn is_bookkeeping(message: &[u8]) -> bool {
+    message.starts_with(PROGRESS)
+        || message.starts_with(br#"{"type":"commit","#)
+        || message.starts_with(br#"{"type":"auth_expiring","#)
 }
 
 /// Returns the length of the upgrade response's header, once it is complete.

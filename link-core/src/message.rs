@@ -1,7 +1,7 @@
 //! The messages of the WebSocket protocol. Rows are objects keyed by column name.
 //!
-//! The protocol is forward compatible. Unknown fields are skipped, and extensible enums (error codes, reasons and
-//! features) have an `Unknown` variant for values from a newer peer.
+//! The protocol is forward compatible. Unknown fields are skipped, and extensible enums (error codes and reasons)
+//! have an `Unknown` variant for values from a newer peer.
 
 mod client;
 mod params;
@@ -25,57 +25,23 @@ pub use transaction::{TRANSACTION_ID_BYTES_MAX, TRANSACTIONS_MAX, TransactionSta
 
 use crate::ids::SeqId;
 
-/// The end of a live query's SQL that lets the server omit the updates that change no selected column. It is a comment,
-/// so that older servers ignore it.
+/// The end of a live query's SQL that lets the server omit the updates that change no selected column.
 pub const SKIP_UNCHANGED_HINT: &str = "/* kalamdb:skip_unchanged */";
 
-/// An optional protocol extension. The server sends a feature's messages and fields only to clients that request it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Feature {
-    /// `resync` messages. Without this feature, the subscription fails with `SUBSCRIPTION_FAILED` instead.
-    Resync,
-    /// `auth_expiring` messages, which warn that the token is about to expire.
-    AuthExpiring,
-    /// `pong` messages.
-    Pong,
-    /// The fields `seq`, `old_seq` and `reason` in `change` messages.
-    Seq,
-    /// The field `more` in `change` messages, and `commit` messages, which mark commit boundaries.
-    Commits,
-    /// An unknown feature from a newer peer.
-    #[serde(other)]
-    Unknown,
-}
-
-impl Feature {
-    /// Returns the wire name.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Resync => "resync",
-            Self::AuthExpiring => "auth_expiring",
-            Self::Pong => "pong",
-            Self::Seq => "seq",
-            Self::Commits => "commits",
-            Self::Unknown => "unknown",
-        }
-    }
-}
-
-/// The protocol options of a connection. The client requests them, and the server confirms them in `auth_success`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The protocol that `auth_success` confirms. It is the same for every connection, whatever the client has requested.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Protocol {
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub features: Vec<Feature>,
+    serialization: &'static str,
+    compression: &'static str,
+    features: &'static [&'static str],
 }
 
 impl Protocol {
-    /// Returns whether `feature` is enabled.
-    #[must_use]
-    pub fn has(&self, feature: Feature) -> bool {
-        self.features.contains(&feature)
-    }
+    pub const CURRENT: Self = Self {
+        serialization: "json",
+        compression: "none",
+        features: &["resync", "auth_expiring", "pong", "seq", "commits"],
+    };
 }
 
 /// The progress of loading a snapshot.

@@ -117,7 +117,6 @@ impl Offline {
     /// Starts to open the storage. `random` must be a new random string of up to 40 bytes.
     #[must_use]
     pub fn new(options: OfflineOptions, random: &str, session: &mut Session) -> Self {
-        session.request_sync();
         session.require_user(options.user.clone());
         Self {
             outbox: Outbox::new(random, options.cache_ms),

@@ -33,7 +33,7 @@ use std::collections::VecDeque;
 pub use input::{
     CredentialsFailure, Delivery, Input, NetworkHint, QueryId, SocketQuery, Subscribe,
 };
-pub use options::{AuthenticateBy, BackoffOptions, FEATURES, HeartbeatOptions, SessionOptions};
+pub use options::{AuthenticateBy, BackoffOptions, HeartbeatOptions, SessionOptions};
 pub use output::{
     CredentialsReason, Dial, DisconnectReason, Load, Output, QueryError, SessionError,
     SessionEvent, SubscriptionError, SubscriptionEvent,
@@ -96,7 +96,7 @@ pub struct Session {
     options: SessionOptions,
     bytes: BytesEncoding,
     requests_deltas: bool,
-    requests_progress: bool,
+
     link: Link,
     reconnect: ReconnectState,
     subscriptions: SortedMap<SubscriptionId, Subscription>,
@@ -125,7 +125,7 @@ impl Session {
             options,
             bytes: BytesEncoding::Array,
             requests_deltas: false,
-            requests_progress: false,
+
             link: Link::Offline,
             subscriptions: SortedMap::default(),
             wire_ids: WireIds::default(),
@@ -184,9 +184,6 @@ impl Session {
     ///
     /// Transaction ids start at 1 and increase. A transaction ends with its connection: its queries are never sent
     /// again, and its later queries fail with [`QueryError::NotSent`].
-    ///
-    /// An older server ignores the id. Send nothing after BEGIN until a response has reported the
-    /// [`TransactionState`](crate::message::TransactionState).
     pub fn query_in_transaction(&mut self, query: SocketQuery, transaction: u64) {
         self.query(query, Some(transaction));
     }
@@ -197,7 +194,7 @@ impl Session {
         self.reconnect.backoff.set_options(options);
     }
 
-    /// Requests this encoding of BYTES values, starting with the next connection. Older servers always send arrays.
+    /// Requests this encoding of BYTES values, starting with the next connection.
     pub fn set_bytes_encoding(&mut self, bytes: BytesEncoding) {
         self.bytes = bytes;
     }
@@ -205,12 +202,6 @@ impl Session {
     /// Requests updates as deltas, starting with the next connection. Events still have whole rows.
     pub fn request_deltas(&mut self) {
         self.requests_deltas = true;
-    }
-
-    /// Requests progress reports, starting with the next connection. They advance the resume points of quiet
-    /// subscriptions, which makes a reconnect cheaper. The request has no effect on older servers.
-    pub fn request_progress(&mut self) {
-        self.requests_progress = true;
     }
 
     /// Returns a JSON object that maps a subscription's array columns to their element types, if it has any.

@@ -95,15 +95,6 @@ enum FlowControl {
     RequestDeferred(Option<SeqId>),
 }
 
-/// Whether the connected server sends sequence numbers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SeqSupport {
-    /// Every change has one, and loads can be resumed.
-    Full,
-    /// A first-generation server: every connection loads a new snapshot.
-    None,
-}
-
 impl Subscription {
     pub(crate) fn new(request: Subscribe) -> Self {
         let rows = match request.delivery {
@@ -178,7 +169,7 @@ impl Subscription {
     pub(crate) fn attach(
         &mut self,
         wire: SubscriptionId,
-        seq: SeqSupport,
+
         history: &str,
     ) -> SubscriptionRequest<Params> {
         // A restored or copied database assigns the same sequence numbers to other changes.
@@ -188,7 +179,7 @@ impl Subscription {
             let reason = ResyncReason::AheadOfServer;
             self.events.push(SubscriptionEvent::Resync { reason });
         }
-        if self.order == LoadOrder::Window || seq == SeqSupport::None {
+        if self.order == LoadOrder::Window {
             self.forget_resume_point();
         }
         let from = self.resume_point();
@@ -322,7 +313,7 @@ impl Subscription {
         self.resume = self.resume.max(seq);
     }
 
-    pub(crate) fn on_change(&mut self, change: Change, seq: SeqSupport, now: Millis) {
+    pub(crate) fn on_change(&mut self, change: Change, now: Millis) {
         let State::Attached { stage, .. } = &self.state else {
             return;
         };
@@ -331,7 +322,7 @@ impl Subscription {
         }
         // Skip deduplication for a window. One commit may move several rows in and out of it with the same sequence
         // number, and it is never resumed, so it has no duplicates.
-        if seq == SeqSupport::Full && self.order != LoadOrder::Window && change.seq.is_some() {
+        if self.order != LoadOrder::Window && change.seq.is_some() {
             if change.seq <= self.resume {
                 return;
             }

@@ -58,7 +58,7 @@ pub struct Link {
     host: Host,
     row_positions: Vec<(SubscriptionId, RowPositions)>,
     /// The last value of [`Session::synced`] that the host has received.
-    synced: Option<u64>,
+    synced: u64,
     /// Whether the host has called `sync`. Other hosts may not know its event.
     reports_synced: bool,
     offline: offline::Extension,
@@ -111,13 +111,11 @@ impl Link {
         let mut session = Session::new(options, seed.to_bits());
         session.set_bytes_encoding(BytesEncoding::Base64);
         session.request_deltas();
-        session.request_progress();
-        session.request_sync();
         Self {
             session,
             host,
             row_positions: Vec::new(),
-            synced: Some(0),
+            synced: 0,
             reports_synced: false,
             offline: None,
         }
@@ -262,8 +260,6 @@ impl Link {
     pub fn sync(&mut self) -> f64 {
         let sync = self.session.sync();
         self.reports_synced = true;
-        // A server without `sync` is reported again.
-        self.synced = self.synced.or(Some(0));
         self.perform_outputs(self.now());
         number(sync)
     }

@@ -17,7 +17,7 @@ use crate::row_positions::RowPositions;
 pub fn of(event: &SessionEvent, session: &Session) -> String {
     let mut object = Object::new();
     match event {
-        SessionEvent::Connected { user, role, .. } => {
+        SessionEvent::Connected { user, role } => {
             object.text("type", "connected");
             object.text("user", user.as_str());
             object.text("role", role.as_str());
@@ -101,11 +101,11 @@ pub fn of_rows(id: &SubscriptionId, rows: &LiveRows, positions: &mut RowPosition
     of_edits(id, rows.status(), name, &value)
 }
 
-/// Encodes the progress of `sync`. The event has no number if the server does not support it.
-pub fn of_sync(synced: Option<u64>) -> String {
+/// Encodes the progress of `sync`.
+pub fn of_sync(synced: u64) -> String {
     let mut object = Object::new();
     object.text("type", "synced");
-    object.number("number", synced);
+    object.number("number", Some(synced));
     object.end()
 }
 

@@ -90,7 +90,7 @@ class Subscriber:
 
     def __init__(self, address: str, token: str, cleanup: ExitStack) -> None:
         headers = {"Authorization": f"Bearer {token}"}
-        self.socket = cleanup.enter_context(connect(f"ws://{address}/v1/ws?sync=true", additional_headers=headers, proxy=None))
+        self.socket = cleanup.enter_context(connect(f"ws://{address}/v1/ws", additional_headers=headers, proxy=None))
         self.received: list[Alert] = []
         self.changed, self.last_message = threading.Condition(), ""
         sql = f"SELECT * FROM {SCHEMA}.readings WHERE temperature > {THRESHOLD}"
@@ -102,7 +102,9 @@ class Subscriber:
 
     def receive(self, timeout_s: float | None = None) -> dict[str, Any]:
         try:
-            return dict(json.loads(self.socket.recv(timeout_s)))
+            while (message := json.loads(self.socket.recv(timeout_s)))["type"] in ("progress", "commit", "auth_expiring"):
+                pass
+            return dict(message)
         except ConnectionClosed as error:
             return {"type": "closed", "reason": str(error)}
 

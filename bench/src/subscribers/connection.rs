@@ -156,6 +156,7 @@ impl Connection {
                     }
                     self.change(received.payload, totals, progress)?;
                 }
+                websocket_frame::TEXT if websocket_frame::is_bookkeeping(received.payload) => {}
                 websocket_frame::TEXT => self.message(received.payload, totals)?,
                 websocket_frame::PING => {
                     totals.pings += 1;

@@ -268,8 +268,7 @@ impl EventLoop {
             }
             let task = self.task.as_ref().ok_or("connected without a task")?;
             let authorizations = &task.script.authorizations;
-            let request =
-                websocket_frame::upgrade(&authorizations[socket % authorizations.len()], "");
+            let request = websocket_frame::upgrade(&authorizations[socket % authorizations.len()]);
             connection.phase = Phase::Upgrading;
             connection.send(request.as_bytes())?;
         } else if event.writable {

@@ -254,7 +254,6 @@ impl SocketSettings {
         let seed = getrandom::u64().map_err(Error::Random)?;
         let mut session = Session::new(self.options.clone(), seed);
         session.request_deltas();
-        session.request_progress();
         Ok(Parts {
             session,
             offline: None,

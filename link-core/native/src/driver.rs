@@ -556,7 +556,7 @@ impl Driver {
             offline.core.observe(&event);
         }
         match event {
-            SessionEvent::Connected { user, role, .. } => {
+            SessionEvent::Connected { user, role } => {
                 tracing::debug!(%user, %role, "connected");
                 self.failures = 0;
                 self.recovery = Recovery::default();

@@ -1,10 +1,9 @@
 //! Encodes client messages.
 
 use super::Frame;
-use crate::json::{Object, append_string};
+use crate::json::Object;
 use crate::message::{
-    Authenticate, ClientMessage, Credentials, Params, Protocol, Query, SubscribeOptions,
-    SubscriptionRequest,
+    Authenticate, ClientMessage, Credentials, Params, Query, SubscribeOptions, SubscriptionRequest,
 };
 
 /// Encodes a client message.
@@ -49,26 +48,7 @@ pub(crate) fn authenticate_object(authenticate: &Authenticate) -> Object {
             object.text("password", password);
         }
     }
-    if let Some(protocol) = &authenticate.protocol {
-        object.raw("protocol", &protocol_object(protocol));
-    }
     object
-}
-
-fn protocol_object(protocol: &Protocol) -> String {
-    let mut object = Object::new();
-    if !protocol.features.is_empty() {
-        let mut features = String::from("[");
-        for feature in &protocol.features {
-            if features.len() > 1 {
-                features.push(',');
-            }
-            append_string(feature.as_str(), &mut features);
-        }
-        features.push(']');
-        object.raw("features", &features);
-    }
-    object.end()
 }
 
 pub(crate) fn subscribe_text(

@@ -127,8 +127,6 @@ pub struct ChangeParts<'a> {
 #[derive(Clone, Debug)]
 pub struct ChangeBody {
     fields: Box<str>,
-    /// The length of the fields that a client without [`Feature::Seq`](crate::message::Feature::Seq) receives.
-    base_bytes: usize,
     /// The position of the old row in `fields`.
     old: Option<Range<usize>>,
 }
@@ -145,7 +143,7 @@ impl ChangeBody {
         let old = parts
             .old
             .map(|row| append_row_field("old_values", row, &mut out));
-        let base_bytes = out.len();
+
         append_field("seq", &parts.seq, &mut out);
         if let Some(old_seq) = &parts.old_seq {
             append_field("old_seq", old_seq, &mut out);
@@ -156,7 +154,6 @@ impl ChangeBody {
         let fields = String::from_utf8(out).expect("JSON is written as UTF-8");
         Self {
             fields: fields.into(),
-            base_bytes,
             old,
         }
     }
@@ -170,15 +167,11 @@ impl ChangeBody {
     /// Builds the message for one subscription. `more` is true if further changes must follow before the client's rows
     /// are consistent.
     #[must_use]
-    pub fn frame(&self, subscription: &SubscriptionId, with_seq: bool, more: bool) -> Frame {
+    pub fn frame(&self, subscription: &SubscriptionId, more: bool) -> Frame {
         let mut out = String::with_capacity(self.fields.len() + subscription.as_str().len() + 64);
         out.push_str("{\"type\":\"change\",\"subscription_id\":");
         append_string(subscription.as_str(), &mut out);
-        out.push_str(if with_seq {
-            &self.fields
-        } else {
-            &self.fields[..self.base_bytes]
-        });
+        out.push_str(&self.fields);
         out.push_str(if more { ",\"more\":true}" } else { "}" });
         out
     }

@@ -5,11 +5,11 @@ use std::borrow::Cow;
 use super::delta::{DeltaDecoder, DeltaFields};
 
 use crate::ids::{SeqId, SubscriptionId, UserId};
-use crate::json::{JsonError, JsonErrorKind, Reader};
+use crate::json::{self, JsonError, JsonErrorKind, Reader};
 use crate::json_text::JsonText;
 use crate::message::{
-    BatchControl, BatchStatus, Change, ChangeReason, ChangeType, Feature, KeyField, LiveErrorCode,
-    OrderBy, Protocol, QueryReply, ResyncReason, Row, ServerMessage, SubscriptionAck,
+    BatchControl, BatchStatus, Change, ChangeReason, ChangeType, KeyField, LiveErrorCode, OrderBy,
+    Protocol, QueryReply, ResyncReason, Row, ServerMessage, SubscriptionAck,
 };
 use crate::value::{DataType, Field, FieldFlag};
 
@@ -18,6 +18,9 @@ use crate::value::{DataType, Field, FieldFlag};
 pub enum DecodeError {
     #[error("invalid protocol message: {0}")]
     Unreadable(#[from] JsonError),
+    /// The server would send neither sequence numbers nor commit boundaries.
+    #[error("the server is too old for this client: upgrade the server")]
+    ServerTooOld,
     /// A message type from a newer server, which is safe to ignore. Any other error means that a message was lost.
     #[error("unknown message type `{0}`")]
     UnknownKind(String),
@@ -55,7 +58,7 @@ struct Fields<'a> {
     role: Option<Cow<'a, str>>,
     expires_at: Option<Cow<'a, str>>,
     change_type: Option<Cow<'a, str>>,
-    protocol: Option<Protocol>,
+    has_features: bool,
     batch_control: Option<BatchControl>,
     rows: Option<Vec<Row>>,
     old_values: Option<Vec<Row>>,
@@ -114,6 +117,7 @@ pub(crate) fn decode_with_deltas(
             code: LiveErrorCode::of(&required(fields.code, "code")?),
             message: required(fields.message, "message")?,
         },
+        "auth_success" if !fields.has_features => return Err(DecodeError::ServerTooOld),
         "auth_success" => {
             let user = required(fields.user_id, "user_id")?;
             let user = UserId::new(user).ok_or_else(|| missing("user_id"))?;
@@ -123,7 +127,7 @@ pub(crate) fn decode_with_deltas(
                 role: required(fields.role, "role")?
                     .parse()
                     .map_err(|_| missing("role"))?,
-                protocol: fields.protocol.ok_or_else(|| missing("protocol"))?,
+                protocol: Protocol::CURRENT,
             }
         }
         "auth_error" => ServerMessage::AuthError {
@@ -170,7 +174,7 @@ impl<'a> Fields<'a> {
             "role" => self.role = Some(value.text()?),
             "expires_at" => self.expires_at = Some(value.text()?),
             "change_type" => self.change_type = Some(value.text()?),
-            "protocol" => self.protocol = Some(protocol(value)?),
+            "protocol" => self.has_features = json::field(value.raw()?, "features").is_some(),
             "batch_control" => self.batch_control = Some(batch_control(value)?),
             "rows" => self.rows = Some(list(value, Row::read)?),
             "old_values" => self.old_values = Some(list(value, Row::read)?),
@@ -272,31 +276,6 @@ fn resync_reason(text: &str) -> ResyncReason {
         "rights_changed" => ResyncReason::RightsChanged,
         _ => ResyncReason::Unknown,
     }
-}
-
-fn protocol(reader: &mut Reader<'_>) -> Result<Protocol, JsonError> {
-    let mut protocol = Protocol::default();
-    reader.object(&mut |name, value| {
-        match name {
-            "features" => protocol.features = list(value, feature)?,
-            _ => drop(value.raw()?),
-        }
-        Ok(())
-    })?;
-    Ok(protocol)
-}
-
-fn feature(reader: &mut Reader<'_>) -> Result<Feature, JsonError> {
-    const KNOWN: [Feature; 5] = [
-        Feature::Resync,
-        Feature::AuthExpiring,
-        Feature::Pong,
-        Feature::Seq,
-        Feature::Commits,
-    ];
-    let name = reader.text()?;
-    let known = KNOWN.into_iter().find(|feature| feature.as_str() == name);
-    Ok(known.unwrap_or(Feature::Unknown))
 }
 
 fn batch_control(reader: &mut Reader<'_>) -> Result<BatchControl, JsonError> {

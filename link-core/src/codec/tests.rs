@@ -19,16 +19,14 @@ fn client_messages() -> Vec<(&'static str, ClientMessage)> {
             r#"{"type":"authenticate","method":"basic","username":"alice","password":"secret"}"#,
             ClientMessage::Authenticate(Authenticate {
                 credentials: basic,
-                protocol: None,
+
             }),
         ),
         (
-            r#"{"type":"authenticate","method":"jwt","token":"t","protocol":{"features":["resync","seq"]}}"#,
+            r#"{"type":"authenticate","method":"jwt","token":"t"}"#,
             ClientMessage::Authenticate(Authenticate {
                 credentials: Credentials::Jwt { token: "t".into() },
-                protocol: Some(Protocol {
-                    features: vec![Feature::Resync, Feature::Seq],
-                }),
+                ,
             }),
         ),
         (
@@ -143,7 +141,7 @@ fn encoded_batches_decode_as_messages() {
 }
 
 #[test]
-fn changes_carry_sequence_numbers_only_if_negotiated() {
+fn encoded_changes_decode_as_messages() {
     let row = written();
     let body = ChangeBody::new(&ChangeParts {
         change_type: ChangeType::Update,
@@ -153,22 +151,20 @@ fn changes_carry_sequence_numbers_only_if_negotiated() {
         old_seq: Some(SeqId(4)),
         reason: Some(ChangeReason::EnteredFilter),
     });
-    for with_seq in [true, false] {
-        let frame = body.frame(&id("s"), with_seq, false);
-        let expected = Change {
-            subscription_id: id("s"),
-            change_type: ChangeType::Update,
-            rows: Some(vec![expected_row()]),
-            old_values: Some(vec![expected_row()]),
-            seq: with_seq.then_some(SeqId(5)),
-            old_seq: with_seq.then_some(SeqId(4)),
-            reason: with_seq.then_some(ChangeReason::EnteredFilter),
-        };
-        assert_eq!(
-            decode_server(&frame).unwrap(),
-            ServerMessage::Change(expected)
-        );
-    }
+    let frame = body.frame(&id("s"), false);
+    let expected = Change {
+        subscription_id: id("s"),
+        change_type: ChangeType::Update,
+        rows: Some(vec![expected_row()]),
+        old_values: Some(vec![expected_row()]),
+        seq: Some(SeqId(5)),
+        old_seq: Some(SeqId(4)),
+        reason: Some(ChangeReason::EnteredFilter),
+    };
+    assert_eq!(
+        decode_server(&frame).unwrap(),
+        ServerMessage::Change(expected)
+    );
 }
 
 #[test]
@@ -200,7 +196,7 @@ fn server_messages_round_trip() {
             user_id: UserId::new("a").unwrap(),
             user: UserId::new("a").unwrap(),
             role: Role::Dba,
-            protocol: Protocol::default(),
+            protocol: Protocol::CURRENT,
         },
         ServerMessage::SubscriptionAck(ack),
         ServerMessage::Resync {

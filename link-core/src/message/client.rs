@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::Protocol;
 use crate::ids::{SeqId, SubscriptionId};
 
 /// A message from a client. `P` is the representation of parameters: parsed JSON on the server, and text in a client.
@@ -25,19 +24,17 @@ pub enum ClientMessage<P = Vec<Json>> {
     },
     /// Stops a live query.
     Unsubscribe { subscription_id: SubscriptionId },
-    /// A heartbeat. The server replies with `pong` if the client requested that feature.
+    /// A heartbeat. The server replies with `pong` .
     Ping,
     /// Runs SQL. The server replies with `query_result`.
     Query(Query<P>),
 }
 
-/// The client's credentials and requested protocol options.
+/// The client's credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authenticate {
     #[serde(flatten)]
     pub credentials: Credentials,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub protocol: Option<Protocol>,
 }
 
 /// A token, or a user name and password.
@@ -65,8 +62,7 @@ pub struct SubscriptionRequest<P = Vec<Json>> {
     pub sql: String,
     #[serde(default = "Option::default", skip_serializing_if = "Option::is_none")]
     pub params: Option<P>,
-    /// The initial rows to send. If it is absent, all rows are sent, except that a client that negotiated a protocol
-    /// without features receives none.
+    /// The initial rows to send. If it is absent, all rows are sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub options: Option<SubscribeOptions>,
 }

@@ -87,7 +87,7 @@ pub struct SubscriptionAck {
     /// The TTL of a STREAM table. A row expires this long after the time in its `_seq`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
-    /// The server's time in milliseconds since the Unix epoch. First-generation servers omit it.
+    /// The server's time in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_time_ms: Option<u64>,
 }
@@ -272,8 +272,7 @@ live_error_codes! {
     InvalidSql = "INVALID_SQL",
     /// This server does not implement the SQL.
     Unsupported = "UNSUPPORTED",
-    /// The subscription cannot continue. For example, it exceeded a [limit], or it needs a new snapshot and the client
-    /// did not enable the `resync` feature.
+    /// The subscription cannot continue. For example, it exceeded a [limit].
     ///
     /// [limit]: https://github.invalid/owner/kalamdb/blob/main/docs/reference/limits.md#websocket
     SubscriptionFailed = "SUBSCRIPTION_FAILED",

@@ -201,7 +201,7 @@ impl Views {
         now: Now,
         outputs: &mut VecDeque<OfflineOutput>,
     ) -> u64 {
-        if let Some((_, number)) = self.sync.take_if(|sync| session.synced() >= Some(sync.0)) {
+        if let Some((_, number)) = self.sync.take_if(|sync| session.synced() >= sync.0) {
             self.synced = number;
         }
         if self.sync.is_none() && self.synced < outbox.settled() {

@@ -30,14 +30,10 @@ impl Session {
 
         match decoded {
             Ok(message) => {
-                let was_authenticating = matches!(self.link, Link::Authenticating { .. });
-                if was_authenticating {
+                if let Link::Authenticating { .. } = self.link {
                     self.history = text_field(frame, "history").unwrap_or_default();
                 }
                 self.message(message, frame, now);
-                if was_authenticating {
-                    self.restart_sync(field(frame, "sync") == Some("true"));
-                }
             }
             Err(DecodeError::UnknownKind(kind)) if kind == "synced" => {
                 self.on_synced(number_field(frame, "id").unwrap_or_default());
@@ -70,17 +66,14 @@ impl Session {
 
     fn message(&mut self, message: ServerMessage, frame: &str, now: Millis) {
         match message {
-            ServerMessage::AuthSuccess {
-                user_id,
-                role,
-                protocol,
-                ..
-            } => self.auth_success(user_id, role, protocol, now),
+            ServerMessage::AuthSuccess { user_id, role, .. } => {
+                self.auth_success(user_id, role, now)
+            }
             ServerMessage::AuthError { message } => self.auth_error(message, now),
             ServerMessage::AuthExpiring { .. } => self.auth_expiring(now),
             ServerMessage::SubscriptionAck(ack) => {
                 let wire = ack.subscription_id.clone();
-                self.with_subscription(&wire, |subscription, _| {
+                self.with_subscription(&wire, |subscription| {
                     subscription.on_ack(ack, frame, now);
                 });
             }
@@ -90,7 +83,7 @@ impl Session {
                 batch_control,
             } => {
                 let mut request = None;
-                self.with_subscription(&subscription_id, |subscription, _| {
+                self.with_subscription(&subscription_id, |subscription| {
                     request = subscription.on_batch(rows, batch_control, now);
                 });
                 if let Some(request) = request {
@@ -100,14 +93,14 @@ impl Session {
             ServerMessage::Change(change) => self.change(change, Commit::Ended, now),
             ServerMessage::PartialChange(change) => self.change(change, Commit::Continues, now),
             ServerMessage::Commit { subscription_id } => {
-                self.with_subscription(&subscription_id, |subscription, _| {
+                self.with_subscription(&subscription_id, |subscription| {
                     subscription.on_commit(now);
                 })
             }
             ServerMessage::Resync {
                 subscription_id,
                 reason,
-            } => self.with_subscription(&subscription_id, |subscription, _| {
+            } => self.with_subscription(&subscription_id, |subscription| {
                 subscription.on_resync(reason, now);
             }),
             ServerMessage::Error {
@@ -129,8 +122,8 @@ impl Session {
 
     fn change(&mut self, change: Change, commit: Commit, now: Millis) {
         let wire = change.subscription_id.clone();
-        self.with_subscription(&wire, |subscription, seq| {
-            subscription.on_change(change, seq, now);
+        self.with_subscription(&wire, |subscription| {
+            subscription.on_change(change, now);
             if commit == Commit::Ended {
                 subscription.on_commit(now);
             }

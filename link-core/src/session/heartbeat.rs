@@ -14,14 +14,8 @@ pub(super) struct Heartbeat {
 /// The time of the last frame, or of the unanswered ping.
 #[derive(Clone, Copy, Debug)]
 enum State {
-    Alive {
-        at: Millis,
-    },
-    PingSent {
-        at: Millis,
-    },
-    /// The server does not reply to pings.
-    Off,
+    Alive { at: Millis },
+    PingSent { at: Millis },
 }
 
 /// The action that the heartbeat requires.
@@ -40,35 +34,24 @@ impl Heartbeat {
         }
     }
 
-    /// Creates a disabled heartbeat, for a server that does not support `pong`.
-    pub(super) fn off(options: HeartbeatOptions) -> Self {
-        Self {
-            options,
-            state: State::Off,
-        }
-    }
-
     pub(super) fn record_frame(&mut self, now: Millis) {
-        if !matches!(self.state, State::Off) {
-            self.state = State::Alive { at: now };
-        }
+        self.state = State::Alive { at: now };
     }
 
-    pub(super) fn deadline(&self) -> Option<Millis> {
+    pub(super) fn deadline(&self) -> Millis {
         match self.state {
-            State::Alive { at } => Some(at.plus_ms(self.options.idle_ms)),
-            State::PingSent { at } => Some(at.plus_ms(self.options.answer_ms)),
-            State::Off => None,
+            State::Alive { at } => at.plus_ms(self.options.idle_ms),
+            State::PingSent { at } => at.plus_ms(self.options.answer_ms),
         }
     }
 
     pub(super) fn timer(&mut self, now: Millis) -> HeartbeatAction {
-        if self.deadline().is_none_or(|deadline| now < deadline) {
+        if now < self.deadline() {
             return HeartbeatAction::Nothing;
         }
         match self.state {
             State::PingSent { .. } => HeartbeatAction::Dead,
-            State::Alive { .. } | State::Off => self.probe(now),
+            State::Alive { .. } => self.probe(now),
         }
     }
 
@@ -79,7 +62,7 @@ impl Heartbeat {
                 self.state = State::PingSent { at: now };
                 HeartbeatAction::Ping
             }
-            State::PingSent { .. } | State::Off => HeartbeatAction::Nothing,
+            State::PingSent { .. } => HeartbeatAction::Nothing,
         }
     }
 }
@@ -111,20 +94,12 @@ mod tests {
         assert_eq!(heartbeat.timer(Millis(34)), HeartbeatAction::Nothing);
         assert_eq!(heartbeat.timer(Millis(35)), HeartbeatAction::Ping);
         heartbeat.record_frame(Millis(40));
-        assert_eq!(heartbeat.deadline(), Some(Millis(60)));
+        assert_eq!(heartbeat.deadline(), Millis(60));
     }
 
     #[test]
     fn a_late_timer_pings_before_it_gives_up() {
         let mut heartbeat = Heartbeat::new(OPTIONS, Millis(0));
         assert_eq!(heartbeat.timer(Millis(100_000)), HeartbeatAction::Ping);
-    }
-
-    #[test]
-    fn a_server_without_pong_is_never_declared_dead() {
-        let mut heartbeat = Heartbeat::off(OPTIONS);
-        heartbeat.record_frame(Millis(5));
-        assert_eq!(heartbeat.deadline(), None);
-        assert_eq!(heartbeat.timer(Millis(1_000)), HeartbeatAction::Nothing);
     }
 }

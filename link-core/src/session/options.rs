@@ -1,16 +1,5 @@
 //! Session configuration.
 
-use crate::message::{Feature, Protocol};
-
-/// The protocol features that every session requests.
-pub const FEATURES: [Feature; 5] = [
-    Feature::Resync,
-    Feature::AuthExpiring,
-    Feature::Pong,
-    Feature::Seq,
-    Feature::Commits,
-];
-
 /// The settings of a [`Session`](super::Session).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionOptions {
@@ -37,14 +26,6 @@ impl SessionOptions {
             heartbeat: HeartbeatOptions::default(),
             open_timeout_ms: 10_000,
             authenticate_timeout_ms: 10_000,
-        }
-    }
-
-    /// Returns the protocol options that the session requests.
-    #[must_use]
-    pub fn protocol(&self) -> Protocol {
-        Protocol {
-            features: FEATURES.to_vec(),
         }
     }
 }

@@ -4,9 +4,7 @@ use super::{ConnectionId, QueryId};
 use crate::codec::Frame;
 use crate::ids::{Role, SubscriptionId, UserId};
 use crate::json_text::JsonText;
-use crate::message::{
-    BatchControl, Change, LiveErrorCode, Protocol, ResyncReason, Row, SubscriptionAck,
-};
+use crate::message::{BatchControl, Change, LiveErrorCode, ResyncReason, Row, SubscriptionAck};
 use crate::time::Millis;
 
 /// An action for the driver to perform.
@@ -103,11 +101,7 @@ pub enum CredentialsReason {
 #[derive(Clone, Debug, PartialEq)]
 pub enum SessionEvent {
     /// The connection is open and authenticated.
-    Connected {
-        user: UserId,
-        role: Role,
-        protocol: Protocol,
-    },
+    Connected { user: UserId, role: Role },
     /// The connection was lost or could not be opened. The session retries, unless the application disconnected or
     /// `Failed` follows.
     Disconnected {

@@ -40,7 +40,6 @@ impl Queries {
     ) -> Result<(), QueryError> {
         self.cancel(query.id);
         if let Some(transaction) = transaction {
-            // The next server could be an older one, which would ignore the id and commit the statement.
             if transaction <= self.lost_transactions {
                 return Err(QueryError::NotSent);
             }

@@ -10,9 +10,7 @@ use crate::BytesEncoding;
 use crate::auth::Token;
 use crate::codec::{DeltaDecoder, authenticate_object};
 use crate::ids::{Role, UserId};
-use crate::json::comma_separated;
-use crate::message::{Authenticate, ClientMessage, Credentials, Feature, Protocol};
-use crate::subscription::SeqSupport;
+use crate::message::{Authenticate, ClientMessage, Credentials};
 use crate::time::Millis;
 
 // A connection that lasts this long is stable, which resets the backoff.
@@ -60,7 +58,6 @@ pub(super) enum Link {
 pub(super) struct Ready {
     since: Millis,
 
-    pub(super) seq: SeqSupport,
     pub(super) heartbeat: Heartbeat,
     pub(super) deltas: DeltaDecoder,
     renewal: Renewal,
@@ -143,7 +140,10 @@ impl Link {
                     Renewal::DueAt(at) => Some(at),
                     Renewal::NotDue | Renewal::Requested | Renewal::Done { .. } => None,
                 };
-                ready.heartbeat.deadline().into_iter().chain(renewal).min()
+                renewal
+                    .into_iter()
+                    .chain([ready.heartbeat.deadline()])
+                    .min()
             }
         }
     }
@@ -286,18 +286,13 @@ impl Session {
         if let (AuthenticateBy::Upgrade, Credentials::Jwt { token }) =
             (self.options.authenticate_by, &credentials)
         {
-            dial.url.push_str(&upgrade_query(&self.options.protocol()));
-            if self.bytes == BytesEncoding::Base64 {
-                dial.url.push_str("&bytes=base64");
-            }
-            if self.requests_deltas {
-                dial.url.push_str("&deltas=true");
-            }
-            if self.syncs.is_requested {
-                dial.url.push_str("&sync=true");
-            }
-            if self.requests_progress {
-                dial.url.push_str("&progress=true");
+            let options = [
+                (self.bytes == BytesEncoding::Base64).then_some("bytes=base64"),
+                self.requests_deltas.then_some("deltas=true"),
+            ];
+            for (separator, option) in ["?", "&"].into_iter().zip(options.into_iter().flatten()) {
+                dial.url.push_str(separator);
+                dial.url.push_str(option);
             }
             dial.bearer = Some(token.clone());
         }
@@ -329,32 +324,17 @@ impl Session {
     }
 
     fn authenticate(&mut self, credentials: Credentials) {
-        let mut message = authenticate_object(&Authenticate {
-            credentials,
-            protocol: Some(self.options.protocol()),
-        });
+        let mut message = authenticate_object(&Authenticate { credentials });
         if self.bytes == BytesEncoding::Base64 {
             message.text("bytes", "base64");
         }
         if self.requests_deltas {
             message.raw("deltas", "true");
         }
-        if self.syncs.is_requested {
-            message.raw("sync", "true");
-        }
-        if self.requests_progress {
-            message.raw("progress", "true");
-        }
         self.send_frame(message.end());
     }
 
-    pub(super) fn auth_success(
-        &mut self,
-        user: UserId,
-        role: Role,
-        protocol: Protocol,
-        now: Millis,
-    ) {
+    pub(super) fn auth_success(&mut self, user: UserId, role: Role, now: Millis) {
         if self
             .required_user
             .as_ref()
@@ -370,16 +350,7 @@ impl Session {
         self.link = Link::Ready(Ready {
             since: now,
 
-            seq: if protocol.has(Feature::Seq) {
-                SeqSupport::Full
-            } else {
-                SeqSupport::None
-            },
-            heartbeat: if protocol.has(Feature::Pong) {
-                Heartbeat::new(self.options.heartbeat, now)
-            } else {
-                Heartbeat::off(self.options.heartbeat)
-            },
+            heartbeat: Heartbeat::new(self.options.heartbeat, now),
             deltas: DeltaDecoder::default(),
             renewal: Renewal::NotDue,
         });
@@ -387,16 +358,13 @@ impl Session {
         if last.is_some_and(|last| last != user) {
             self.change_user();
         }
-        self.event(SessionEvent::Connected {
-            user,
-            role,
-            protocol,
-        });
+        self.event(SessionEvent::Connected { user, role });
         for (_, subscription) in self.subscriptions.iter_mut() {
             subscription.on_authenticated(&self.history);
         }
         self.attach_subscriptions();
         self.send_queries();
+        self.restart_sync();
     }
 
     pub(super) fn auth_error(&mut self, message: String, now: Millis) {
@@ -577,10 +545,4 @@ impl Session {
             HeartbeatAction::Dead => self.lost(DisconnectReason::Silent, Socket::TIMEOUT, now),
         }
     }
-}
-
-/// Builds the query string with which a client that authenticates by header requests its protocol options.
-fn upgrade_query(protocol: &Protocol) -> String {
-    let features = protocol.features.iter().map(|feature| feature.as_str());
-    format!("?features={}", comma_separated(features))
 }

@@ -8,7 +8,7 @@ use super::{
 use crate::codec::subscribe_text;
 use crate::ids::SubscriptionId;
 use crate::message::ClientMessage;
-use crate::subscription::{SeqSupport, Subscription};
+use crate::subscription::Subscription;
 use crate::time::Millis;
 
 impl Session {
@@ -70,9 +70,7 @@ impl Session {
             return;
         };
         let request = match &self.link {
-            Link::Ready(ready) => {
-                subscription.attach(self.wire_ids.assign(id), ready.seq, &self.history)
-            }
+            Link::Ready(_) => subscription.attach(self.wire_ids.assign(id), &self.history),
             Link::Authenticating { .. } if subscription.resume_point().is_none() => {
                 subscription.attach_pipelined(self.wire_ids.assign(id))
             }
@@ -114,10 +112,10 @@ impl Session {
     pub(super) fn with_subscription(
         &mut self,
         wire: &SubscriptionId,
-        act: impl FnOnce(&mut Subscription, SeqSupport),
+        act: impl FnOnce(&mut Subscription),
     ) {
-        if let Some((name, subscription, seq)) = self.find_attached(wire) {
-            act(subscription, seq);
+        if let Some((name, subscription)) = self.find_attached(wire) {
+            act(subscription);
             self.emit_events(&name);
         }
     }
@@ -125,12 +123,12 @@ impl Session {
     fn find_attached(
         &mut self,
         wire: &SubscriptionId,
-    ) -> Option<(SubscriptionId, &mut Subscription, SeqSupport)> {
-        let Link::Ready(ready) = &self.link else {
+    ) -> Option<(SubscriptionId, &mut Subscription)> {
+        let Link::Ready(_) = self.link else {
             return None;
         };
         let name = self.wire_ids.name(wire)?;
-        Some((name.clone(), self.subscriptions.get_mut(name)?, ready.seq))
+        Some((name.clone(), self.subscriptions.get_mut(name)?))
     }
 
     pub(super) fn end_subscription(
@@ -139,7 +137,7 @@ impl Session {
         error: SubscriptionError,
         now: Millis,
     ) {
-        self.with_subscription(wire, |subscription, _| {
+        self.with_subscription(wire, |subscription| {
             subscription.on_failed(error, now);
         });
         let Some(name) = self.wire_ids.name(wire).cloned() else {

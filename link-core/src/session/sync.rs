@@ -7,20 +7,12 @@ use crate::json::Object;
 /// The numbers of a session's `sync` messages. One is in flight at a time, and stands for all lower numbers.
 #[derive(Debug, Default)]
 pub(super) struct Syncs {
-    pub is_requested: bool,
-    /// Whether the server of the current connection has confirmed its support.
-    is_supported: bool,
     wanted: u64,
     is_in_flight: bool,
     done: u64,
 }
 
 impl Session {
-    /// Negotiates [`sync`](Self::sync), starting with the next connection.
-    pub fn request_sync(&mut self) {
-        self.syncs.is_requested = true;
-    }
-
     /// Asks the server to bring all subscriptions up to date, and returns a number. Drain the outputs afterwards.
     ///
     /// Once [`synced`](Self::synced) has reached that number, every subscription that is live reflects the commits from before
@@ -31,16 +23,15 @@ impl Session {
         self.syncs.wanted
     }
 
-    /// Returns the highest completed number of [`sync`](Self::sync), or `None` while connected to a server without it.
+    /// Returns the highest completed number of [`sync`](Self::sync).
     #[must_use]
-    pub fn synced(&self) -> Option<u64> {
-        let is_unsupported = matches!(self.link, Link::Ready(_)) && !self.syncs.is_supported;
-        (!is_unsupported).then_some(self.syncs.done)
+    pub const fn synced(&self) -> u64 {
+        self.syncs.done
     }
 
     /// Starts the exchange on a new connection, after its subscriptions have been sent.
-    pub(super) fn restart_sync(&mut self, is_supported: bool) {
-        (self.syncs.is_supported, self.syncs.is_in_flight) = (is_supported, false);
+    pub(super) fn restart_sync(&mut self) {
+        self.syncs.is_in_flight = false;
         self.send_sync();
     }
 
@@ -51,11 +42,7 @@ impl Session {
 
     fn send_sync(&mut self) {
         let syncs = &mut self.syncs;
-        if matches!(self.link, Link::Ready(_))
-            && syncs.is_supported
-            && !syncs.is_in_flight
-            && syncs.done < syncs.wanted
-        {
+        if matches!(self.link, Link::Ready(_)) && !syncs.is_in_flight && syncs.done < syncs.wanted {
             syncs.is_in_flight = true;
             let mut message = Object::new();
             message.text("type", "sync");

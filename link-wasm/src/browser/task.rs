@@ -65,7 +65,6 @@ impl Task {
         };
         let mut session = Session::new(options, js_sys::Math::random().to_bits());
         session.request_deltas();
-        session.request_progress();
         Self {
             session,
             http,

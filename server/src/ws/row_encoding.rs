@@ -10,17 +10,13 @@ use serde::{Deserialize, Serialize};
 pub(super) struct RowEncoding {
     pub bytes: Option<BytesEncoding>,
     pub deltas: Option<bool>,
-    pub sync: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub progress: Option<bool>,
 }
 
 impl RowEncoding {
     /// Reads the options of an `authenticate` message.
     pub fn of_message(text: &str) -> Result<Self, &'static str> {
-        serde_json::from_str(text).map_err(
-            |_| "`bytes` must be `array` or `base64`, and `deltas`, `sync` and `progress` must be booleans",
-        )
+        serde_json::from_str(text)
+            .map_err(|_| "`bytes` must be `array` or `base64`, and `deltas` must be a boolean")
     }
 
     pub fn apply(self, conn: &mut Conn) {
@@ -29,12 +25,6 @@ impl RowEncoding {
         }
         if self.deltas == Some(true) {
             conn.enable_deltas();
-        }
-        if self.progress == Some(true) {
-            conn.enable_progress();
-        }
-        if self.sync == Some(true) {
-            conn.enable_sync();
         }
     }
 }

@@ -23,7 +23,6 @@ use kalam_engine::Presence;
 use kalam_engine::live::{Conn, Output, Peer};
 use kalam_executor::{RequestReservation, RoundedParams};
 use kalam_link_core::codec::Frame;
-use kalam_link_core::message::Protocol;
 use kalam_model::{RaftGroup, Timestamp};
 use kalam_serving::auth::Grantor;
 use kalam_serving::client_stream::ClientStream;
@@ -70,8 +69,6 @@ struct Socket {
     transactions: Transactions,
     sockets: Arc<SocketContext>,
     address: IpAddr,
-    /// The protocol requested in the query string. It is applied when the client authenticates.
-    requested_protocol: Option<Box<Protocol>>,
     /// The handshake for another node. It is dropped once the socket turns out to stay on this node.
     handshake: Option<Box<relay::Handshake>>,
     /// The session of the token that authenticated the socket.
@@ -158,7 +155,7 @@ impl PendingSocket {
             transactions: Transactions::default(),
             address: self.peer.ip(),
             sockets: self.sockets,
-            requested_protocol: self.protocol.map(Box::new),
+
             handshake: self.handshake,
             session: None,
             grantor: None,
@@ -177,8 +174,7 @@ impl PendingSocket {
             && socket.stays_here(&connection_auth)
         {
             let identity = socket.bind_credentials(connection_auth);
-            let requested = socket.requested_protocol.take().map(|requested| *requested);
-            socket.conn.upgraded(identity, requested);
+            socket.conn.upgraded(identity);
         }
         socket
     }

@@ -1,4 +1,4 @@
-//! The `GET /v1/ws` handshake: checks the origin and credentials, and negotiates the protocol.
+//! The `GET /v1/ws` handshake: checks the origin and credentials, and reads the options.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,14 +9,10 @@ use axum::extract::{Query, Request, State};
 use axum::http::header::{SEC_WEBSOCKET_VERSION, UPGRADE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::Response;
-use kalam_link_core::message::{Feature, Protocol};
-use kalam_link_core::{BytesEncoding, ErrorCode};
+use kalam_link_core::ErrorCode;
 use kalam_serving::auth::ConnectionAuth;
 use kalam_serving::auth::credentials::{Authorization, authorization};
 use kalam_serving::response::RequestError;
-use serde::Deserialize;
-use serde::de::IntoDeserializer as _;
-use serde::de::value::Error as ValueError;
 use tungstenite::handshake::server::create_response_with_body;
 
 use super::SocketContext;
@@ -32,8 +28,6 @@ pub(crate) struct PendingSocket {
     pub(super) peer: SocketAddr,
     /// The authentication from a Bearer token on the upgrade request.
     pub(super) auth: Option<ConnectionAuth>,
-    /// The protocol that the query string requests.
-    pub(super) protocol: Option<Protocol>,
     pub(super) encoding: RowEncoding,
     /// The handshake for another node, if this node may have to relay the socket.
     pub(super) handshake: Option<Box<Handshake>>,
@@ -47,9 +41,6 @@ pub(crate) struct PendingSocket {
     params(
         ("bytes" = Option<String>, Query, description = "BYTES values as `array` or `base64`"),
         ("deltas" = Option<bool>, Query, description = "whether updates may arrive as `delta` messages"),
-        ("sync" = Option<bool>, Query, description = "whether the client may send `sync` messages"),
-        ("progress" = Option<bool>, Query, description = "whether the server sends `progress` messages"),
-        ("features" = Option<String>, Query, description = "a comma-separated list of `resync`, `auth_expiring`, `pong`, `seq`, `commits`"),
     ),
     responses(
         (status = 101, description = "the connection was upgraded to a WebSocket"),
@@ -73,18 +64,17 @@ pub(crate) async fn open(
     let on_upgrade = hyper::upgrade::on(&mut request);
     let (parts, _) = request.into_parts();
     match admit(&sockets, &parts.headers, &parts.uri).await {
-        Ok((auth, protocol, encoding)) => {
+        Ok((auth, encoding)) => {
             let peer = canonical(peer);
             let handshake = sockets
                 .auth
                 .is_clustered()
-                .then(|| Handshake::new(peer, &parts.headers, protocol.clone(), encoding));
+                .then(|| Handshake::new(peer, &parts.headers, encoding));
             let pending = PendingSocket {
                 handshake,
                 sockets,
                 peer,
                 auth,
-                protocol,
                 encoding,
             };
             upgrade_slot.put(on_upgrade, pending);
@@ -115,16 +105,10 @@ async fn admit(
     sockets: &SocketContext,
     headers: &HeaderMap,
     uri: &Uri,
-) -> Result<(Option<ConnectionAuth>, Option<Protocol>, RowEncoding), RequestError> {
+) -> Result<(Option<ConnectionAuth>, RowEncoding), RequestError> {
     check_browser_origin(headers, &sockets.origins, sockets.exposure, sockets.scheme)?;
-    let protocol = protocol(uri)?;
-    let UpgradeParams {
-        bytes,
-        deltas,
-        sync,
-        progress,
-        ..
-    } = query_string(uri)?;
+    let Query(encoding) = Query::<RowEncoding>::try_from_uri(uri)
+        .map_err(|error| RequestError::new(ErrorCode::InvalidInput, error.body_text()))?;
     let connection_auth = match authorization(headers) {
         Some(Authorization::Bearer(token)) => Some(sockets.auth.connect_with_bearer(token).await?),
         Some(Authorization::Malformed) => {
@@ -136,51 +120,5 @@ async fn admit(
         // Basic credentials are ignored, because a browser adds them automatically for an authenticating proxy.
         Some(Authorization::Basic { .. }) | None => None,
     };
-    Ok((
-        connection_auth,
-        protocol,
-        RowEncoding {
-            bytes,
-            deltas,
-            sync,
-            progress,
-        },
-    ))
-}
-
-/// The parameters of the query string.
-#[derive(Default, Deserialize)]
-struct UpgradeParams {
-    features: Option<String>,
-    bytes: Option<BytesEncoding>,
-    deltas: Option<bool>,
-    sync: Option<bool>,
-    progress: Option<bool>,
-}
-
-fn query_string(uri: &Uri) -> Result<UpgradeParams, RequestError> {
-    let Query(params) = Query::<UpgradeParams>::try_from_uri(uri)
-        .map_err(|error| RequestError::new(ErrorCode::InvalidInput, error.body_text()))?;
-    Ok(params)
-}
-
-/// Returns the protocol that the query string requests, if any.
-fn protocol(uri: &Uri) -> Result<Option<Protocol>, RequestError> {
-    let params = query_string(uri)?;
-    Ok(params.features.map(|list| Protocol {
-        features: features(&list),
-    }))
-}
-
-/// Parses the feature list. Unknown features are ignored, because a newer client may send them.
-fn features(list: &str) -> Vec<Feature> {
-    list.split(',')
-        .map(str::trim)
-        .filter_map(|name| {
-            let deserializer: serde::de::value::StrDeserializer<'_, ValueError> =
-                name.into_deserializer();
-            Feature::deserialize(deserializer).ok()
-        })
-        .filter(|feature| *feature != Feature::Unknown)
-        .collect()
+    Ok((connection_auth, encoding))
 }

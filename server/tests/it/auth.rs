@@ -94,9 +94,8 @@ async fn user_or_error_code(node: &TestNode, token: &str) -> String {
     user.as_str().map_or_else(|| response.code(), str::to_owned)
 }
 
-/// Opens a socket that negotiates no features, so the expiry of its token does not close it.
 async fn socket(node: &TestNode, token: &str) -> Client {
-    Client::open_by_token(node, token, Value::Null).await
+    Client::open_by_token(node, token).await
 }
 
 /// Runs `CREATE API KEY` with these clauses and returns the key.

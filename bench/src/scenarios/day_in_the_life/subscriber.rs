@@ -154,8 +154,8 @@ impl Subscriber {
 
     /// Opens a socket, and waits until all subscriptions are live.
     async fn connect(&mut self) -> Result<Connection, Failure> {
-        let mut socket =
-            Socket::connect_with(self.port, &self.authorization, "&progress=true").await?;
+        let mut socket = Socket::connect(self.port, &self.authorization).await?;
+        socket.keeps_progress = true;
         for (id, subscription) in self.subscriptions.iter().enumerate() {
             let (sql, params) = if self.is_for_answers(id) {
                 ("SELECT * FROM day.answers", json!([]))

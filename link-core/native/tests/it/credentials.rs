@@ -379,10 +379,7 @@ async fn a_token_can_be_sent_in_the_upgrade_request() {
     let (client, _peer) = join!(connect, async {
         let mut peer = server.socket().await;
         assert_eq!(peer.authorization, "Bearer 2");
-        assert_eq!(
-            peer.query,
-            "features=resync,auth_expiring,pong,seq,commits&deltas=true&progress=true"
-        );
+        assert_eq!(peer.query, "deltas=true");
         peer.accept().await;
         peer
     });

@@ -110,7 +110,7 @@ async fn sockets_are_encrypted() {
         let mut socket = tungstenite::accept(stream).expect("the request is a WebSocket upgrade");
         let hello = socket.read().expect("the client authenticates");
         let accepted = json!({"type": "auth_success", "user_id": "alice", "user": "alice",
-            "role": "user", "protocol": {}});
+            "role": "user", "protocol": {"features": ["seq"]}});
         let frame = Message::text(accepted.to_string());
         socket.send(frame).expect("the client is connected");
         // Read the close frame.

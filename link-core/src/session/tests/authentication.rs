@@ -26,16 +26,26 @@ fn credential_requests(harness: &mut Harness) -> Vec<CredentialsReason> {
 }
 
 #[test]
-fn the_first_message_requests_all_features() {
+fn the_first_message_has_the_credentials() {
     let mut harness = Harness::new();
     harness.connect();
     assert_eq!(
         harness.sent(),
-        [
-            json!({"type": "authenticate", "method": "jwt", "token": "token", "protocol":
-            { "features": ["resync", "auth_expiring", "pong", "seq", "commits"]}})
-        ]
+        [json!({"type": "authenticate", "method": "jwt", "token": "token"})]
     );
+}
+
+#[test]
+fn a_server_that_confirms_no_features_is_too_old() {
+    let mut harness = Harness::new();
+    open_socket(&mut harness);
+    let mut success = auth_success();
+    success["protocol"] = json!({"serialization": "json", "compression": "none"});
+    let (connection, frame) = (harness.connection(), success.to_string());
+    harness.input(Input::Frame { connection, frame });
+    let events = format!("{:?}", harness.events());
+    assert!(events.contains("upgrade the server"), "{events}");
+    assert_eq!(harness.session.state(), LinkState::Backoff);
 }
 
 #[test]
@@ -54,10 +64,7 @@ fn a_token_can_be_sent_in_the_upgrade_request() {
             Output::Dial(dial),
         ] => {
             assert_eq!(dial.bearer.as_deref(), Some("secret"));
-            assert_eq!(
-                dial.url,
-                "ws://server/v1/ws?features=resync,auth_expiring,pong,seq,commits"
-            );
+            assert_eq!(dial.url, "ws://server/v1/ws");
             assert!(!format!("{dial:?}").contains("secret"));
         }
         other => panic!("{other:?}"),

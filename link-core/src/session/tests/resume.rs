@@ -41,13 +41,6 @@ fn ordered() -> serde_json::Value {
     ack
 }
 
-/// Reconnects to a server that does not support the `seq` feature.
-fn reconnect_without_seqs(harness: &mut Harness) {
-    let mut success = auth_success();
-    success["protocol"]["features"] = json!([]);
-    reconnect_with(harness, &success);
-}
-
 fn reconnect_with(harness: &mut Harness, success: &serde_json::Value) {
     let connection = harness.connection();
     harness.input(Input::Closed {
@@ -283,36 +276,6 @@ fn i6_after_a_resync_everything_is_loaded_again() {
     assert_eq!(harness.event_summaries(), ["resync", "fresh", "batch 1"]);
     harness.reconnect();
     assert_eq!(options(&mut harness), json!({"from": 3}));
-}
-
-#[test]
-fn c1_from_is_not_sent_to_a_server_without_the_seq_feature() {
-    let mut harness = subscribed(SubscribeOptions {
-        from: Some(SeqId(5)),
-        ..SubscribeOptions::default()
-    });
-    reconnect_without_seqs(&mut harness);
-    assert_eq!(options(&mut harness), json!({}));
-    harness.receive(&ack("s"));
-    assert_eq!(harness.event_summaries(), ["fresh"]);
-}
-
-#[test]
-fn c1_a_server_without_the_seq_feature_is_never_resumed() {
-    let mut harness = loading();
-    harness.receive(&batch("s", &[1], false, Some(10)));
-    reconnect_without_seqs(&mut harness);
-    assert_eq!(
-        options(&mut harness),
-        json!({"batch_size": 2, "last_rows": 9})
-    );
-    harness.receive(&ack("s"));
-    harness.receive(&batch("s", &[1], false, Some(10)));
-    harness.take();
-    let mut change = insert("s", 1, 9);
-    change.as_object_mut().unwrap().remove("seq");
-    harness.receive(&change);
-    assert_eq!(harness.event_summaries(), ["change"]);
 }
 
 #[test]

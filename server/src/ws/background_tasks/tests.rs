@@ -87,7 +87,7 @@ async fn obsolete_loads_are_removed_from_the_queue() {
         user_version: 1,
         expires_at: None,
     };
-    conn.upgraded(identity, None);
+    conn.upgraded(identity);
     let nobody_loads = Arc::new(LoadLimiter {
         resumes: Arc::new(Semaphore::new(0)),
         started: Arc::new(Semaphore::new(0)),

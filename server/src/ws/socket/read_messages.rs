@@ -131,12 +131,10 @@ impl Socket {
                     self.query_memory = memory;
                 }
                 self.rounded = rounded(&mut message, frame);
-                if let ClientMessage::Authenticate(authenticate) = &mut message {
+                if let ClientMessage::Authenticate(_) = message {
                     if let Some(handshake) = &mut self.handshake {
                         handshake.record_message(frame);
                     }
-                    let requested = self.requested_protocol.take().map(|requested| *requested);
-                    authenticate.protocol = authenticate.protocol.take().or(requested);
                     match RowEncoding::of_message(frame) {
                         Ok(encoding) => encoding.apply(&mut self.conn),
                         Err(message) => return self.conn.auth_failed(message),

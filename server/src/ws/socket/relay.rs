@@ -11,7 +11,6 @@ use std::time::Duration;
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use kalam_engine::cluster::{Cluster, Tunnel};
-use kalam_link_core::message::Protocol;
 use kalam_model::{MemberId, RaftGroup, versioned_msgpack};
 use kalam_serving::auth::ConnectionAuth;
 use kalam_serving::auth::credentials::{Authorization, authorization};
@@ -38,7 +37,7 @@ const READ_BUFFER_BYTES: usize = 512;
 #[derive(Serialize, Deserialize)]
 pub(in crate::ws) struct Handshake {
     peer: SocketAddr,
-    protocol: Option<Protocol>,
+
     encoding: RowEncoding,
     /// The Bearer token of the upgrade request.
     token: Option<String>,
@@ -49,19 +48,13 @@ pub(in crate::ws) struct Handshake {
 }
 
 impl Handshake {
-    pub fn new(
-        peer: SocketAddr,
-        headers: &HeaderMap,
-        protocol: Option<Protocol>,
-        encoding: RowEncoding,
-    ) -> Box<Self> {
+    pub fn new(peer: SocketAddr, headers: &HeaderMap, encoding: RowEncoding) -> Box<Self> {
         let token = match authorization(headers) {
             Some(Authorization::Bearer(token)) => Some(token.to_owned()),
             _ => None,
         };
         Box::new(Self {
             peer,
-            protocol,
             encoding,
             token,
             message: None,
@@ -188,7 +181,6 @@ async fn open(
 ) -> Socket {
     let Handshake {
         peer,
-        protocol,
         encoding,
         token,
         message,
@@ -209,7 +201,6 @@ async fn open(
         sockets,
         peer,
         auth,
-        protocol,
         encoding,
         handshake: None,
     }

@@ -16,7 +16,7 @@ use super::{
     sql_with, user_or_error_code,
 };
 use crate::harness::USER_PASSWORD;
-use crate::ws::test_client::{Client, all_features};
+use crate::ws::test_client::Client;
 
 const UNSIGNED: &str = "INVALID_SIGNATURE";
 
@@ -41,8 +41,8 @@ async fn an_oidc_token_works_wherever_a_token_does() {
     }
     let mut on_upgrade = Client::connect(&node.url(), "", Some(&token)).await;
     assert_eq!(on_upgrade.next().await["user_id"], "ann");
-    let mut in_band = Client::open_by_token(&node, &token, all_features()).await;
-    in_band.authenticate(&issuer.token("42"), Value::Null).await;
+    let mut in_band = Client::open_by_token(&node, &token).await;
+    in_band.authenticate(&issuer.token("42")).await;
     let response = in_band.query("SELECT CURRENT_USER()").await;
     assert_eq!(
         response["results"][0]["rows"],

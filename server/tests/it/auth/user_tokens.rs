@@ -175,7 +175,7 @@ async fn a_renewed_socket_depends_on_its_newest_token() {
         tokens.push(field(&response, "access_token"));
     }
     let mut client = socket(&node, &tokens[0]).await;
-    client.authenticate(&tokens[1], json!(null)).await;
+    client.authenticate(&tokens[1]).await;
     node.sql_ok("root", "DROP USER 'bot'").await;
     assert_eq!(client.query("SELECT 1").await["status"], "success");
     node.sql_ok("root", "DROP API KEY 'new'").await;

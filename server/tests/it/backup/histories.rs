@@ -32,12 +32,7 @@ async fn restored_with(directory: &Path, settings: &[(&str, &str)]) -> ServerPro
 
 /// Returns the history that a client learns when it connects.
 async fn history_of(server: &ServerProcess) -> Value {
-    let mut client = Client::connect(
-        server.url(),
-        "?serialization=json&features=resync,seq",
-        Some(server.token()),
-    )
-    .await;
+    let mut client = Client::connect(server.url(), "", Some(server.token())).await;
     client.next().await["history"].take()
 }
 

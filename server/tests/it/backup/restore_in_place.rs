@@ -13,8 +13,7 @@ use crate::ws::test_client::Client;
 const ALL: &str = "SELECT * FROM default.notes";
 
 async fn connect(server: &ServerProcess) -> Client {
-    let features = "?serialization=json&compression=none&features=resync,seq";
-    let mut client = Client::connect(server.url(), features, Some(server.token())).await;
+    let mut client = Client::connect(server.url(), "", Some(server.token())).await;
     assert_eq!(client.next().await["type"], "auth_success");
     client
 }

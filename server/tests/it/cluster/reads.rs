@@ -10,7 +10,7 @@ use crate::harness::{
     ClusterProcess, ROOT_PASSWORD, Session, TestCluster, TestNode, TestResponse, USER_PASSWORD,
     client, login,
 };
-use crate::ws::test_client::{Client, CloseStatus, all_features, is_type};
+use crate::ws::test_client::{Client, CloseStatus, is_type};
 
 const SCHEMA: &str = "
     CREATE SHARED TABLE notes (id INT PRIMARY KEY, body TEXT);
@@ -33,7 +33,7 @@ fn sql(session: &Session, sql: &str) -> RequestBuilder {
 
 async fn socket(session: &Session) -> Client {
     let mut socket = Client::connect(&session.url, "", None).await;
-    socket.authenticate(&session.token, all_features()).await;
+    socket.authenticate(&session.token).await;
     socket
 }
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::auth::mock_oidc_provider::Issuer;
 use crate::harness::{ClusterProcess, TestCluster, TestResponse, USER_PASSWORD, client};
-use crate::ws::test_client::{Client, CloseStatus, all_features};
+use crate::ws::test_client::{Client, CloseStatus};
 
 async fn auth_route(node: &ClusterProcess, route: &str, token: &Value) -> TestResponse {
     let request = client().post(format!("{}/v1/api/auth/{route}", node.url()));
@@ -33,9 +33,7 @@ async fn status(node: &ClusterProcess, token: &Value) -> u16 {
 
 async fn socket(node: &ClusterProcess, token: &Value) -> Client {
     let mut socket = Client::connect(&node.url(), "", None).await;
-    socket
-        .authenticate(token.as_str().unwrap(), all_features())
-        .await;
+    socket.authenticate(token.as_str().unwrap()).await;
     socket
 }
 

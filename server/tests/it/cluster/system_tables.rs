@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::topics::open_socket;
 use crate::harness::{Session, TestCluster, USER_PASSWORD, eventually, login};
-use crate::ws::test_client::{Client, all_features};
+use crate::ws::test_client::Client;
 
 const ENDLESS: &str = "SELECT sum(value % 7) FROM range(9000000000000000000)";
 
@@ -43,7 +43,7 @@ async fn activity_on_one_node_is_listed_and_killed_from_another() {
         .subscribe("s", "SELECT * FROM system.sessions")
         .await;
     let mut of_alice = Client::connect(&cluster[2].url(), "", None).await;
-    of_alice.authenticate(&alice.token, all_features()).await;
+    of_alice.authenticate(&alice.token).await;
     of_alice.subscribe("notes", "SELECT * FROM notes").await;
     let is_insert_of_alice = |change: &Value| change["rows"][0]["user_id"] == "alice";
     assert_eq!(

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::harness::{ClusterProcess, Session, TestCluster, eventually};
-use crate::ws::test_client::{Client, CloseStatus, all_features};
+use crate::ws::test_client::{Client, CloseStatus};
 
 const SETUP: &str = "CREATE TABLE notes (id INT PRIMARY KEY);
     CREATE TOPIC news;
@@ -18,9 +18,7 @@ const SETUP: &str = "CREATE TABLE notes (id INT PRIMARY KEY);
 /// Opens a socket as root.
 pub(super) async fn open_socket(node: &ClusterProcess) -> Client {
     let mut client = Client::connect(&node.url(), "", None).await;
-    client
-        .authenticate(&node.session().token, all_features())
-        .await;
+    client.authenticate(&node.session().token).await;
     client
 }
 

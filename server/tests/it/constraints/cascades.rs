@@ -31,9 +31,7 @@ async fn a_subscriber_and_a_topic_receive_a_cascade_as_one_commit() {
     let fill = "INSERT INTO messages VALUES (1, 1, 1), (2, 2, 1); STORAGE FLUSH ALL;
         INSERT INTO messages VALUES (3, 1, 2), (4, 2, 1), (5, 2, 2)";
     node.sql_ok("root", fill).await;
-    let protocol =
-        json!({"serialization": "json", "compression": "none", "features": ["seq", "commits"]});
-    let mut client = Client::open_with(&node, "root", protocol).await;
+    let mut client = Client::open(&node, "root").await;
     client
         .subscribe("s", "SELECT * FROM default.messages")
         .await;

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{PgClient, Protocol, TestNode};
-use crate::ws::test_client::{Client, all_features};
+use crate::ws::test_client::Client;
 
 /// A connection whose statements all have the same transaction id. Dropping it closes the socket.
 pub struct SqlSocket {
@@ -34,7 +34,7 @@ impl SqlSocket {
     /// Connects to the server at an `http://` URL.
     pub async fn connect(url: &str, token: &str) -> Self {
         let mut client = Client::connect(url, "", None).await;
-        client.authenticate(token, all_features()).await;
+        client.authenticate(token).await;
         Self {
             client: Connection::WebSocket(Box::new(client)),
             state: "closed".to_owned(),

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use super::{metric, wait_for_metric};
 use crate::harness::{PgClient, Protocol, TestNode};
 use crate::ws::raw_client::{Frame, RawSocket, TEXT};
-use crate::ws::test_client::{Client, CloseStatus, all_features};
+use crate::ws::test_client::{Client, CloseStatus};
 
 const MEMORY: &str = "kalamdb_request_memory_bytes";
 
@@ -70,9 +70,7 @@ async fn incomplete_messages_take_only_their_users_share() {
     check_held_by(&node, join_all((0..4).map(|_| stall_http(&node))).await).await;
 
     let mut socket = RawSocket::open(&node.url(), "/v1/ws", &[]).await.unwrap();
-    socket
-        .authenticate(&node.token("alice").await, &all_features())
-        .await;
+    socket.authenticate(&node.token("alice").await).await;
     socket
         .send(&Frame::new(TEXT, vec![b' '; MESSAGE_BYTES]).bytes()[..20_000])
         .await;

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::harness::{ServerProcess, TestResponse, eventually};
-use crate::ws::test_client::{Client, all_features};
+use crate::ws::test_client::Client;
 
 /// A query that takes longer than a millisecond on any machine, and its logged form.
 const SLOW: &str = "SELECT value  FROM range(2000000) /* hidden */\n\
@@ -63,7 +63,7 @@ async fn slow_queries_are_logged_on_every_transport() {
     let streamed = request(&server, "stream", &body).header("accept", "application/x-ndjson");
     TestResponse::of(streamed).await;
     let mut socket = Client::connect(server.url(), "", None).await;
-    socket.authenticate(server.token(), all_features()).await;
+    socket.authenticate(server.token()).await;
     socket.query_with(SLOW, json!({"params": ["hidden"]})).await;
     for id in ["http", "stream", "query-1"] {
         assert_eq!(entry(&server, id).await, json!([LOGGED, 6, "OK"]));

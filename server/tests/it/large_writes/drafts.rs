@@ -147,8 +147,7 @@ async fn i5_a_draft_is_discarded_if_another_write_touches_its_keys() {
 #[ignore = "slow"]
 async fn drafted_writes_reach_subscribers_and_are_idempotent() {
     let server = start().await;
-    let features = "?serialization=json&compression=none&features=resync,seq";
-    let mut client = Client::connect(server.url(), features, Some(server.token())).await;
+    let mut client = Client::connect(server.url(), "", Some(server.token())).await;
     client.subscribe("s", "SELECT * FROM t WHERE id = 5").await;
     let reload = format!("BEGIN; TRUNCATE t; {}; COMMIT", insert_many(1));
     let writes = [

@@ -180,8 +180,7 @@ async fn live_queries_and_restores_follow_cascades_into_generated_columns() {
         crate::harness::ROOT_PASSWORD,
     )
     .await;
-    let mut client =
-        test_client::Client::open_by_token(&node, &token, test_client::all_features()).await;
+    let mut client = test_client::Client::open_by_token(&node, &token).await;
     assert!(
         client
             .subscribe("posts", "SELECT * FROM default.posts WHERE title = 'NEW!'")

@@ -233,8 +233,7 @@ async fn imported_accounts_have_live_queries_and_can_be_purged() {
     source.import(&node, &[], 0).await;
     node.sql_ok(ROOT, "STORAGE FLUSH ALL IN default").await;
     let token = crate::harness::login(node.client(), &node.url(), &user(5), "old5").await;
-    let mut invited =
-        test_client::Client::open_by_token(&node, &token, test_client::all_features()).await;
+    let mut invited = test_client::Client::open_by_token(&node, &token).await;
     assert_eq!(
         invited
             .subscribe("invitations", "SELECT * FROM default.invitations")

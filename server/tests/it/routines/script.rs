@@ -23,7 +23,7 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 
 use crate::harness::{PgClient, Protocol, TestNode, TestResponse, eventually};
-use crate::ws::test_client::{Client, all_features};
+use crate::ws::test_client::Client;
 
 /// The place of the rows that a script's steps find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -153,8 +153,7 @@ impl Database {
             "ws" | "tx" => {
                 if !self.sockets.contains_key(step.user) {
                     let token = self.nodes[0].token(step.user).await;
-                    let socket =
-                        Client::open_by_token(self.node(turn), &token, all_features()).await;
+                    let socket = Client::open_by_token(self.node(turn), &token).await;
                     self.sockets.insert(step.user.to_owned(), socket);
                 }
                 if step.route == "tx" {

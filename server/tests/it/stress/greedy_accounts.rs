@@ -16,7 +16,7 @@ use crate::disk_space::small_disk::SmallDisk;
 use crate::harness::{ServerProcess, TestResponse, USER_PASSWORD, login};
 use crate::text_generator::SeededRng;
 use crate::ws::raw_client::RawSocket;
-use crate::ws::test_client::{Client, all_features};
+use crate::ws::test_client::Client;
 
 const MEMORY_BYTES: u64 = 256 << 20;
 const DISK_MIB: u64 = 400;
@@ -140,7 +140,7 @@ impl<'a> Account<'a> {
     async fn work_until(&self, end: Instant) {
         for id in (0_usize..).take_while(|_| Instant::now() < end) {
             let mut socket = Client::connect(self.server.url(), "", None).await;
-            socket.authenticate(&self.token, all_features()).await;
+            socket.authenticate(&self.token).await;
             let newest = "SELECT * FROM notes ORDER BY id DESC LIMIT 5";
             let rows = socket.subscribe("s", newest).await.rows;
             assert_eq!(rows.len(), id.min(5));

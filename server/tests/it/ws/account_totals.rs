@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
 use super::prepared_with;
-use super::test_client::{Client, all_features};
+use super::test_client::Client;
 use crate::harness::{PgClient, TestNode, TestResponse, USER_PASSWORD, client, eventually};
 
 const NOTES: &str = "CREATE USER TABLE app.notes (id INT PRIMARY KEY, body TEXT)";
@@ -96,7 +96,7 @@ async fn health_checks_and_administrators_get_through_a_full_server() {
     }
     let health = TestResponse::of(client().get(format!("{url}/health"))).await;
     assert_eq!(health.json()["status"], "healthy");
-    let mut socket = Client::open_by_token(&node, &root, all_features()).await;
+    let mut socket = Client::open_by_token(&node, &root).await;
     socket.ping().await;
     drop((sockets, idle, socket));
     node.stop().await;

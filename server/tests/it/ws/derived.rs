@@ -77,8 +77,7 @@ fn key_of(load: &InitialSnapshot) -> Value {
 #[tokio::test]
 async fn a_join_sends_the_difference_between_two_results_as_one_commit() {
     let node = chat().await;
-    let protocol = json!({"serialization": "json", "compression": "none", "features": ["pong", "seq", "commits"]});
-    let mut alice = Client::open_with(&node, "alice", protocol).await;
+    let mut alice = Client::open(&node, "alice").await;
     let load = alice.subscribe("s", WITH_NAMES).await;
     assert_eq!(load.column("name"), ["Bob", "Alice"]);
     assert_eq!(load.ack["schema"].as_array().unwrap().len(), 2);

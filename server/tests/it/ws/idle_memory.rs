@@ -34,8 +34,7 @@ async fn idle(server: &ServerProcess, count: usize) -> Vec<RawSocket> {
     let mut sockets = Vec::new();
     for _ in 0..count {
         let mut socket = RawSocket::open(server.url(), "/v1/ws", &[]).await.unwrap();
-        let protocol = json!({"features": ["pong", "resync", "auth_expiring", "seq"]});
-        socket.authenticate(server.token(), &protocol).await;
+        socket.authenticate(server.token()).await;
         socket.send_message(&json!({"type": "ping"})).await;
         assert!(matches!(socket.next().await, Received::Text(_)));
         sockets.push(socket);
@@ -71,7 +70,10 @@ async fn watch(sockets: &mut [RawSocket], numbers: std::ops::Range<usize>) {
             socket.send_message(&message).await;
         }
         for _ in numbers.clone() {
-            let message = socket.next().await.message().unwrap();
+            let mut message = socket.next().await.message().unwrap();
+            while message["type"] == "progress" {
+                message = socket.next().await.message().unwrap();
+            }
             assert_eq!(message["type"], "subscription_ack", "{message}");
         }
     }

@@ -142,7 +142,7 @@ impl Sequence<'_> {
     async fn authenticated(&self) -> RawSocket {
         let mut socket = self.unauthenticated().await;
         let protocol = json!({ "features": ["pong", "seq", "resync"]});
-        socket.authenticate(self.token, &protocol).await;
+        socket.authenticate(self.token).await;
         socket
     }
 
@@ -159,10 +159,11 @@ impl Sequence<'_> {
                 received => {
                     let message = received.message().unwrap();
                     assert_known(&message);
-                    if message["type"] == "pong" {
-                        break None;
+                    match message["type"].as_str() {
+                        Some("pong") => break None,
+                        Some("progress" | "commit") => {}
+                        _ => messages.push(message),
                     }
-                    messages.push(message);
                 }
             }
         };

@@ -141,8 +141,7 @@ async fn i16_a_resume_becomes_a_resync_after_memberships_policies_or_roles_chang
         .await
         .last_seq();
     let resume = async |node: &TestNode, token: &str, from: u64| {
-        let mut alice =
-            Client::open_by_token(node, token, super::test_client::all_features()).await;
+        let mut alice = Client::open_by_token(node, token).await;
         alice.request("all", ALL, json!({"from": from})).await;
         alice
     };
@@ -215,17 +214,6 @@ async fn i16_bulk_deletes_of_cold_memberships_resync_too() {
         node.sql_ok("alice", ALL).await["results"][0]["row_count"],
         0
     );
-    node.stop().await;
-}
-
-#[tokio::test]
-async fn a_client_without_resync_gets_an_error_and_must_subscribe_again() {
-    let node = chat().await;
-    let mut alice = Client::open_with(&node, "alice", Value::Null).await;
-    alice.subscribe("all", ALL).await;
-    node.sql_ok("root", "DELETE FROM app.members WHERE true")
-        .await;
-    assert_eq!(alice.code_of("all").await, "SUBSCRIPTION_FAILED");
     node.stop().await;
 }
 

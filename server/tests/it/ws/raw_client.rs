@@ -216,10 +216,9 @@ impl RawSocket {
         }
     }
 
-    /// Sends `authenticate` with exactly the given `protocol`.
-    pub async fn authenticate(&mut self, token: &str, protocol: &Value) {
-        let message =
-            json!({"type": "authenticate", "method": "jwt", "token": token, "protocol": protocol});
+    /// Sends `authenticate`.
+    pub async fn authenticate(&mut self, token: &str) {
+        let message = json!({"type": "authenticate", "method": "jwt", "token": token});
         self.send_frame(&Frame::new(TEXT, message.to_string()))
             .await;
         let response = loop {

@@ -6,8 +6,6 @@ use super::test_client::{Client, InitialSnapshot};
 use crate::harness::ServerProcess;
 
 const ALL: &str = "SELECT * FROM app.board";
-const ALL_FEATURES: &str =
-    "?serialization=json&compression=none&features=resync,auth_expiring,pong,seq";
 
 async fn started(durability: &str) -> ServerProcess {
     let server = ServerProcess::start(&[("KALAMDB_DURABILITY", durability)]).await;
@@ -24,7 +22,7 @@ async fn started(durability: &str) -> ServerProcess {
 }
 
 async fn connected(server: &ServerProcess) -> Client {
-    let mut client = Client::connect(server.url(), ALL_FEATURES, Some(server.token())).await;
+    let mut client = Client::connect(server.url(), "", Some(server.token())).await;
     let success = client.next().await;
     assert_eq!(success["type"], "auth_success", "{success}");
     client

@@ -140,7 +140,7 @@ impl Case {
     async fn run(&self, url: &str, token: &str) {
         let mut socket = RawSocket::open(url, "/v1/ws", &[]).await.unwrap();
         let protocol = json!({ "features": ["pong"]});
-        socket.authenticate(token, &protocol).await;
+        socket.authenticate(token).await;
         for sent in &self.sent {
             socket.send_in_chunks(&sent.bytes, sent.chunk_bytes).await;
         }

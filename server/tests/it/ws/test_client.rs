@@ -24,6 +24,8 @@ pub struct Client {
     /// Messages that have been received but not consumed by the test yet.
     waiting: VecDeque<Value>,
     queries: u64,
+    /// Whether `commit` messages are returned instead of skipped.
+    pub keeps_commits: bool,
 }
 
 /// Everything that a subscription sent before its live changes.
@@ -56,11 +58,6 @@ pub fn column(rows: &[Value], name: &str) -> Vec<Value> {
     rows.iter().map(|row| row[name].clone()).collect()
 }
 
-/// Returns a JSON protocol with the features `resync`, `auth_expiring`, `pong` and `seq`.
-pub fn all_features() -> Value {
-    json!({"serialization": "json", "compression": "none", "features": ["resync", "auth_expiring", "pong", "seq"]})
-}
-
 impl Client {
     /// Opens a socket, optionally with a Bearer token on the upgrade.
     pub async fn connect(url: &str, query: &str, bearer: Option<&str>) -> Self {
@@ -76,32 +73,25 @@ impl Client {
 
             waiting: VecDeque::new(),
             queries: 0,
+            keeps_commits: false,
         }
     }
 
-    /// Connects and authenticates as a current client, using JSON.
+    /// Connects and authenticates.
     pub async fn open(node: &TestNode, user: &str) -> Self {
-        Self::open_with(node, user, all_features()).await
-    }
-
-    /// Connects and authenticates with the given protocol. `null` omits it.
-    pub async fn open_with(node: &TestNode, user: &str, protocol: Value) -> Self {
         let token = node.token(user).await;
-        Self::open_by_token(node, &token, protocol).await
+        Self::open_by_token(node, &token).await
     }
 
-    pub async fn open_by_token(node: &TestNode, token: &str, protocol: Value) -> Self {
+    pub async fn open_by_token(node: &TestNode, token: &str) -> Self {
         let mut client = Self::connect(&node.url(), "", None).await;
-        client.authenticate(token, protocol).await;
+        client.authenticate(token).await;
         client
     }
 
     /// Authenticates, and asserts that it succeeds.
-    pub async fn authenticate(&mut self, token: &str, protocol: Value) {
-        let mut message = json!({"type": "authenticate", "method": "jwt", "token": token});
-        if !protocol.is_null() {
-            message["protocol"] = protocol;
-        }
+    pub async fn authenticate(&mut self, token: &str) {
+        let message = json!({"type": "authenticate", "method": "jwt", "token": token});
         self.send(message).await;
         let response = self
             .next_where(|message| {
@@ -138,7 +128,7 @@ impl Client {
             .expect("the server reads the frame in time");
     }
 
-    /// Returns the next message from the wire, or the close status.
+    /// Returns the next message from the wire, or the close status. It skips `progress`, whose timing varies.
     pub async fn receive(&mut self) -> Result<Value, CloseStatus> {
         loop {
             let next = tokio::time::timeout(HANG_TIMEOUT, self.socket.next())
@@ -148,7 +138,11 @@ impl Client {
                 Some(Ok(Message::Text(text))) => {
                     let message = serde_json::from_str(&text).unwrap();
                     assert_known(&message);
-                    return Ok(message);
+                    let is_skipped = is_type(&message, "progress")
+                        || (is_type(&message, "commit") && !self.keeps_commits);
+                    if !is_skipped {
+                        return Ok(message);
+                    }
                 }
                 Some(Ok(Message::Binary(_))) => panic!("the server sent a binary message"),
                 Some(Ok(Message::Close(frame))) => {
@@ -232,7 +226,7 @@ impl Client {
         changes
     }
 
-    /// Pings and waits for the pong, so that all earlier messages have arrived. Requires the `pong` feature.
+    /// Pings and waits for the pong, so that all earlier messages have arrived.
     pub async fn ping(&mut self) {
         self.send(json!({"type": "ping"})).await;
         self.next_where(|message| is_type(message, "pong")).await;

@@ -4,7 +4,7 @@ mod rust_client;
 
 use serde_json::{Value, json};
 
-use super::test_client::{Client, all_features, is_type};
+use super::test_client::{Client, is_type};
 use super::{prepared, prepared_with};
 use crate::harness::{FULL_DRAIN, SqlSocket, TestNode, eventually};
 
@@ -145,9 +145,7 @@ async fn a_transaction_survives_a_renewed_token_but_not_another_users() {
     node.create_user("alice", "user").await;
     let mut client = Client::open(&node, "alice").await;
     pipeline(&mut client, &["BEGIN", INSERT]).await;
-    client
-        .authenticate(&node.token("alice").await, all_features())
-        .await;
+    client.authenticate(&node.token("alice").await).await;
     assert_eq!(run(&mut client, "t", "COMMIT").await["status"], "success");
 
     pipeline(&mut client, &["BEGIN", "DELETE FROM app.t"]).await;

@@ -13,9 +13,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use kalam_link_core::codec::{CodecError, Frame, encode_json};
-use kalam_link_core::message::{
-    ClientMessage, Credentials, Feature, LiveErrorCode, Protocol, Query, ServerMessage,
-};
+use kalam_link_core::message::{ClientMessage, Credentials, LiveErrorCode, Query, ServerMessage};
 use kalam_link_core::{BytesEncoding, ErrorCode, SubscriptionId, UserId};
 use kalam_model::{Caller, ServerError, Timestamp};
 use serde::Serialize;
@@ -36,6 +34,9 @@ const ABOUT_PROTOCOL: &str = "protocol";
 const ABOUT_RATE: &str = "rate_limit";
 
 const TOO_MANY_MESSAGES: &str = "too many messages per second";
+
+/// The time between the progress reports on a busy connection, whose client sends no pings.
+const REPORT_PAUSE_MS: u64 = 5_000;
 
 /// WebSocket close codes from RFC 6455, and one that is specific to KalamDB.
 mod close {
@@ -113,17 +114,16 @@ pub struct Conn {
     queue: Arc<ConnQueue>,
     options: Arc<ConnOptions>,
     auth: AuthState,
-    /// The time at which the connection is closed, even if the client does not support token renewal.
+    /// The time at which the connection is closed, even if the client renews its token.
     close_at: Option<Timestamp>,
-    protocol: Protocol,
+
     bytes: BytesEncoding,
     deltas: DeltaSlots,
-    /// Whether the client requested a protocol explicitly.
-    negotiated: bool,
+
     subscriptions: Subscriptions,
-    has_sync: bool,
-    /// The time from which other traffic carries a progress report, if the client has requested reports.
-    progress_at: Option<Timestamp>,
+
+    /// The time from which other traffic carries a progress report.
+    progress_at: Timestamp,
     sync: Option<Box<PendingSync>>,
     output: OutputQueue,
     received_at: Timestamp,
@@ -179,13 +179,13 @@ impl Conn {
             number,
             queue,
             options,
-            protocol: Protocol::default(),
+
             bytes: BytesEncoding::default(),
             deltas: DeltaSlots::default(),
-            negotiated: false,
+
             subscriptions: Subscriptions::default(),
-            has_sync: false,
-            progress_at: None,
+
+            progress_at: now.plus_ms(REPORT_PAUSE_MS),
             sync: None,
             output: OutputQueue::default(),
             received_at: now,
@@ -313,9 +313,7 @@ impl Conn {
             }
             ClientMessage::Ping => {
                 self.report_progress(now);
-                if self.protocol.has(Feature::Pong) {
-                    self.message(&ServerMessage::Pong);
-                }
+                self.message(&ServerMessage::Pong);
             }
             ClientMessage::Query(query) => {
                 self.output.push_back(Output::Query(query));
@@ -421,7 +419,7 @@ impl Conn {
                 Event::PermissionsChanged { slot } => self.permissions_changed(slot, now),
                 Event::Derived { slot } => self.derived_notified(slot, now),
                 Event::Marker { id } => {
-                    self.progress_at = self.progress_at.and(Some(now));
+                    self.progress_at = now;
                     self.marker_arrived(id);
                 }
                 Event::Killed { slot } => self.fail_subscription(
@@ -472,7 +470,7 @@ impl Conn {
         };
         [
             Some(idle_deadline),
-            self.auth.deadline(&self.protocol),
+            self.auth.deadline(),
             self.close_at,
             self.subscriptions.deadline(),
         ]
@@ -506,9 +504,9 @@ impl Conn {
     fn client(&self, caller: &Caller) -> ClientInfo {
         ClientInfo {
             queue: Arc::clone(&self.queue),
-            protocol: self.protocol.clone(),
+
             bytes: self.bytes,
-            negotiated: self.negotiated,
+
             caller: caller.clone(),
             batch_rows: self.options.batch_rows,
         }

@@ -14,7 +14,7 @@ use std::time::Instant;
 
 use kalam_link_core::codec::Frame;
 use kalam_link_core::diagnostics::{ErrorFields, Position};
-use kalam_link_core::message::{LiveErrorCode, Protocol, ResyncReason, SubscribeOptions};
+use kalam_link_core::message::{LiveErrorCode, ResyncReason, SubscribeOptions};
 use kalam_link_core::{BytesEncoding, ErrorCode, SubscriptionId};
 use kalam_model::{Caller, SeqId, ServerError, Timestamp, UserId};
 use kalam_state::{Error, Permissions};
@@ -42,10 +42,9 @@ use crate::service::Live;
 #[derive(Clone)]
 pub(crate) struct ClientInfo {
     pub(crate) queue: Arc<ConnQueue>,
-    pub(crate) protocol: Protocol,
+
     pub(crate) bytes: BytesEncoding,
-    /// Whether the client requested a protocol explicitly.
-    pub(crate) negotiated: bool,
+
     pub(crate) caller: Caller,
     pub(crate) batch_rows: u32,
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kalam_link_core::codec::decode_server;
-use kalam_link_core::message::{ClientMessage, Credentials, Protocol, ResyncReason, ServerMessage};
+use kalam_link_core::message::{ClientMessage, Credentials, ResyncReason, ServerMessage};
 use kalam_link_core::{ErrorCode, Role, SeqId};
 use kalam_model::{
     AccessLevel, ApplyResult, Caller, ColumnDef, ColumnId, Command, DataType, GroupId, MetaCommand,
@@ -191,9 +191,7 @@ impl Fixture {
             transport: "websocket",
         };
         let mut conn = self.live.connect(peer, &Arc::new(options), START);
-        let protocol: Protocol =
-            serde_json::from_value(json!({"features": ["resync", "seq"]})).unwrap();
-        conn.upgraded(identity.clone(), Some(protocol));
+        conn.upgraded(identity.clone());
         let mut client = Client {
             conn,
             identity,
@@ -245,10 +243,13 @@ impl Client {
     fn drain(&mut self) {
         while let Some(output) = self.conn.poll_output() {
             match output {
-                Output::Send(frame) => {
-                    let message = decode_server(&frame).unwrap();
-                    self.sent.push(message);
-                }
+                Output::Send(frame) => match decode_server(&frame).unwrap() {
+                    ServerMessage::Commit { .. } | ServerMessage::Progress { .. } => {}
+                    ServerMessage::PartialChange(change) => {
+                        self.sent.push(ServerMessage::Change(change))
+                    }
+                    message => self.sent.push(message),
+                },
                 Output::Load(job) => self.jobs.push(job),
                 Output::Recheck(_) => self.conn.rechecked(Some(self.identity.clone())),
                 _ => {}

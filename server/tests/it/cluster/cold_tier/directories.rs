@@ -11,7 +11,7 @@ use super::{
     wait_for_voters,
 };
 use crate::harness::{ClusterProcess, TestCluster, eventually, unused_address};
-use crate::ws::test_client::{Client, all_features};
+use crate::ws::test_client::Client;
 
 const TIERS: &str = "SELECT hot_rows::INT, cold_rows::INT FROM system.manifest";
 
@@ -85,7 +85,7 @@ async fn i14_a_follower_serves_cold_rows_and_a_wiped_volume_is_refilled() {
 
     let session = cluster[follower].session();
     let mut socket = Client::connect(&session.url, "", None).await;
-    socket.authenticate(&session.token, all_features()).await;
+    socket.authenticate(&session.token).await;
     let snapshot = socket
         .subscribe("s", "SELECT id, n FROM t WHERE id = 7")
         .await;

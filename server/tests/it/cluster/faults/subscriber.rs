@@ -14,7 +14,6 @@ use tokio_tungstenite::tungstenite::Message;
 
 use super::workload::{PATIENCE, PAUSE, Shared};
 use crate::harness::Session;
-use crate::ws::test_client::all_features;
 
 /// The number of messages after which a subscriber moves to another node.
 const MESSAGES_PER_SOCKET: usize = 100;
@@ -48,7 +47,7 @@ impl Subscriber {
         let url = format!("{}/v1/ws", node.url.replace("http://", "ws://"));
         let (mut socket, _) = timeout(PATIENCE, connect_async(url)).await.ok()?.ok()?;
         let mut outgoing = vec![
-            json!({"type": "authenticate", "method": "jwt", "token": node.token, "protocol": all_features()}),
+            json!({"type": "authenticate", "method": "jwt", "token": node.token}),
             json!({"type": "subscribe", "subscription": {"id": "s", "sql": "SELECT * FROM events", "options": {"from": self.from}}}),
         ];
         for _ in 0..MESSAGES_PER_SOCKET + self.index {
@@ -77,7 +76,7 @@ impl Subscriber {
     /// Checks a message, and returns the reply to it.
     fn handle(&mut self, message: &Value) -> Option<Value> {
         let seq = match message["type"].as_str().unwrap() {
-            "auth_success" => return None,
+            "auth_success" | "commit" | "progress" => return None,
             "subscription_ack" => {
                 self.shared
                     .resumes

@@ -54,8 +54,7 @@ fn find_marker(node: &ClusterProcess) -> (PathBuf, Vec<u8>, usize) {
 }
 
 async fn connect(node: &ClusterProcess) -> Client {
-    let features = "?serialization=json&compression=none&features=resync,seq";
-    let mut client = Client::connect(&node.url(), features, Some(&node.session().token)).await;
+    let mut client = Client::connect(&node.url(), "", Some(&node.session().token)).await;
     assert_eq!(client.next().await["type"], "auth_success");
     client
 }

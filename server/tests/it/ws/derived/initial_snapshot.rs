@@ -27,22 +27,17 @@ async fn resynced(client: &mut Client, column: &str) -> Vec<Value> {
 async fn i16_leaving_a_room_stops_the_initial_snapshot() {
     let node = chat().await;
     let mut alice = Client::open(&node, "alice").await;
-    let without_resync =
-        json!({"serialization": "json", "compression": "none", "features": ["pong"]});
-    let mut older = Client::open_with(&node, "alice", without_resync).await;
     let mut bob = Client::open(&node, "bob").await;
-    for client in [&mut alice, &mut older, &mut bob] {
+    for client in [&mut alice, &mut bob] {
         start_loading(client, WITH_NAMES).await;
     }
     node.sql_ok("root", LEAVE).await;
 
     assert!(resynced(&mut alice, "id").await.is_empty());
-    older.next_batch("s").await;
-    assert_eq!(older.code_of("s").await, "SUBSCRIPTION_FAILED");
     bob.next_batch("s").await;
     let last = bob.next_typed("s", "initial_data_batch").await;
     assert_eq!(last["rows"][0]["id"], 1);
-    for client in [&mut alice, &mut older, &mut bob] {
+    for client in [&mut alice, &mut bob] {
         client.assert_quiet().await;
     }
     node.stop().await;

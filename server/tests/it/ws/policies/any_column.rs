@@ -153,9 +153,8 @@ async fn i16_a_bulk_write_to_hidden_cold_rows_sends_no_commit() {
           SELECT 100 + value, 'secret', false, repeat('x', 1000) FROM generate_series(1, 3000);
         STORAGE FLUSH TABLE app.docs";
     node.sql_ok("root", many).await;
-    let features = ["resync", "pong", "seq", "commits"];
-    let protocol = json!({"serialization": "json", "compression": "none", "features": features});
-    let mut alice = Client::open_with(&node, "alice", protocol).await;
+    let mut alice = Client::open(&node, "alice").await;
+    alice.keeps_commits = true;
     alice.subscribe("all", ALL).await;
     let first = format!("{ALL} ORDER BY id LIMIT 5");
     alice.subscribe("first", &first).await;

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{prepared, root};
 use crate::harness::{TestNode, TestResponse};
-use crate::ws::test_client::{Client, all_features};
+use crate::ws::test_client::Client;
 
 const FILES: &str = "CREATE TABLE app.files (k BYTES PRIMARY KEY, data BYTES)";
 const BASE64: &str = "application/json; bytes=base64";
@@ -71,7 +71,7 @@ async fn a_base64_parameter_passes_through_coalesce_and_case() {
 }
 
 fn authenticate(token: &str, bytes: &str) -> Value {
-    json!({"type": "authenticate", "method": "jwt", "token": token, "protocol": all_features(), "bytes": bytes})
+    json!({"type": "authenticate", "method": "jwt", "token": token, "bytes": bytes})
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -81,7 +81,7 @@ async fn subscribers_of_one_query_each_get_their_own_encoding() {
     let mut in_band = Client::connect(&node.url(), "", None).await;
     in_band.send(authenticate(&token, "base64")).await;
     assert_eq!(in_band.next().await["type"], "auth_success");
-    let query = "?features=seq,pong&bytes=base64";
+    let query = "?bytes=base64";
     let mut on_upgrade = Client::connect(&node.url(), query, Some(&token)).await;
     assert_eq!(on_upgrade.next().await["type"], "auth_success");
     let mut clients = [

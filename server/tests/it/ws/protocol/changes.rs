@@ -117,48 +117,6 @@ async fn i6_every_row_of_a_statement_comes_once_and_in_order() {
     node.stop().await;
 }
 
-/// Without the feature, a change has no field that old clients do not know.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_without_features_get_no_new_fields() {
-    let node = board().await;
-    for protocol in [
-        Value::Null,
-        json!({"serialization": "json"}),
-        json!({"features": ["pong", "resync"]}),
-    ] {
-        let mut client = Client::open_with(&node, "root", protocol.clone()).await;
-        client
-            .subscribe("s", "SELECT * FROM app.board WHERE n > 0")
-            .await;
-        post(&node, [1]).await;
-        root(&node, "UPDATE app.board SET n = 7 WHERE id = 1").await;
-        root(&node, "UPDATE app.board SET n = -7 WHERE id = 1").await;
-        root(&node, "UPDATE app.board SET n = 8 WHERE id = 1").await;
-        root(&node, "DELETE FROM app.board WHERE id = 1").await;
-        let changes = client.changes("s", 5).await;
-        let (always, delete) = (
-            ["change_type", "rows", "subscription_id", "type"],
-            ["change_type", "old_values", "subscription_id", "type"],
-        );
-        assert_eq!(keys(&changes[0]), always, "{protocol}");
-        assert_eq!(
-            keys(&changes[1]),
-            [
-                "change_type",
-                "old_values",
-                "rows",
-                "subscription_id",
-                "type"
-            ],
-            "{protocol}"
-        );
-        assert_eq!(keys(&changes[2]), delete, "{protocol}");
-        assert_eq!(changes[3]["change_type"], "insert", "{protocol}");
-        assert_eq!(keys(&changes[4]), delete, "{protocol}");
-    }
-    node.stop().await;
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_contains_the_selected_columns() {
     let node = board().await;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{NOTES, prepared, prepared_with, root};
 use crate::harness::TestNode;
-use crate::ws::test_client::{Client, all_features};
+use crate::ws::test_client::Client;
 
 /// Two subscribers of one query, of which one has requested deltas.
 struct Pair {
@@ -19,7 +19,8 @@ impl Pair {
     async fn subscribe(node: &TestNode, user: &str, sql: &str) -> Self {
         let (token, mut plain) = (node.token(user).await, Client::open(node, user).await);
         let mut with_deltas = Client::connect(&node.url(), "", None).await;
-        let login = json!({"type": "authenticate", "method": "jwt", "token": token, "protocol": all_features(), "deltas": true});
+        let login =
+            json!({"type": "authenticate", "method": "jwt", "token": token, "deltas": true});
         with_deltas.send(login).await;
         assert_eq!(with_deltas.next().await["type"], "auth_success");
         plain.subscribe("s", sql).await;
@@ -207,8 +208,7 @@ async fn i16_a_delta_never_refers_to_a_hidden_version() {
 async fn the_query_string_requests_deltas() {
     let node = prepared(&[NOTES, &insert("app.notes", 1)]).await;
     let token = node.token("root").await;
-    let mut client =
-        Client::connect(&node.url(), "?features=seq,pong&deltas=true", Some(&token)).await;
+    let mut client = Client::connect(&node.url(), "?deltas=true", Some(&token)).await;
     assert_eq!(client.next().await["type"], "auth_success");
     client.subscribe("s", "SELECT * FROM app.notes").await;
     root(&node, "UPDATE app.notes SET n = n + 1").await;

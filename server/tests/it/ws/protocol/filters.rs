@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{board, ids, post, prepared, root, selected};
 use crate::text_generator::SeededRng;
 use crate::ws::client_rows::ClientRows;
-use crate::ws::test_client::{Client, all_features};
+use crate::ws::test_client::Client;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rows_that_enter_or_leave_come_as_inserts_and_deletes() {
@@ -153,7 +153,7 @@ async fn current_user_in_a_filter_is_the_sockets_user() {
         if user != "root" {
             node.create_user(user, "user").await;
         }
-        let mut client = Client::open_with(&node, user, all_features()).await;
+        let mut client = Client::open(&node, user).await;
         assert_eq!(
             client.subscribe("s", sql).await.column("id"),
             ids([id]),

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{BOARD, NOTES, TYPING, board, ids, keys, post, prepared, root, seq};
 use crate::harness::TestNode;
 use crate::ws::client_rows::ClientRows;
-use crate::ws::test_client::{Client, InitialSnapshot, all_features, column};
+use crate::ws::test_client::{Client, InitialSnapshot, column};
 
 const ALL: &str = "SELECT * FROM app.board";
 
@@ -288,41 +288,19 @@ async fn last_rows_zero_returns_no_rows() {
     node.stop().await;
 }
 
-/// Without `options`, the initial rows depend on the protocol that the client negotiated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn absent_options_depend_on_the_client_generation() {
+async fn a_subscription_without_options_loads_all_rows() {
     let node = board().await;
     post(&node, 1..=3).await;
-    let negotiated = json!({"serialization": "json", "compression": "none"});
-    for (protocol, rows) in [(Value::Null, 3), (negotiated, 0), (all_features(), 3)] {
-        let mut client = Client::open_with(&node, "root", protocol.clone()).await;
-        for null in [false, true] {
-            let mut subscription = json!({"id": "s", "sql": ALL});
-            if null {
-                subscription["options"] = Value::Null;
-            }
-            client
-                .send(json!({"type": "subscribe", "subscription": subscription}))
-                .await;
-            let load = client.load("s").await;
-            assert_eq!(load.rows.len(), rows, "{protocol}, null: {null}");
-        }
-        let load = client.subscribe("s", ALL).await;
-        assert_eq!(
-            load.rows.len(),
-            3,
-            "{protocol}: empty options differ from absent ones"
-        );
-    }
-    let token = node.token("root").await;
-    for (query, rows) in [
-        ("?serialization=json&compression=none", 0),
-        ("?serialization=json&features=pong", 3),
+    let mut client = Client::open(&node, "root").await;
+    for subscription in [
+        json!({"id": "s", "sql": ALL}),
+        json!({"id": "s", "sql": ALL, "options": null}),
     ] {
-        let mut client = Client::connect(&node.url(), query, Some(&token)).await;
-        assert_eq!(client.next().await["type"], "auth_success");
-        client.request("s", ALL, Value::Null).await;
-        assert_eq!(client.load("s").await.rows.len(), rows, "{query}");
+        client
+            .send(json!({"type": "subscribe", "subscription": subscription}))
+            .await;
+        assert_eq!(client.load("s").await.rows.len(), 3, "{subscription}");
     }
     node.stop().await;
 }

@@ -7,9 +7,11 @@ use serde_json::{Value, json};
 use super::{BOARD, board, keys, prepared_with};
 use crate::harness::{ROOT_PASSWORD, TestNode, USER_PASSWORD};
 use crate::ws::raw_client::{Frame, PING, RawSocket, Received, TEXT};
-use crate::ws::test_client::{Client, CloseStatus, all_features, is_type};
+use crate::ws::test_client::{Client, CloseStatus, is_type};
 
-const NO_PROTOCOL: Value = Value::Null;
+fn protocol() -> Value {
+    json!({"serialization": "json", "compression": "none", "features": ["resync", "auth_expiring", "pong", "seq", "commits"]})
+}
 
 async fn basic(node: &TestNode, user: &str, password: &str) -> (Client, Value) {
     let mut client = Client::connect(&node.url(), "", None).await;
@@ -29,8 +31,7 @@ async fn a_password_authenticates_in_band() {
         ("alice", USER_PASSWORD, "user"),
     ] {
         let (mut client, response) = basic(&node, user, password).await;
-        let plain = json!({"serialization": "json", "compression": "none"});
-        let expected = json!({"type": "auth_success", "user_id": user, "user": user, "role": role, "protocol": plain});
+        let expected = json!({"type": "auth_success", "user_id": user, "user": user, "role": role, "protocol": protocol(), "sync": true});
         assert_eq!(response, expected);
         let response = client.query("SELECT CURRENT_USER()").await;
         assert_eq!(response["results"][0]["rows"], json!([[user]]));
@@ -39,39 +40,17 @@ async fn a_password_authenticates_in_band() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_authenticates_in_band_and_the_protocol_is_confirmed() {
+async fn the_protocol_is_the_same_whatever_is_requested() {
     let node = TestNode::start().await;
-    let token = node.token("root").await;
-    for protocol in [
-        json!({"serialization": "json", "compression": "none"}),
-        json!({"serialization": "msgpack", "compression": "none"}),
-        json!({"serialization": "json", "compression": "gzip"}),
-        json!({"serialization": "msgpack", "compression": "gzip", "features": ["pong"]}),
-        all_features(),
-    ] {
-        let mut client = Client::connect(&node.url(), "", None).await;
-        let message =
-            json!({"type": "authenticate", "method": "jwt", "token": token, "protocol": protocol});
-        client.send(message).await;
-        let response = client.receive().await.unwrap();
-        assert_eq!(response["type"], "auth_success");
-        assert_eq!(response["protocol"], protocol);
-    }
-    node.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unknown_features_and_fields_are_ignored() {
-    let node = TestNode::start().await;
-    let protocol =
-        json!({"serialization": "json", "features": ["pong", "time_travel"], "colour": "red"});
+    let requested =
+        json!({"serialization": "msgpack", "compression": "gzip", "features": ["pong"]});
     let mut client = Client::connect(&node.url(), "", None).await;
     let token = node.token("root").await;
-    let message = json!({"type": "authenticate", "method": "jwt", "token": token, "protocol": protocol, "new": 1});
+    let message = json!({"type": "authenticate", "method": "jwt", "token": token, "protocol": requested, "new": 1});
     client.send_unchecked(message).await;
     let response = client.next().await;
     assert_eq!(response["type"], "auth_success", "{response}");
-    assert_eq!(response["protocol"]["features"], json!(["pong"]));
+    assert_eq!(response["protocol"], protocol());
     client.assert_quiet().await;
     node.stop().await;
 }
@@ -80,34 +59,12 @@ async fn unknown_features_and_fields_are_ignored() {
 async fn a_token_on_the_upgrade_gets_auth_success_without_a_message() {
     let node = board().await;
     let token = node.token("root").await;
-    for (query, protocol) in [
-        ("", json!({"serialization": "json", "compression": "none"})),
-        (
-            "?serialization=json&compression=none",
-            json!({"serialization": "json", "compression": "none"}),
-        ),
-        (
-            "?serialization=msgpack&compression=gzip",
-            json!({"serialization": "msgpack", "compression": "gzip"}),
-        ),
-        (
-            "?serialization=msgpack&compression=none",
-            json!({"serialization": "msgpack", "compression": "none"}),
-        ),
-        (
-            "?compress=false",
-            json!({"serialization": "json", "compression": "none"}),
-        ),
-        (
-            "?compression=gzip&features=pong,seq",
-            json!({"serialization": "json", "compression": "gzip", "features": ["pong", "seq"]}),
-        ),
-    ] {
+    for query in ["", "?serialization=msgpack&compression=gzip&features=pong"] {
         let mut client = Client::connect(&node.url(), query, Some(&token)).await;
         let response = client.receive().await.unwrap();
         assert_eq!(response["type"], "auth_success", "{query}");
         assert_eq!(response["user"], "root", "{query}");
-        assert_eq!(response["protocol"], protocol, "{query}");
+        assert_eq!(response["protocol"], protocol(), "{query}");
     }
     node.stop().await;
 }
@@ -212,7 +169,7 @@ async fn an_authenticated_socket_has_no_authentication_timeout() {
     const TIMEOUT: Duration = Duration::from_millis(100);
     let node = TestNode::start_with(&[("KALAMDB_WEBSOCKET_AUTH_TIMEOUT_MS", "100")]).await;
     let token = node.token("root").await;
-    let mut client = Client::connect(&node.url(), "?features=pong", Some(&token)).await;
+    let mut client = Client::connect(&node.url(), "", Some(&token)).await;
     assert_eq!(client.next().await["type"], "auth_success");
     let started = Instant::now();
     while started.elapsed() < 3 * TIMEOUT {
@@ -269,10 +226,9 @@ async fn unauthenticated_messages_are_limited_to_sixteen_kilobytes() {
     socket
         .send_message(&json!({"type": "query", "id": "1", "sql": "SELECT 1"}))
         .await;
-    assert_eq!(
-        socket.next().await.message().unwrap()["type"],
-        "query_result"
-    );
+    for expected in ["pong", "query_result"] {
+        assert_eq!(socket.next().await.message().unwrap()["type"], expected);
+    }
 
     let mut socket = RawSocket::open(&node.url(), "/v1/ws", &[]).await.unwrap();
     socket.send_frame(&message(16_385)).await;
@@ -295,7 +251,7 @@ async fn a_socket_cannot_switch_accounts() {
     let mut client = Client::open(&node, "alice").await;
     client.subscribe("s", "SELECT * FROM app.board").await;
     let again = node.token("alice").await;
-    client.authenticate(&again, all_features()).await;
+    client.authenticate(&again).await;
     client.assert_quiet().await;
     let other = node.token("root").await;
     client
@@ -313,7 +269,7 @@ async fn one_account_can_have_many_sockets() {
     let node = prepared_with(&[], &[BOARD]).await;
     let mut clients = Vec::new();
     for _ in 0..20 {
-        let mut client = Client::open_with(&node, "root", NO_PROTOCOL).await;
+        let mut client = Client::open(&node, "root").await;
         client
             .subscribe("the same id", "SELECT * FROM app.board")
             .await;

@@ -209,8 +209,7 @@ async fn authenticated(node: &TestNode) -> RawSocket {
 
 async fn authenticated_by(node: &TestNode, token: &str) -> RawSocket {
     let mut socket = RawSocket::open(&node.url(), "/v1/ws", &[]).await.unwrap();
-    let protocol = json!({"features": ["pong"]});
-    socket.authenticate(token, &protocol).await;
+    socket.authenticate(token).await;
     socket
 }
 

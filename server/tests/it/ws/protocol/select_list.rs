@@ -82,7 +82,7 @@ async fn i6_changes_and_resumes_use_the_aliases() {
 async fn computed_bytes_have_the_requested_encoding() {
     let node = board().await;
     let token = node.token("root").await;
-    let query = "?features=seq,pong&bytes=base64";
+    let query = "?bytes=base64";
     let mut base64 = Client::connect(&node.url(), query, Some(&token)).await;
     assert_eq!(base64.next().await["type"], "auth_success");
     let mut clients = [

@@ -4,14 +4,9 @@ use serde_json::{Value, json};
 
 use super::{BOARD, NOTES, board, ids, keys, post, prepared, root};
 use crate::harness::{FULL_DRAIN, TestResponse};
-use crate::ws::test_client::{Client, CloseStatus, all_features};
+use crate::ws::test_client::{Client, CloseStatus};
 
 const ALL: &str = "SELECT * FROM app.board";
-
-/// Returns a protocol without the `resync` feature.
-fn without_resync() -> Value {
-    json!({"serialization": "json", "features": ["pong", "seq", "auth_expiring"]})
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn altering_a_table_resyncs_its_subscriptions() {
@@ -42,20 +37,6 @@ async fn altering_a_table_resyncs_its_subscriptions() {
     let change = client.next_typed("s", "change").await;
     assert_eq!(change["rows"][0]["extra"], "y");
     client.assert_quiet().await;
-    node.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_altered_table_ends_the_subscriptions_of_old_clients() {
-    let node = board().await;
-    let mut client = Client::open_with(&node, "root", without_resync()).await;
-    client.subscribe("s", ALL).await;
-    root(&node, "ALTER TABLE app.board ADD COLUMN extra TEXT").await;
-    assert_eq!(client.code_of("s").await, "SUBSCRIPTION_FAILED");
-    root(&node, "INSERT INTO app.board (id) VALUES (1)").await;
-    client.assert_quiet().await;
-    let load = client.subscribe("s", ALL).await;
-    assert_eq!(load.column("extra"), [Value::Null], "the id is free");
     node.stop().await;
 }
 
@@ -119,7 +100,7 @@ async fn a_dropped_table_ends_its_subscriptions() {
     let node = prepared(&[BOARD, NOTES]).await;
     node.create_user("alice", "user").await;
     let mut client = Client::open(&node, "root").await;
-    let mut alice = Client::open_with(&node, "alice", without_resync()).await;
+    let mut alice = Client::open(&node, "alice").await;
     for client in [&mut client, &mut alice] {
         client.subscribe("board", ALL).await;
         client.subscribe("notes", "SELECT * FROM app.notes").await;
@@ -222,7 +203,7 @@ async fn subscriptions_are_listed_while_they_are_active() {
     node.stop().await;
 }
 
-/// Changing an account closes its sockets, whichever features they negotiated.
+/// Changing an account closes its sockets.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changing_an_account_closes_its_sockets() {
     let node = board().await;
@@ -238,13 +219,13 @@ async fn changing_an_account_closes_its_sockets() {
         ("dropped", "DROP USER 'dropped'"),
     ] {
         node.create_user(name, "user").await;
-        let mut plain = Client::open_with(&node, name, Value::Null).await;
-        let mut with_features = Client::open(&node, name).await;
-        for client in [&mut plain, &mut with_features] {
+        let mut first = Client::open(&node, name).await;
+        let mut second = Client::open(&node, name).await;
+        for client in [&mut first, &mut second] {
             client.subscribe("s", ALL).await;
         }
         root(&node, change).await;
-        for client in [&mut plain, &mut with_features] {
+        for client in [&mut first, &mut second] {
             let (messages, CloseStatus(code)) = client.read_until_closed().await;
             assert!(code.is_some(), "{name}: {messages:?}");
             let changes = messages
@@ -268,8 +249,8 @@ async fn revoking_a_token_closes_its_sockets() {
         response.json()["access_token"].as_str().unwrap().to_owned()
     };
     let (revoked, other) = (login().await, login().await);
-    let mut ends = Client::open_by_token(&node, &revoked, all_features()).await;
-    let mut unaffected = Client::open_by_token(&node, &other, all_features()).await;
+    let mut ends = Client::open_by_token(&node, &revoked).await;
+    let mut unaffected = Client::open_by_token(&node, &other).await;
     let response = TestResponse::of(node.post("/v1/api/auth/logout").bearer_auth(&revoked)).await;
     assert_eq!(response.status, 200);
     let (_, CloseStatus(code)) = ends.read_until_closed().await;

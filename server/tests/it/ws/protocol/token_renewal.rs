@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{BOARD, post, prepared_with};
 use crate::harness::{TestNode, poll_pause};
-use crate::ws::test_client::{Client, CloseStatus, all_features, is_type};
+use crate::ws::test_client::{Client, CloseStatus, is_type};
 
 const JWT_SECRET: &str = "a-secret-of-the-tests-with-enough-bytes";
 const EXPIRED: CloseStatus = CloseStatus(Some(4401));
@@ -38,7 +38,7 @@ const LATER: Duration = Duration::from_secs(3_600);
 async fn a_token_that_expires_within_a_minute_triggers_a_warning() {
     let node = node().await;
     let token = token(&node, "root", Duration::from_secs(50)).await;
-    let mut client = Client::open_by_token(&node, &token, all_features()).await;
+    let mut client = Client::open_by_token(&node, &token).await;
     let message = client.next().await;
     assert_eq!(message["type"], "auth_expiring", "{message}");
     let end = message["expires_at"].as_str().unwrap();
@@ -54,7 +54,7 @@ async fn a_token_that_expires_within_a_minute_triggers_a_warning() {
 async fn a_freshly_renewed_token_does_not_trigger_an_immediate_warning() {
     let node = node().await;
     let short = token(&node, "root", Duration::from_secs(50)).await;
-    let mut client = Client::open_by_token(&node, &short, all_features()).await;
+    let mut client = Client::open_by_token(&node, &short).await;
     assert_eq!(client.next().await["type"], "auth_expiring");
     client
         .send(json!({"type": "authenticate", "method": "jwt", "token": short}))
@@ -68,7 +68,7 @@ async fn a_freshly_renewed_token_does_not_trigger_an_immediate_warning() {
 async fn a_token_that_expires_later_triggers_no_warning() {
     let node = node().await;
     let token = token(&node, "root", LATER).await;
-    let mut client = Client::open_by_token(&node, &token, all_features()).await;
+    let mut client = Client::open_by_token(&node, &token).await;
     client.assert_quiet().await;
     node.stop().await;
 }
@@ -77,8 +77,8 @@ async fn a_token_that_expires_later_triggers_no_warning() {
 async fn a_socket_closes_when_its_token_expires() {
     let node = node().await;
     let expiring = token(&node, "root", SOON).await;
-    let mut in_band = Client::open_by_token(&node, &expiring, all_features()).await;
-    let query = "?features=resync,auth_expiring";
+    let mut in_band = Client::open_by_token(&node, &expiring).await;
+    let query = "";
     let mut on_upgrade = Client::connect(&node.url(), query, Some(&expiring)).await;
     for client in [&mut in_band, &mut on_upgrade] {
         let (messages, expiring) = client.read_until_closed().await;
@@ -98,10 +98,10 @@ async fn a_new_token_keeps_the_socket_and_its_subscriptions() {
     let node = node().await;
     let expiring = token(&node, "root", SOON).await;
     let until = Instant::now() + SOON + Duration::from_secs(2);
-    let mut client = Client::open_by_token(&node, &expiring, all_features()).await;
+    let mut client = Client::open_by_token(&node, &expiring).await;
     client.subscribe("s", ALL).await;
     let later = token(&node, "root", LATER).await;
-    client.authenticate(&later, all_features()).await;
+    client.authenticate(&later).await;
     let mut id = 0;
     while Instant::now() < until {
         poll_pause().await;
@@ -118,14 +118,11 @@ async fn a_new_token_keeps_the_socket_and_its_subscriptions() {
 async fn a_socket_without_renewal_closes_when_its_token_expires() {
     let node = node().await;
     let expiring = token(&node, "root", SOON).await;
-    let mut plain = Client::open_by_token(&node, &expiring, Value::Null).await;
-    let pong = json!({"serialization": "json", "features": ["pong"]});
-    let mut negotiated = Client::open_by_token(&node, &expiring, pong).await;
-    for client in [&mut plain, &mut negotiated] {
-        let (messages, status) = client.read_until_closed().await;
-        assert_eq!(status, EXPIRED, "{messages:?}");
-        assert!(messages.is_empty(), "{messages:?}");
-    }
+    let mut client = Client::open_by_token(&node, &expiring).await;
+    let (messages, status) = client.read_until_closed().await;
+    assert_eq!(status, EXPIRED, "{messages:?}");
+    assert_eq!(messages.len(), 1, "{messages:?}");
+    assert_eq!(messages[0]["type"], "auth_expiring");
     node.stop().await;
 }
 

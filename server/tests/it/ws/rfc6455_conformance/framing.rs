@@ -1,8 +1,6 @@
 //! Autobahn sections 1 to 4: frame sizes, pings and pongs, reserved bits and opcodes. Also covers unmasked frames,
 //! which Autobahn cannot send.
 
-use serde_json::json;
-
 use super::{Case, ExpectedClose, PING_JSON, PROTOCOL_ERROR, padded_ping, run};
 use crate::harness::TestNode;
 use crate::ws::raw_client::{BINARY, CLOSE, Frame, PING, PONG, RawSocket, Received, TEXT};
@@ -152,10 +150,7 @@ async fn autobahn_12_extensions_are_declined() {
             .unwrap();
         let head = socket.head.to_lowercase();
         assert!(!head.contains("sec-websocket-extensions"), "{head}");
-        let protocol = json!({"features": ["pong"]});
-        socket
-            .authenticate(&node.token("root").await, &protocol)
-            .await;
+        socket.authenticate(&node.token("root").await).await;
         socket.send_frame(&Frame::new(TEXT, PING_JSON)).await;
         assert_eq!(
             socket.next().await,
@@ -170,10 +165,7 @@ async fn binary_messages_are_rejected() {
     let node = TestNode::start().await;
     for payload in [padded_ping(15), vec![0xc1], Vec::new()] {
         let mut socket = RawSocket::open(&node.url(), "/v1/ws", &[]).await.unwrap();
-        let protocol = json!({"features": ["pong"]});
-        socket
-            .authenticate(&node.token("root").await, &protocol)
-            .await;
+        socket.authenticate(&node.token("root").await).await;
         socket.send_frame(&Frame::new(BINARY, payload)).await;
         let response = socket.next().await.message().unwrap();
         assert_eq!(response["type"], "error", "{response}");

@@ -1,7 +1,5 @@
 //! Autobahn section 9: large messages, many messages and many fragments. The server accepts at most 1 MB per message.
 
-use serde_json::json;
-
 use super::{Case, ExpectedClose, PING_JSON, padded_ping, run};
 use crate::harness::TestNode;
 use crate::ws::raw_client::{CONTINUATION, Frame, PING, RawSocket, Received, TEXT, fragments};
@@ -69,10 +67,7 @@ async fn autobahn_9_messages_over_many_round_trips() {
 
 async fn authenticated(node: &TestNode) -> RawSocket {
     let mut socket = RawSocket::open(&node.url(), "/v1/ws", &[]).await.unwrap();
-    let protocol = json!({"features": ["pong"]});
-    socket
-        .authenticate(&node.token("root").await, &protocol)
-        .await;
+    socket.authenticate(&node.token("root").await).await;
     socket
 }
 

@@ -451,7 +451,7 @@ async fn a_connected_user_counts_as_seen() {
         user_version: alice.version,
         expires_at: None,
     };
-    conn.upgraded(identity, None);
+    conn.upgraded(identity);
     conn.frame_received(at(100_000));
     engine.live().record_last_seen();
     assert_eq!(engine.users().last_seen(&alice), Some(at(100_000)));

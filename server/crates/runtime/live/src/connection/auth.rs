@@ -3,7 +3,7 @@
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use kalam_link_core::codec::encode_json;
-use kalam_link_core::message::{Authenticate, Feature, Protocol, ServerMessage};
+use kalam_link_core::message::{Authenticate, Protocol, ServerMessage};
 use kalam_model::{Caller, Timestamp, UserId};
 use kalam_store::history::History;
 
@@ -27,7 +27,7 @@ pub struct Identity {
 struct AuthSuccess {
     #[serde(flatten)]
     message: ServerMessage,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+
     sync: bool,
     /// The id of the database's history, if that is a fork. Resume points of another history are invalid.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -63,7 +63,7 @@ impl AuthState {
         matches!(self, Self::Closed)
     }
 
-    pub(super) fn deadline(&self, protocol: &Protocol) -> Option<Timestamp> {
+    pub(super) fn deadline(&self) -> Option<Timestamp> {
         match self {
             Self::AwaitingCredentials { until } => Some(*until),
             Self::Granted {
@@ -72,7 +72,7 @@ impl AuthState {
                 was_warned,
             } => {
                 let expiry = identity.expires_at?;
-                Some(if *was_warned || !protocol.has(Feature::AuthExpiring) {
+                Some(if *was_warned {
                     expiry
                 } else {
                     expiry.minus_ms(*expiring_ms)
@@ -86,22 +86,16 @@ impl AuthState {
 impl Conn {
     /// Authenticates a connection whose HTTP upgrade carried a token. The client receives `auth_success` without
     /// requesting it.
-    pub fn upgraded(&mut self, identity: Identity, protocol: Option<Protocol>) {
-        self.negotiated = protocol.is_some();
-        self.protocol = without_unknown_features(protocol.unwrap_or_default());
+    pub fn upgraded(&mut self, identity: Identity) {
         self.grant(identity);
     }
 
     pub(super) fn authenticate(&mut self, authenticate: Authenticate) {
         match &self.auth {
             AuthState::AwaitingCredentials { .. } => {
-                if let Some(protocol) = authenticate.protocol {
-                    self.negotiated = true;
-                    self.protocol = without_unknown_features(protocol);
-                }
                 self.auth = AuthState::Checking;
             }
-            // A token renewal, which keeps the protocol.
+            // A token renewal.
             AuthState::Granted { .. } => {}
             AuthState::Checking => {
                 return self.reject_auth("authentication is already in progress");
@@ -134,7 +128,7 @@ impl Conn {
     }
 
     /// Sets the dependencies of the next credentials. `sponsor` is another account whose changes also trigger a
-    /// [`Recheck`](Output::Recheck). At `close_at`, the connection is closed regardless of the client's features.
+    /// [`Recheck`](Output::Recheck). At `close_at`, the connection is closed.
     pub fn set_credential_dependencies(
         &mut self,
         sponsor: Option<UserId>,
@@ -160,7 +154,7 @@ impl Conn {
 
     fn grant(&mut self, identity: Identity) {
         let history = match History::read(&self.live.store.latest_snapshot()) {
-            Ok(history) => history.filter(|_| self.protocol.has(Feature::Seq)),
+            Ok(history) => history,
             Err(error) => {
                 tracing::error!(%error, "cannot read the database's history");
                 return self.close(close::TRY_AGAIN_LATER, "internal error");
@@ -171,14 +165,14 @@ impl Conn {
             user_id: user.clone(),
             user: user.clone(),
             role: identity.caller.role,
-            protocol: self.protocol.clone(),
+            protocol: Protocol::CURRENT,
         };
         self.live.registry.identify(self.number, &user);
         // An account change between verification and now did not notify this connection.
         self.output.push_back(Output::Recheck(user));
         let success = AuthSuccess {
             message: success,
-            sync: self.has_sync,
+            sync: true,
             history: history
                 .filter(|own| own.parent().is_some())
                 .map(|own| own.id),
@@ -252,7 +246,7 @@ impl Conn {
                 identity,
                 expiring_ms,
                 was_warned,
-            } if self.protocol.has(Feature::AuthExpiring) && !*was_warned => {
+            } if !*was_warned => {
                 if let Some(expiry) = identity.expires_at
                     && now >= expiry.minus_ms(*expiring_ms)
                 {
@@ -265,14 +259,6 @@ impl Conn {
             _ => {}
         }
     }
-}
-
-/// Removes the features that this server does not know.
-fn without_unknown_features(mut protocol: Protocol) -> Protocol {
-    protocol
-        .features
-        .retain(|feature| *feature != Feature::Unknown);
-    protocol
 }
 
 fn rfc3339(time: Timestamp) -> String {

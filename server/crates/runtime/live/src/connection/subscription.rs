@@ -17,7 +17,7 @@ use std::sync::{Arc, Weak};
 use kalam_link_core::SubscriptionId;
 use kalam_link_core::codec::Frame;
 use kalam_link_core::message::{
-    Feature, LiveErrorCode, ResyncReason, ServerMessage, SubscribeOptions, SubscriptionRequest,
+    LiveErrorCode, ResyncReason, ServerMessage, SubscribeOptions, SubscriptionRequest,
 };
 use kalam_model::{SeqId, Timestamp};
 
@@ -29,7 +29,6 @@ use crate::feed::outbound_queue::Slot;
 use crate::feed::read_snapshot_or_changes::{LoadProgress, RowLoader};
 use crate::feed::{Feed, RoutedChange, Status};
 use crate::ledger::{Memory, MemoryCharge};
-use crate::load_job::resume::resync_message;
 use crate::load_job::{
     LoadJob, LoadOutcome, LoadResult, LoadTask, NextAction, Resync, SubscribeRequest,
     SubscriptionFailure,
@@ -307,16 +306,8 @@ impl Conn {
         self.load(slot, work, now);
     }
 
-    /// Restarts a subscription with a resync, which invalidates all rows sent so far. A client without the `resync`
-    /// feature gets an error and must subscribe again.
+    /// Restarts a subscription with a resync, which invalidates all rows sent so far.
     fn resync(&mut self, slot: Slot, reason: ResyncReason, now: Timestamp) {
-        if !self.protocol.has(Feature::Resync) {
-            return self.fail_subscription(
-                slot,
-                LiveErrorCode::SubscriptionFailed,
-                resync_message(reason),
-            );
-        }
         let Some((request, registration)) = self.take_request(slot) else {
             return;
         };
@@ -527,7 +518,6 @@ impl Conn {
     fn send_commit_marker(&mut self, slot: Slot) {
         if let Some(sub) = self.subscriptions.get(slot)
             && std::mem::take(&mut sub.owes_commit)
-            && self.protocol.has(Feature::Commits)
         {
             let subscription_id = sub.id.clone();
             self.message(&ServerMessage::Commit { subscription_id });
@@ -554,7 +544,6 @@ impl Conn {
                 *after = change.seq();
                 sub.owes_commit = change.more;
                 let frame = self.deltas.frame(
-                    &self.protocol,
                     (slot, &sub.id),
                     || change.body(self.bytes),
                     change.more,
@@ -625,7 +614,6 @@ impl Conn {
         while let Some(change) = changes.next() {
             sub.owes_commit = more || changes.peek().is_some() || window.needs_refill();
             let frame = self.deltas.frame(
-                &self.protocol,
                 (slot, &sub.id),
                 || encoder.body(&change, *after),
                 sub.owes_commit,

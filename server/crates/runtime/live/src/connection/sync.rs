@@ -9,7 +9,7 @@ use kalam_link_core::message::LiveErrorCode;
 use kalam_model::Timestamp;
 use serde::Serialize;
 
-use super::{ABOUT_PROTOCOL, ABOUT_RATE, Conn, Output, TOO_MANY_MESSAGES};
+use super::{ABOUT_RATE, Conn, Output, TOO_MANY_MESSAGES};
 use crate::feed::outbound_queue::Slot;
 
 /// A `sync` whose marker has arrived.
@@ -30,20 +30,9 @@ struct Synced {
 }
 
 impl Conn {
-    /// Makes `auth_success` confirm that the server supports `sync`.
-    pub fn enable_sync(&mut self) {
-        self.has_sync = true;
-    }
-
     /// Handles a `sync` message of an authenticated client.
     pub fn handle_sync(&mut self, id: u64, now: Timestamp) {
-        if !self.has_sync {
-            self.error(
-                ABOUT_PROTOCOL,
-                LiveErrorCode::Protocol,
-                "`sync` was not negotiated",
-            );
-        } else if self.check_rate_limit(now) {
+        if self.check_rate_limit(now) {
             self.output.push_back(Output::Sync { id });
         } else {
             self.error(

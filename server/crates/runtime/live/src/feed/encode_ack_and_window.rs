@@ -4,10 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame};
-use kalam_link_core::message::{
-    BatchControl, ChangeType, Feature, KeyField, OrderBy, Protocol, SubscriptionAck,
-};
+use kalam_link_core::codec::{ChangeBody, ChangeParts};
+use kalam_link_core::message::{BatchControl, ChangeType, KeyField, OrderBy, SubscriptionAck};
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{BytesEncoding, DataType, Field, SubscriptionId};
 use kalam_model::{SeqId, Timestamp};
@@ -189,19 +187,4 @@ impl WindowChangeEncoder<'_> {
         };
         ChangeBody::new(&parts)
     }
-}
-
-/// Encodes a change for the client's protocol features. `more` is true if further changes must follow before the
-/// client's rows are consistent.
-pub(crate) fn change_frame(
-    protocol: &Protocol,
-    id: &SubscriptionId,
-    body: &ChangeBody,
-    more: bool,
-) -> Frame {
-    body.frame(
-        id,
-        protocol.has(Feature::Seq),
-        more && protocol.has(Feature::Commits),
-    )
 }

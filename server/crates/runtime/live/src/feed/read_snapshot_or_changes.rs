@@ -256,7 +256,7 @@ pub(crate) struct LoadBatch {
 pub(crate) enum Interleaving {
     /// A batch stops before a delete that follows one of its rows, so that all messages are in seq order.
     Strict,
-    /// All deletes of a batch precede its rows. This is for clients that apply a batch atomically.
+    /// All deletes of a batch precede its rows. The client applies such a batch atomically.
     Grouped,
 }
 

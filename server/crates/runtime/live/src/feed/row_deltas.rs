@@ -8,10 +8,8 @@ use std::sync::Arc;
 
 use kalam_link_core::SubscriptionId;
 use kalam_link_core::codec::{ChangeBody, DELTA_SLOTS, Frame, RowDelta};
-use kalam_link_core::message::{Feature, Protocol};
 use kalam_model::{Row, SeqId, Value};
 
-use super::encode_ack_and_window::change_frame;
 use super::outbound_queue::Slot;
 
 /// The size of the smallest JSON row that is worth a slot.
@@ -111,14 +109,14 @@ impl DeltaSlots {
     /// Encodes a change, as a delta if possible. The frames must be sent in the order of the calls.
     pub(crate) fn frame<Body: Borrow<ChangeBody>>(
         &mut self,
-        protocol: &Protocol,
+
         (subscription, id): (Slot, &SubscriptionId),
         body: impl FnOnce() -> Body,
         more: bool,
         delta: impl FnOnce() -> Option<Arc<VersionedDelta>>,
     ) -> Frame {
         let Some(update) = self.is_requested.then(delta).flatten() else {
-            return change_frame(protocol, id, body().borrow(), more);
+            return <Body as Borrow<ChangeBody>>::borrow(&body()).frame(id, more);
         };
         let large = self.slots.iter().filter(|slot| slot.is_large);
         let needs_large_slot = update.is_large && large.count() == LARGE_SLOTS_MAX;
@@ -139,8 +137,6 @@ impl DeltaSlots {
         let body = known.is_none().then(body);
         let body = body.as_ref().map(<Body as Borrow<ChangeBody>>::borrow);
         let old = body.and_then(ChangeBody::old_row);
-        update
-            .delta
-            .message(id, slot, old, more && protocol.has(Feature::Commits))
+        update.delta.message(id, slot, old, more)
     }
 }

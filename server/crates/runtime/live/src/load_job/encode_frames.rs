@@ -1,22 +1,17 @@
 //! Encodes the results of a load job as WebSocket frames.
 
 use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame, batch_frame, encode_json};
-use kalam_link_core::message::{BatchControl, ChangeType, Feature};
+use kalam_link_core::message::{BatchControl, ChangeType};
 
 use super::JobContext;
-use crate::feed::encode_ack_and_window::{
-    AckMessage, acknowledgement, change_frame, element_types, remove_key,
-};
+use crate::feed::encode_ack_and_window::{AckMessage, acknowledgement, element_types, remove_key};
 use crate::feed::read_snapshot_or_changes::{LoadBatch, RemovedRow};
 use crate::feed::{Feed, Subscriber};
 
 impl JobContext<'_> {
     pub(super) fn ack(&self, feed: &Feed, subscriber: &Subscriber, control: BatchControl) -> Frame {
         let mut ack = acknowledgement(feed, subscriber.id.clone(), control, (self.clock)());
-        if feed.is_window()
-            && feed.ttl_seconds().is_some()
-            && self.client.protocol.has(Feature::Seq)
-        {
+        if feed.is_window() && feed.ttl_seconds().is_some() {
             remove_key(&mut ack);
         }
         let element_types = element_types(feed);
@@ -60,13 +55,7 @@ impl JobContext<'_> {
             old_seq: removed.old_seq,
             reason: None,
         };
-        self.change(subscriber, &parts)
-    }
-
-    /// Encodes a change that was read from storage. It is marked as incomplete, because the client's rows are
-    /// consistent only after the last batch or a `commit` message.
-    pub(super) fn change(&self, subscriber: &Subscriber, parts: &ChangeParts<'_>) -> Frame {
-        let protocol = &self.client.protocol;
-        change_frame(protocol, &subscriber.id, &ChangeBody::new(parts), true)
+        // The rows are consistent only after the last batch or a `commit` message.
+        ChangeBody::new(&parts).frame(&subscriber.id, true)
     }
 }

@@ -1,12 +1,12 @@
 //! Reads rows for an existing subscription: the next batch, the changes that it missed, or its whole LIMIT window.
 
-use kalam_link_core::codec::ChangeParts;
-use kalam_link_core::message::{BatchControl, ChangeType, Feature, ResyncReason};
+use kalam_link_core::codec::{ChangeBody, ChangeParts};
+use kalam_link_core::message::{BatchControl, ChangeType, ResyncReason};
 use kalam_model::SeqId;
 
 use super::resume::cannot_resume;
 use super::{JobContext, NextAction, Progress, SubscriptionFailure};
-use crate::feed::encode_ack_and_window::{WindowChangeEncoder, change_frame};
+use crate::feed::encode_ack_and_window::WindowChangeEncoder;
 use crate::feed::limit_window::{SeqRow, Window};
 use crate::feed::read_snapshot_or_changes::{Interleaving, LoadProgress, RowLoader};
 use crate::feed::{Feed, Subscriber};
@@ -55,7 +55,7 @@ impl JobContext<'_> {
             feed,
             &subscriber.sent_rows,
             rows_max as usize,
-            self.interleaving(),
+            Interleaving::Grouped,
             &self.scan_control,
         )?;
         let mut frames = Vec::with_capacity(step.removed.len() + 1);
@@ -143,7 +143,7 @@ impl JobContext<'_> {
                 old_seq: None,
                 reason: None,
             };
-            frames.push(self.change(subscriber, &parts));
+            frames.push(ChangeBody::new(&parts).frame(&subscriber.id, true));
         }
         let next = if step.more {
             NextAction::CatchUp(load.progress.rows_after)
@@ -171,7 +171,7 @@ impl JobContext<'_> {
         let seq = load.progress.snapshot_seq;
         let window = Window::load(&load, feed, &self.scan_control)?;
         let changes = Window::difference(feed, shown, window.visible());
-        let protocol = &self.client.protocol;
+
         let encoder = WindowChangeEncoder {
             feed,
 
@@ -179,17 +179,9 @@ impl JobContext<'_> {
         };
         let frames = changes
             .iter()
-            .map(|change| change_frame(protocol, &subscriber.id, &encoder.body(change, seq), true))
+            .map(|change| encoder.body(change, seq).frame(&subscriber.id, true))
             .collect();
         Ok((frames, NextAction::Window(Box::new(window), seq)))
-    }
-
-    fn interleaving(&self) -> Interleaving {
-        if self.client.protocol.has(Feature::Seq) {
-            Interleaving::Grouped
-        } else {
-            Interleaving::Strict
-        }
     }
 }
 

@@ -143,19 +143,3 @@ pub(crate) fn permissions_changed_since(
         || (permissions.changed_at(table, PolicyPurpose::Read)? > from
             && !permissions.is_current(table, filter, from)?))
 }
-
-/// Returns the error message for a client without the `resync` feature.
-pub(crate) const fn resync_message(reason: ResyncReason) -> &'static str {
-    match reason {
-        ResyncReason::SchemaChanged => "the table was altered: subscribe again",
-        ResyncReason::BelowResumeFloor => {
-            "the resume point is older than the retained history of deletes: subscribe again"
-        }
-        ResyncReason::AheadOfServer => {
-            "the resume point does not come from this server: subscribe again"
-        }
-        ResyncReason::WindowReloaded => "a query with LIMIT cannot be resumed: subscribe again",
-        ResyncReason::RightsChanged => "the permissions on the table have changed: subscribe again",
-        ResyncReason::Unknown => "subscribe again",
-    }
-}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kalam_link_core::codec::encode_json;
 use kalam_link_core::message::{
-    BatchControl, Feature, LiveErrorCode, ResyncReason, ServerMessage, SubscribeOptions,
+    BatchControl, LiveErrorCode, ResyncReason, ServerMessage, SubscribeOptions,
 };
 use kalam_model::name_suggestions::nearest;
 use kalam_model::{Namespace, SeqId, TableDef, TableId};
@@ -15,7 +15,6 @@ use kalam_store::Slice;
 use super::read_batches::live_after;
 use super::resume::{
     cannot_resume, is_reload_cheaper, load_without_deletes, permissions_changed_since,
-    resync_message,
 };
 use super::{
     JobContext, LoadOutcome, NextAction, Progress, Resync, SubscribeRequest, SubscriptionFailure,
@@ -66,7 +65,7 @@ impl JobContext<'_> {
             });
         let public = self.live.catalog().public_schema();
         let parsed = self.live.parse_cache.parse(sql, public)?;
-        let options = self.options(request, parsed.options);
+        let options = request.merge_options(parsed.options);
         let subscriber = Arc::new(Subscriber::new(
             Arc::clone(&self.client.queue),
             slot,
@@ -99,7 +98,6 @@ impl JobContext<'_> {
         if let (Some(sent), Some(snapshot)) = (options.from, snapshot)
             && frames.len() > DELETES_MAX
             && feed.predicate.is_some()
-            && self.client.protocol.has(Feature::Resync)
             && is_reload_cheaper(feed, &snapshot, sent, &self.scan_control)?
         {
             let reason = ResyncReason::BelowResumeFloor;
@@ -181,28 +179,6 @@ impl JobContext<'_> {
             })
     }
 
-    /// Merges the subscription options. Those in the message take precedence over those in the SQL, field by field.
-    pub(super) fn options(
-        &self,
-        request: &SubscribeRequest,
-        in_sql: SubscribeOptions,
-    ) -> SubscribeOptions {
-        let mut options = match request.options {
-            Some(sent) => SubscribeOptions {
-                batch_size: sent.batch_size.or(in_sql.batch_size),
-                last_rows: sent.last_rows.or(in_sql.last_rows),
-                from: sent.from.or(in_sql.from),
-            },
-            None => in_sql,
-        };
-        let has_options = request.options.is_some() || in_sql != SubscribeOptions::default();
-        // A client that negotiates a protocol but no features expects no initial rows unless it sends options.
-        if !has_options && self.client.negotiated && self.client.protocol.features.is_empty() {
-            options.last_rows = Some(0);
-        }
-        options
-    }
-
     /// Returns the text that decides whether two subscriptions share a feed. A query that may use `CURRENT_USER` is not
     /// shared between users, and a feed is not shared between different policy filters.
     fn feed_text(&self, request: &SubscribeRequest, policy: Option<&FeedPolicy>) -> Arc<str> {
@@ -239,12 +215,6 @@ impl JobContext<'_> {
         }
         if let Some(reason) = reason {
             from = None;
-            if !self.client.protocol.has(Feature::Resync) {
-                return Err(SubscriptionFailure::new(
-                    LiveErrorCode::SubscriptionFailed,
-                    resync_message(reason),
-                ));
-            }
             let resync = ServerMessage::Resync {
                 subscription_id: subscriber.id.clone(),
                 reason,
@@ -325,6 +295,18 @@ impl JobContext<'_> {
         Ok(feed
             .can_hide_rows()
             .then_some(ResyncReason::BelowResumeFloor))
+    }
+}
+
+impl SubscribeRequest {
+    /// Merges the subscription options. Those in the message take precedence over those in the SQL, field by field.
+    pub(super) fn merge_options(&self, in_sql: SubscribeOptions) -> SubscribeOptions {
+        let sent = self.options.unwrap_or_default();
+        SubscribeOptions {
+            batch_size: sent.batch_size.or(in_sql.batch_size),
+            last_rows: sent.last_rows.or(in_sql.last_rows),
+            from: sent.from.or(in_sql.from),
+        }
     }
 }
 

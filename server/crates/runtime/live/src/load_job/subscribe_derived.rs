@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use kalam_link_core::message::{Feature, LiveErrorCode, ResyncReason};
+use kalam_link_core::message::ResyncReason;
 use kalam_model::SeqId;
 use kalam_sql::LiveSelect;
 
@@ -35,16 +35,10 @@ impl JobContext<'_> {
                 (&expanded.sql, &expanded.params)
             });
         let select = LiveSelect::parse(sql, self.live.catalog().public_schema())?;
-        let options = self.options(&request, select.options);
+        let options = request.merge_options(select.options);
         let caller = &self.client.caller;
         let prepared = prepare(caller, select, params)?;
         if resync.is_none() && options.from.is_some() {
-            if !self.client.protocol.has(Feature::Resync) {
-                return Err(SubscriptionFailure::new(
-                    LiveErrorCode::SubscriptionFailed,
-                    "a query that is re-executed cannot be resumed: subscribe again",
-                ));
-            }
             resync = Some(Resync {
                 reason: ResyncReason::WindowReloaded,
                 sent: SeqId::ZERO,

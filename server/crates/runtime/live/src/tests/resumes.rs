@@ -4,12 +4,12 @@ use super::*;
 
 /// Sends a ping, and returns the seq that is reported for the subscription.
 fn reported_seq(client: &mut Client) -> Option<SeqId> {
-    client.conn.enable_progress();
     client.conn.handle_message(ClientMessage::Ping, START);
     let mut seq = None;
     while let Some(output) = client.conn.poll_output() {
-        assert_eq!(seq, None, "a report follows the changes that it covers");
         match output {
+            Output::Send(frame) if frame == r#"{"type":"pong"}"# => {}
+            _ if seq.is_some() => panic!("a report follows the changes that it covers"),
             Output::Send(frame) if frame.contains("\"progress\"") => {
                 let report: serde_json::Value = serde_json::from_slice(frame.as_bytes()).unwrap();
                 seq = report["seqs"]["s"].as_u64().map(SeqId);

@@ -32,7 +32,7 @@ impl TestConnection {
             user_version: 1,
             expires_at: None,
         };
-        conn.upgraded(identity, None);
+        conn.upgraded(identity);
         let mut viewer = Self { conn };
         viewer.run_pending_loads();
         viewer

@@ -207,9 +207,7 @@ impl Socket {
                 ..ConnOptions::default()
             }),
         );
-        let mut conn = db.engine.live().connect(peer, &options, Timestamp::now());
-        conn.enable_sync();
-        conn.enable_progress();
+        let conn = db.engine.live().connect(peer, &options, Timestamp::now());
         Self {
             conn,
             unread: VecDeque::new(),

@@ -551,8 +551,7 @@ impl testing::Peer for SimulatedServer {
             client_addr: None,
             transport: "websocket",
         };
-        let mut conn = self.live.connect(peer, &self.options, self.time(now));
-        conn.enable_progress();
+        let conn = self.live.connect(peer, &self.options, self.time(now));
         let link = Connection {
             conn,
             jobs: Vec::new(),

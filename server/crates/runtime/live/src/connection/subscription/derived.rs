@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use kalam_link_core::codec::encode_json;
-use kalam_link_core::message::{BatchControl, Feature, LiveErrorCode, ResyncReason, ServerMessage};
+use kalam_link_core::message::{BatchControl, ResyncReason, ServerMessage};
 use kalam_model::{SeqId, Timestamp};
 
 use super::State;
@@ -13,7 +13,6 @@ use crate::connection::{Conn, Output};
 use crate::feed::Status;
 use crate::feed::outbound_queue::{Event, Slot};
 use crate::feed::read_snapshot_or_changes::BATCH_BYTES;
-use crate::load_job::resume::resync_message;
 use crate::load_job::{BATCH_ROWS_MAX, DerivedStart, LoadTask, Resync};
 use crate::routing::derived::{
     Delivery, DerivedFailure, DerivedResult, MembershipReads, ResultEncoder, ResultRow,
@@ -130,7 +129,7 @@ impl Conn {
         let encoder = ResultEncoder {
             result,
             id: &subscriber.id,
-            protocol: &self.protocol,
+
             bytes: self.bytes,
         };
         let control = BatchControl::new(0, has_rows, (!has_rows).then_some(result.seq));
@@ -176,7 +175,7 @@ impl Conn {
         let encoder = ResultEncoder {
             result,
             id: &subscriber.id,
-            protocol: &self.protocol,
+
             bytes: self.bytes,
         };
         let frame = encoder.batch(&rows, &control);
@@ -204,7 +203,7 @@ impl Conn {
         let encoder = ResultEncoder {
             result,
             id: &subscriber.id,
-            protocol: &self.protocol,
+
             bytes: self.bytes,
         };
         let changes = result.changes_since(earlier);
@@ -227,14 +226,10 @@ impl Conn {
         if sent.is_none() {
             return self.begin(start.request, start.resync, now);
         }
-        if self.protocol.has(Feature::Resync) {
-            // The resume point only matters if the query has become one that is evaluated row by row.
-            let sent = SeqId::ZERO;
-            self.begin(start.request, Some(Resync { reason, sent }), now);
-        } else {
-            let code = LiveErrorCode::SubscriptionFailed;
-            self.error(start.request.id.as_str(), code, resync_message(reason));
-        }
+
+        // The resume point only matters if the query has become one that is evaluated row by row.
+        let sent = SeqId::ZERO;
+        self.begin(start.request, Some(Resync { reason, sent }), now);
     }
 }
 

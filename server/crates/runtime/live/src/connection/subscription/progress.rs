@@ -9,11 +9,8 @@ use kalam_store::raft_groups;
 use serde::Serialize;
 
 use super::State;
-use crate::connection::{Conn, Output};
+use crate::connection::{Conn, Output, REPORT_PAUSE_MS};
 use crate::feed::polled_rows::is_system_table;
-
-/// The time between the reports on a busy connection, whose client sends no pings.
-const REPORT_PAUSE_MS: u64 = 5_000;
 
 /// The message, with the seq up to which each subscription has been sent everything.
 #[derive(Serialize)]
@@ -23,27 +20,22 @@ struct ProgressReport<'a> {
 }
 
 impl Conn {
-    /// Sends `progress` messages from now on.
-    pub fn enable_progress(&mut self) {
-        self.progress_at = Some(self.received_at.plus_ms(REPORT_PAUSE_MS));
-    }
-
     pub(in crate::connection) fn report_progress_if_due(&mut self, now: Timestamp) {
-        if self.progress_at.is_some_and(|at| at <= now) {
+        if self.progress_at <= now {
             self.report_progress(now);
         }
     }
 
-    /// Processes the queued events and sends a report, if the client has requested reports. A subscription is listed
+    /// Processes the queued events and sends a report. A subscription is listed
     /// even if its seq has not advanced, because hidden rows can decide that (I16).
     pub fn report_progress(&mut self, now: Timestamp) {
-        if self.progress_at.is_none() || self.subscriptions.subs.is_empty() {
+        if self.subscriptions.subs.is_empty() {
             return;
         }
         // The seqs are read first, so that the queue has every change up to them (I6).
         let routed = self.live.registry.routed.lock().clone();
         let is_drained = self.drain_queue(now);
-        self.progress_at = Some(now.plus_ms(REPORT_PAUSE_MS));
+        self.progress_at = now.plus_ms(REPORT_PAUSE_MS);
         if !is_drained {
             return;
         }

@@ -4,9 +4,7 @@
 use std::sync::Arc;
 
 use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame, batch_frame, encode_json};
-use kalam_link_core::message::{
-    BatchControl, ChangeType, KeyField, OrderBy, Protocol, SubscriptionAck,
-};
+use kalam_link_core::message::{BatchControl, ChangeType, KeyField, OrderBy, SubscriptionAck};
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{BytesEncoding, SubscriptionId};
 use kalam_model::{DataType, OrderColumn, Row, SeqId, Timestamp};
@@ -23,7 +21,7 @@ use crate::feed::row_object::RowObject;
 pub(crate) struct ResultEncoder<'a> {
     pub(crate) result: &'a DerivedResult,
     pub(crate) id: &'a SubscriptionId,
-    pub(crate) protocol: &'a Protocol,
+
     pub(crate) bytes: BytesEncoding,
 }
 
@@ -92,7 +90,7 @@ impl ResultEncoder<'_> {
         deltas: &mut DeltaSlots,
     ) -> Frame {
         let (body, delta) = (|| self.body(change), || self.delta(change));
-        deltas.frame(self.protocol, (slot, self.id), body, more, delta)
+        deltas.frame((slot, self.id), body, more, delta)
     }
 
     fn delta(&self, change: &RowChange) -> Option<Arc<VersionedDelta>> {

@@ -6,8 +6,7 @@ use std::time::Duration;
 use kalam_link_core::SubscriptionId;
 use kalam_link_core::codec::decode_server;
 use kalam_link_core::message::{
-    Change, ChangeType, ClientMessage, Feature, Protocol, Row, ServerMessage, SubscribeOptions,
-    SubscriptionRequest,
+    Change, ChangeType, ClientMessage, Row, ServerMessage, SubscribeOptions, SubscriptionRequest,
 };
 use kalam_live::{Conn, ConnOptions, Identity, Output, Peer};
 use kalam_model::{Caller, Role, SeqId};
@@ -103,11 +102,7 @@ fn subscribe(node: &Node, from: Option<SeqId>) -> Conn {
     let mut connection = node
         .live
         .connect(peer, &Arc::new(ConnOptions::default()), START);
-    let protocol = Protocol {
-        features: vec![Feature::Seq],
-        ..Protocol::default()
-    };
-    connection.upgraded(identity(), Some(protocol));
+    connection.upgraded(identity());
     let subscription = SubscriptionRequest {
         id: SubscriptionId::new("notes"),
         sql: "SELECT * FROM notes".to_owned(),
@@ -136,7 +131,10 @@ impl Subscriber {
     /// Handles a message. The history of deletes is never purged, so no node may refuse to resume.
     fn receive(&mut self, message: ServerMessage) {
         match message {
-            ServerMessage::AuthSuccess { .. } | ServerMessage::SubscriptionAck(_) => {}
+            ServerMessage::AuthSuccess { .. }
+            | ServerMessage::SubscriptionAck(_)
+            | ServerMessage::Commit { .. }
+            | ServerMessage::Progress { .. } => {}
             ServerMessage::InitialDataBatch {
                 rows,
                 batch_control,
@@ -149,7 +147,9 @@ impl Subscriber {
                 }
                 (self.last, self.is_loading) = (batch_control.last_seq_id, false);
             }
-            ServerMessage::Change(change) => self.apply(&change),
+            ServerMessage::Change(change) | ServerMessage::PartialChange(change) => {
+                self.apply(&change)
+            }
             other => {
                 report::violation(Check::Subscribers, format!("unexpected message: {other:?}"))
             }
