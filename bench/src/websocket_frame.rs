@@ -9,7 +9,6 @@ pub const PONG: u8 = 10;
 
 /// The start of a `progress` message.
 pub const PROGRESS: &[u8] = br#"{"type":"progress","#;
-
 /// Builds an upgrade request for `/v1/ws` that requests deltas.
 pub fn upgrade(authorization: &str) -> String {
     format!(

@@ -7,19 +7,16 @@ mod delta;
 mod rows;
 mod schema;
 mod server;
-mod transaction;
 
 use serde::Serialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::IgnoredAny;
 
 pub use client::encode_client;
-pub(crate) use client::{authenticate_object, query_text, subscribe_text};
 pub use delta::{DELTA_SLOTS, DeltaDecoder, RowDelta};
 pub use rows::{Cell, ChangeBody, ChangeParts, RowEncoder, batch_frame};
 pub use schema::append_schema;
 pub(crate) use server::decode_with_deltas;
 pub use server::{DecodeError, decode_server};
-pub use transaction::decode_client_with_transaction;
 
 use crate::message::ClientMessage;
 
@@ -50,14 +47,15 @@ pub fn encode_json(message: &impl Serialize) -> Frame {
         .expect("messages are plain data, and writing to memory does not fail")
 }
 
-/// Decodes a client message.
+/// Decodes a client message. A syntax error takes precedence over a schema error that occurs earlier in the text.
 pub fn decode_client(text: &str) -> Result<ClientMessage, CodecError> {
-    decode(text)
-}
-
-/// Decodes JSON. A syntax error takes precedence over a schema error that occurs earlier in the text.
-fn decode<T: DeserializeOwned>(text: &str) -> Result<T, CodecError> {
-    serde_json::from_str(text).map_err(|error| {
+    // serde buffers a whole message to find its tag, which the most frequent message avoids.
+    let decoded = if text.starts_with(r#"{"type":"query","#) {
+        serde_json::from_str(text).map(ClientMessage::Query)
+    } else {
+        serde_json::from_str(text)
+    };
+    decoded.map_err(|error| {
         let malformed = serde_json::from_str::<IgnoredAny>(text).err();
         malformed.unwrap_or(error).into()
     })

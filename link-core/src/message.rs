@@ -12,14 +12,15 @@ mod transaction;
 use serde::{Deserialize, Serialize};
 
 pub use client::{
-    Authenticate, ClientMessage, Credentials, Query, SubscribeOptions, SubscriptionRequest,
+    Authenticate, ClientMessage, Credentials, Query, RowOptions, SubscribeOptions,
+    SubscriptionRequest,
 };
 pub use params::Params;
 pub(crate) use row::SEQ;
 pub use row::{Row, RowObject};
 pub use server::{
-    Change, ChangeReason, ChangeType, KeyField, LiveErrorCode, OrderBy, QueryReply, QueryResult,
-    ResyncReason, ServerMessage, SubscriptionAck,
+    AuthSuccess, Change, ChangeReason, ChangeType, KeyField, LiveError, LiveErrorCode, OrderBy,
+    QueryReply, QueryResult, ResyncReason, ServerMessage, SubscriptionAck,
 };
 pub use transaction::{TRANSACTION_ID_BYTES_MAX, TRANSACTIONS_MAX, TransactionState};
 
@@ -30,14 +31,14 @@ pub const SKIP_UNCHANGED_HINT: &str = "/* kalamdb:skip_unchanged */";
 
 /// The protocol that `auth_success` confirms. It is the same for every connection, whatever the client has requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct Protocol {
+pub(crate) struct Protocol {
     serialization: &'static str,
     compression: &'static str,
     features: &'static [&'static str],
 }
 
 impl Protocol {
-    pub const CURRENT: Self = Self {
+    const CURRENT: Self = Self {
         serialization: "json",
         compression: "none",
         features: &["resync", "auth_expiring", "pong", "seq", "commits"],

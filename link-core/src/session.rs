@@ -42,6 +42,7 @@ pub use output::{
 use crate::BytesEncoding;
 use crate::ids::{SeqId, SubscriptionId, UserId};
 use crate::live_rows::LiveRows;
+use crate::message::RowOptions;
 use crate::sorted_map::SortedMap;
 use crate::subscription::Subscription;
 use crate::time::Millis;
@@ -94,9 +95,7 @@ pub enum LinkState {
 #[derive(Debug)]
 pub struct Session {
     options: SessionOptions,
-    bytes: BytesEncoding,
-    requests_deltas: bool,
-
+    row_options: RowOptions,
     link: Link,
     reconnect: ReconnectState,
     subscriptions: SortedMap<SubscriptionId, Subscription>,
@@ -123,9 +122,7 @@ impl Session {
         Self {
             reconnect: ReconnectState::new(Backoff::new(options.backoff, seed)),
             options,
-            bytes: BytesEncoding::Array,
-            requests_deltas: false,
-
+            row_options: RowOptions::default(),
             link: Link::Offline,
             subscriptions: SortedMap::default(),
             wire_ids: WireIds::default(),
@@ -196,12 +193,12 @@ impl Session {
 
     /// Requests this encoding of BYTES values, starting with the next connection.
     pub fn set_bytes_encoding(&mut self, bytes: BytesEncoding) {
-        self.bytes = bytes;
+        self.row_options.bytes = Some(bytes);
     }
 
     /// Requests updates as deltas, starting with the next connection. Events still have whole rows.
     pub fn request_deltas(&mut self) {
-        self.requests_deltas = true;
+        self.row_options.deltas = true;
     }
 
     /// Returns a JSON object that maps a subscription's array columns to their element types, if it has any.

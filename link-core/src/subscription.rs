@@ -12,7 +12,6 @@ mod kept_rows;
 mod saved_result;
 
 use crate::ids::{SeqId, SubscriptionId};
-use crate::json::field;
 use crate::live_rows::LiveRows;
 use crate::message::{
     BatchControl, BatchStatus, Change, ClientMessage, Params, ResyncReason, Row, SubscribeOptions,
@@ -145,7 +144,7 @@ impl Subscription {
     }
 
     /// Returns the checksum of the rows at the resume point, if the session maintains them.
-    pub(crate) fn seq_sum(&self) -> Option<u64> {
+    fn seq_sum(&self) -> Option<u64> {
         self.resume_point()?;
         let kept = self.rows.as_ref().filter(|kept| kept.is_settled())?;
         kept.rows.seq_sum()
@@ -166,12 +165,7 @@ impl Subscription {
     }
 
     /// Attaches to a new connection, and returns the request that starts or resumes the subscription.
-    pub(crate) fn attach(
-        &mut self,
-        wire: SubscriptionId,
-
-        history: &str,
-    ) -> SubscriptionRequest<Params> {
+    pub(crate) fn attach(&mut self, wire: SubscriptionId, history: &str) -> ClientMessage<Params> {
         // A restored or copied database assigns the same sequence numbers to other changes.
         let previous = self.history.replace(history.to_owned());
         if previous.is_some_and(|previous| previous != history) && self.resume_point().is_some() {
@@ -200,7 +194,7 @@ impl Subscription {
     }
 
     /// Attaches to a connection that is still authenticating, and returns the request for a new snapshot.
-    pub(crate) fn attach_pipelined(&mut self, wire: SubscriptionId) -> SubscriptionRequest<Params> {
+    pub(crate) fn attach_pipelined(&mut self, wire: SubscriptionId) -> ClientMessage<Params> {
         self.forget_resume_point();
         self.state = State::Attached {
             wire: wire.clone(),
@@ -222,12 +216,16 @@ impl Subscription {
         &self,
         wire: SubscriptionId,
         options: SubscribeOptions,
-    ) -> SubscriptionRequest<Params> {
-        SubscriptionRequest {
+    ) -> ClientMessage<Params> {
+        let subscription = SubscriptionRequest {
             id: wire,
             sql: self.request.sql.clone(),
             params: self.request.params.clone(),
             options: Some(options),
+        };
+        ClientMessage::Subscribe {
+            subscription,
+            seq_sum: self.seq_sum(),
         }
     }
 
@@ -247,7 +245,7 @@ impl Subscription {
         self.deliver(SubscriptionEvent::Offline, now);
     }
 
-    pub(crate) fn on_ack(&mut self, ack: SubscriptionAck, text: &str, now: Millis) {
+    pub(crate) fn on_ack(&mut self, ack: SubscriptionAck, now: Millis) {
         let State::Attached { stage, .. } = &mut self.state else {
             return;
         };
@@ -257,7 +255,10 @@ impl Subscription {
             Stage::Pipelined | Stage::Loading(_) | Stage::Live => Load::Fresh,
         };
         *stage = Stage::Loading(load);
-        self.element_types = field(text, ELEMENT_TYPES).map(str::to_owned);
+        self.element_types = ack
+            .element_types
+            .as_ref()
+            .map(|types| types.as_str().to_owned());
         self.order = LoadOrder::of(&ack);
         if load == Load::Fresh {
             self.forget_resume_point();
@@ -333,12 +334,12 @@ impl Subscription {
         self.deliver(SubscriptionEvent::Change(change), now);
     }
 
-    pub(crate) fn on_progress(&mut self, seq: Option<SeqId>) {
+    pub(crate) fn on_progress(&mut self, seq: SeqId) {
         if let State::Attached {
             stage: Stage::Live, ..
         } = self.state
         {
-            self.advance(seq);
+            self.advance(Some(seq));
         }
     }
 

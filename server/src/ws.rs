@@ -12,7 +12,6 @@
 mod background_tasks;
 mod frames;
 mod query_result;
-mod row_encoding;
 mod send_queue;
 mod socket;
 mod transactions;

@@ -35,7 +35,6 @@ pub struct ClientBuilder {
     urls: Vec<String>,
     auth: Auth,
     timeouts: Timeouts,
-
     authenticate_by: AuthenticateBy,
     backoff: BackoffOptions,
     heartbeat: Option<HeartbeatOptions>,
@@ -56,7 +55,6 @@ impl ClientBuilder {
                 connect: CONNECT_TIMEOUT,
                 request: REQUEST_TIMEOUT,
             },
-
             authenticate_by: AuthenticateBy::Message,
             backoff: BackoffOptions::default(),
             heartbeat: None,
@@ -228,7 +226,6 @@ impl ClientBuilder {
         let connect_timeout_ms = millis(self.timeouts.connect);
         SessionOptions {
             urls: sockets.collect(),
-
             authenticate_by: self.authenticate_by,
             backoff: self.backoff,
             heartbeat: self

@@ -8,7 +8,6 @@ mod auth_recovery;
 mod backpressure;
 mod offline;
 mod open_socket;
-mod response;
 mod signals;
 mod socket;
 
@@ -19,7 +18,10 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use kalam_link_core::JsonText;
+use kalam_link_core::http::SqlResponse;
 use kalam_link_core::ids::SubscriptionId;
+use kalam_link_core::message::{QueryResult, TransactionState};
 use kalam_link_core::offline::ViewOptions;
 use kalam_link_core::session::{
     BackoffOptions, ConnectionId, CredentialsReason, DisconnectReason, Input, LinkState, Output,
@@ -42,10 +44,11 @@ use backpressure::Feed;
 use offline::Completion;
 pub(crate) use offline::{NewWrite, OfflineDriver, OutboxCommand};
 use open_socket::Dialled;
-pub(crate) use response::SocketResponse;
-use response::parse_response;
 pub(crate) use signals::{Signal, Signals};
 use socket::{Received, Socket};
+
+/// A response, the state of the query's transaction if it has one, and the message's text.
+pub(crate) type SocketResponse = (SqlResponse, Option<TransactionState>, JsonText);
 
 // While this many messages are queued for sending, the driver takes no more commands.
 const OUTBOX_MESSAGES_MAX: usize = 64;
@@ -568,8 +571,12 @@ impl Driver {
             SessionEvent::Subscription { id, event } => self.subscription_event(id, event),
             SessionEvent::Query { id, outcome } => {
                 if let Some(reply) = self.replies.remove(&id) {
+                    let response = outcome.and_then(|text| {
+                        let result: QueryResult = serde_json::from_str(text.as_str())?;
+                        let state = result.transaction;
+                        Ok((result.into_response(), state, text))
+                    });
                     // The caller may have stopped waiting.
-                    let response = outcome.and_then(parse_response);
                     let _ = reply.send(response.map_err(|error| self.query_error(error)));
                 }
             }

@@ -1,6 +1,7 @@
 //! Encodes client messages.
 
 use super::Frame;
+use crate::BytesEncoding;
 use crate::json::Object;
 use crate::message::{
     Authenticate, ClientMessage, Credentials, Params, Query, SubscribeOptions, SubscriptionRequest,
@@ -11,10 +12,15 @@ use crate::message::{
 pub fn encode_client(message: &ClientMessage<Params>) -> Frame {
     let mut object = Object::new();
     match message {
-        ClientMessage::Authenticate(authenticate) => {
-            return authenticate_object(authenticate).end();
+        ClientMessage::Authenticate(authenticate) => add_authenticate(authenticate, &mut object),
+        ClientMessage::Subscribe {
+            subscription,
+            seq_sum,
+        } => {
+            object.text("type", "subscribe");
+            object.raw("subscription", &subscription_object(subscription));
+            object.number("seq_sum", *seq_sum);
         }
-        ClientMessage::Subscribe { subscription } => return subscribe_text(subscription, None),
         ClientMessage::NextBatch {
             subscription_id,
             last_seq_id,
@@ -28,14 +34,16 @@ pub fn encode_client(message: &ClientMessage<Params>) -> Frame {
             object.text("subscription_id", subscription_id.as_str());
         }
         ClientMessage::Ping => object.text("type", "ping"),
-        ClientMessage::Query(query) => return query_text(query, None),
+        ClientMessage::Query(query) => add_query(query, &mut object),
+        ClientMessage::Sync { id } => {
+            object.text("type", "sync");
+            object.number("id", Some(*id));
+        }
     }
     object.end()
 }
 
-/// Starts an `authenticate` message, to which the caller can add the options that [`Authenticate`] has no field for.
-pub(crate) fn authenticate_object(authenticate: &Authenticate) -> Object {
-    let mut object = Object::new();
+fn add_authenticate(authenticate: &Authenticate, object: &mut Object) {
     object.text("type", "authenticate");
     match &authenticate.credentials {
         Credentials::Jwt { token } => {
@@ -48,18 +56,14 @@ pub(crate) fn authenticate_object(authenticate: &Authenticate) -> Object {
             object.text("password", password);
         }
     }
-    object
-}
-
-pub(crate) fn subscribe_text(
-    request: &SubscriptionRequest<Params>,
-    seq_sum: Option<u64>,
-) -> String {
-    let mut object = Object::new();
-    object.text("type", "subscribe");
-    object.raw("subscription", &subscription_object(request));
-    object.number("seq_sum", seq_sum);
-    object.end()
+    match authenticate.options.bytes {
+        Some(BytesEncoding::Array) => object.text("bytes", "array"),
+        Some(BytesEncoding::Base64) => object.text("bytes", "base64"),
+        None => {}
+    }
+    if authenticate.options.deltas {
+        object.raw("deltas", "true");
+    }
 }
 
 fn subscription_object(subscription: &SubscriptionRequest<Params>) -> String {
@@ -83,9 +87,7 @@ fn options_object(options: &SubscribeOptions) -> String {
     object.end()
 }
 
-/// Encodes a `query` message, which is part of `transaction` if there is one.
-pub(crate) fn query_text(query: &Query<Params>, transaction: Option<u64>) -> String {
-    let mut object = Object::new();
+fn add_query(query: &Query<Params>, object: &mut Object) {
     object.text("type", "query");
     object.text("id", &query.id);
     object.text("sql", &query.sql);
@@ -98,8 +100,7 @@ pub(crate) fn query_text(query: &Query<Params>, transaction: Option<u64>) -> Str
     if let Some(request_id) = &query.request_id {
         object.text("request_id", request_id);
     }
-    if let Some(transaction) = transaction {
-        object.text("transaction", &transaction.to_string());
+    if let Some(transaction) = &query.transaction {
+        object.text("transaction", transaction);
     }
-    object.end()
 }

@@ -3,13 +3,13 @@
 use std::borrow::Cow;
 
 use super::delta::{DeltaDecoder, DeltaFields};
-
+use crate::diagnostics::Position;
 use crate::ids::{SeqId, SubscriptionId, UserId};
 use crate::json::{self, JsonError, JsonErrorKind, Reader};
 use crate::json_text::JsonText;
 use crate::message::{
-    BatchControl, BatchStatus, Change, ChangeReason, ChangeType, KeyField, LiveErrorCode, OrderBy,
-    Protocol, QueryReply, ResyncReason, Row, ServerMessage, SubscriptionAck,
+    AuthSuccess, BatchControl, BatchStatus, Change, ChangeReason, ChangeType, KeyField, LiveError,
+    LiveErrorCode, OrderBy, QueryReply, ResyncReason, Row, ServerMessage, SubscriptionAck,
 };
 use crate::value::{DataType, Field, FieldFlag};
 
@@ -59,6 +59,12 @@ struct Fields<'a> {
     expires_at: Option<Cow<'a, str>>,
     change_type: Option<Cow<'a, str>>,
     has_features: bool,
+    history: Option<Cow<'a, str>>,
+    hint: Option<Cow<'a, str>>,
+    position: Option<Position>,
+    sync_id: Option<u64>,
+    seqs: Vec<(SubscriptionId, SeqId)>,
+    element_types: Option<JsonText>,
     batch_control: Option<BatchControl>,
     rows: Option<Vec<Row>>,
     old_values: Option<Vec<Row>>,
@@ -112,23 +118,29 @@ pub(crate) fn decode_with_deltas(
             subscription_id: fields.subscription()?,
             reason: resync_reason(&required(fields.reason, "reason")?),
         },
-        "error" => ServerMessage::Error {
+        "error" => ServerMessage::Error(LiveError {
             subscription_id: fields.subscription()?,
             code: LiveErrorCode::of(&required(fields.code, "code")?),
             message: required(fields.message, "message")?,
+            hint: fields.hint.map(Cow::into_owned),
+            position: fields.position,
+        }),
+        "synced" => ServerMessage::Synced {
+            id: fields.sync_id.ok_or_else(|| missing("id"))?,
         },
+        "progress" => ServerMessage::Progress { seqs: fields.seqs },
         "auth_success" if !fields.has_features => return Err(DecodeError::ServerTooOld),
         "auth_success" => {
             let user = required(fields.user_id, "user_id")?;
             let user = UserId::new(user).ok_or_else(|| missing("user_id"))?;
-            ServerMessage::AuthSuccess {
-                user_id: user.clone(),
+            let role = required(fields.role, "role")?
+                .parse()
+                .map_err(|_| missing("role"))?;
+            ServerMessage::AuthSuccess(AuthSuccess::new(
                 user,
-                role: required(fields.role, "role")?
-                    .parse()
-                    .map_err(|_| missing("role"))?,
-                protocol: Protocol::CURRENT,
-            }
+                role,
+                fields.history.map(Cow::into_owned),
+            ))
         }
         "auth_error" => ServerMessage::AuthError {
             message: required(fields.message, "message")?,
@@ -166,6 +178,12 @@ impl<'a> Fields<'a> {
         match name {
             "type" => self.kind = Some(value.text()?),
             "id" if value.is_text() => self.id = Some(value.text()?),
+            "id" => self.sync_id = value.raw()?.parse().ok(),
+            "history" => self.history = Some(value.text()?),
+            "hint" => self.hint = Some(value.text()?),
+            "position" => self.position = position(value.raw()?),
+            "seqs" => self.seqs = seqs(value)?,
+            "element_types" => self.element_types = Some(JsonText::checked(value.raw()?)),
             "subscription_id" => self.subscription_id = Some(value.text()?),
             "message" => self.message = Some(value.text()?),
             "code" => self.code = Some(value.text()?),
@@ -251,6 +269,7 @@ impl<'a> Fields<'a> {
             limit: self.limit,
             ttl_ms: self.ttl_ms,
             server_time_ms: self.server_time_ms,
+            element_types: self.element_types,
         })
     }
 }
@@ -265,6 +284,22 @@ fn list<'a, T>(
         Ok(())
     })?;
     Ok(items)
+}
+
+fn position(object: &str) -> Option<Position> {
+    Some(Position {
+        line: json::number_field(object, "line")?,
+        column: json::number_field(object, "column")?,
+    })
+}
+
+fn seqs(reader: &mut Reader<'_>) -> Result<Vec<(SubscriptionId, SeqId)>, JsonError> {
+    let mut seqs = Vec::new();
+    reader.object(&mut |id, value| {
+        seqs.push((SubscriptionId::new(id), SeqId(value.unsigned()?)));
+        Ok(())
+    })?;
+    Ok(seqs)
 }
 
 fn resync_reason(text: &str) -> ResyncReason {

@@ -19,19 +19,23 @@ fn client_messages() -> Vec<(&'static str, ClientMessage)> {
             r#"{"type":"authenticate","method":"basic","username":"alice","password":"secret"}"#,
             ClientMessage::Authenticate(Authenticate {
                 credentials: basic,
-
+                options: RowOptions::default(),
             }),
         ),
         (
-            r#"{"type":"authenticate","method":"jwt","token":"t"}"#,
+            r#"{"type":"authenticate","method":"jwt","token":"t","bytes":"base64","deltas":true}"#,
             ClientMessage::Authenticate(Authenticate {
                 credentials: Credentials::Jwt { token: "t".into() },
-                ,
+                options: RowOptions {
+                    bytes: Some(crate::BytesEncoding::Base64),
+                    deltas: true,
+                },
             }),
         ),
         (
-            r#"{"type":"subscribe","subscription":{"id":"s1","sql":"SELECT * FROM t","params":[1,"x"],"options":{"batch_size":10,"last_rows":5,"from":7}}}"#,
+            r#"{"type":"subscribe","subscription":{"id":"s1","sql":"SELECT * FROM t","params":[1,"x"],"options":{"batch_size":10,"last_rows":5,"from":7}},"seq_sum":18446744073709551615}"#,
             ClientMessage::Subscribe {
+                seq_sum: Some(u64::MAX),
                 subscription: SubscriptionRequest {
                     id: id("s1"),
                     sql: "SELECT * FROM t".into(),
@@ -58,14 +62,16 @@ fn client_messages() -> Vec<(&'static str, ClientMessage)> {
             },
         ),
         (r#"{"type":"ping"}"#, ClientMessage::Ping),
+        (r#"{"type":"sync","id":3}"#, ClientMessage::Sync { id: 3 }),
         (
-            r#"{"type":"query","id":"q1","sql":"SELECT $1","params":["a"],"namespace_id":"chat"}"#,
+            r#"{"type":"query","id":"q1","sql":"SELECT $1","params":["a"],"namespace_id":"chat","transaction":"1"}"#,
             ClientMessage::Query(Query {
                 id: "q1".into(),
                 sql: "SELECT $1".into(),
                 params: Some(vec!["a".into()]),
                 namespace_id: Some("chat".into()),
                 request_id: None,
+                transaction: Some("1".into()),
             }),
         ),
     ]
@@ -83,7 +89,7 @@ fn client_messages_have_their_documented_form() {
 fn the_legacy_name_of_the_resume_point_is_accepted() {
     let text =
         r#"{"type":"subscribe","subscription":{"id":"a","sql":"x","options":{"from_seq_id":9}}}"#;
-    let ClientMessage::Subscribe { subscription } = decode_client(text).unwrap() else {
+    let ClientMessage::Subscribe { subscription, .. } = decode_client(text).unwrap() else {
         panic!("not a subscribe");
     };
     assert_eq!(subscription.options.unwrap().from, Some(SeqId(9)));
@@ -190,23 +196,27 @@ fn server_messages_round_trip() {
         limit: Some(3),
         ttl_ms: None,
         server_time_ms: Some(1),
+        element_types: Some(crate::JsonText::checked(r#"{"ids":"BigInt"}"#)),
     };
     let messages = [
-        ServerMessage::AuthSuccess {
-            user_id: UserId::new("a").unwrap(),
-            user: UserId::new("a").unwrap(),
-            role: Role::Dba,
-            protocol: Protocol::CURRENT,
-        },
+        ServerMessage::AuthSuccess(AuthSuccess::new(
+            UserId::new("a").unwrap(),
+            Role::Dba,
+            Some("restored".into()),
+        )),
         ServerMessage::SubscriptionAck(ack),
         ServerMessage::Resync {
             subscription_id: id("s"),
             reason: ResyncReason::SchemaChanged,
         },
-        ServerMessage::Error {
-            subscription_id: id("s"),
-            code: LiveErrorCode::NotFound,
-            message: "x".into(),
+        ServerMessage::Error(LiveError {
+            hint: Some("y".into()),
+            position: Some(crate::diagnostics::Position { line: 1, column: 2 }),
+            ..LiveError::new(id("s"), LiveErrorCode::InvalidSql, "x".into())
+        }),
+        ServerMessage::Synced { id: 3 },
+        ServerMessage::Progress {
+            seqs: vec![(id("s"), SeqId(5))],
         },
         ServerMessage::Pong,
     ];

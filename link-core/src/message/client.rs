@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use crate::BytesEncoding;
 use crate::ids::{SeqId, SubscriptionId};
 
 /// A message from a client. `P` is the representation of parameters: parsed JSON on the server, and text in a client.
@@ -15,6 +16,9 @@ pub enum ClientMessage<P = Vec<Json>> {
     /// Starts a live query.
     Subscribe {
         subscription: SubscriptionRequest<P>,
+        /// The sum of the `_seq` values of the rows that a resuming client has, modulo 2⁶⁴.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        seq_sum: Option<u64>,
     },
     /// Requests the next batch of a snapshot.
     NextBatch {
@@ -24,17 +28,33 @@ pub enum ClientMessage<P = Vec<Json>> {
     },
     /// Stops a live query.
     Unsubscribe { subscription_id: SubscriptionId },
-    /// A heartbeat. The server replies with `pong` .
+    /// A heartbeat. The server replies with `pong`.
     Ping,
     /// Runs SQL. The server replies with `query_result`.
     Query(Query<P>),
+    /// Requests a `synced` message for when every subscription has delivered all earlier commits.
+    Sync { id: u64 },
 }
 
 /// The client's credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Authenticate {
     #[serde(flatten)]
     pub credentials: Credentials,
+    #[serde(flatten)]
+    pub options: RowOptions,
+}
+
+/// The options with which a client chooses how it receives rows, in `authenticate` or in the upgrade's query string.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RowOptions {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<BytesEncoding>,
+    /// Whether updates may arrive as `delta` messages.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deltas: bool,
 }
 
 /// A token, or a user name and password.
@@ -88,6 +108,7 @@ pub struct SubscribeOptions {
 
 /// A request to run SQL over the WebSocket.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Query<P = Vec<Json>> {
     /// A client-chosen id, which the server repeats in the response.
     pub id: String,
@@ -99,4 +120,7 @@ pub struct Query<P = Vec<Json>> {
     /// An idempotency key. A repeated write with the same id returns the first response instead of running again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_id: Option<String>,
+    /// The client-chosen id of the interactive transaction that the query belongs to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transaction: Option<String>,
 }

@@ -1,10 +1,11 @@
 //! The messages that the server sends, as a client decodes them. The server encodes messages with rows directly through
 //! [`codec`](crate::codec) instead of these types.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value as Json;
 
-use super::{BatchControl, Protocol, Row};
+use super::{BatchControl, Protocol, Row, TransactionState};
+use crate::diagnostics::Position;
 use crate::error::ServerError;
 use crate::http::{SqlResponse, Status};
 use crate::ids::{Role, SeqId, SubscriptionId, UserId};
@@ -14,15 +15,10 @@ use crate::value::{DataType, Field};
 /// A message from the server, as [`decode_server`](crate::codec::decode_server) returns it.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
+#[non_exhaustive]
 pub enum ServerMessage {
     /// The credentials were accepted.
-    AuthSuccess {
-        user_id: UserId,
-        /// The same as `user_id`.
-        user: UserId,
-        role: Role,
-        protocol: Protocol,
-    },
+    AuthSuccess(AuthSuccess),
     /// Authentication failed. The server then closes the connection.
     AuthError { message: String },
     /// The token expires soon, so the client should send `authenticate` with a new one.
@@ -51,22 +47,93 @@ pub enum ServerMessage {
         reason: ResyncReason,
     },
     /// An error, which terminates the subscription with this id if there is one.
-    Error {
-        /// The subscription's id, or `subscribe`, `protocol` or `rate_limit` for an error that belongs to no
-        /// subscription.
+    Error(LiveError),
+    /// The reply to `ping`.
+    Pong,
+    /// The response to a `query`. Its text parses as a [`QueryResult`].
+    #[serde(skip_serializing)]
+    QueryResult(QueryReply),
+    /// The response to `sync`, which also stands for those to all lower ids.
+    Synced { id: u64 },
+    /// The seq up to which each listed subscription has been sent everything.
+    Progress {
+        #[serde(serialize_with = "serialize_pairs")]
+        seqs: Vec<(SubscriptionId, SeqId)>,
+    },
+}
+
+fn serialize_pairs<S: Serializer>(
+    pairs: &[(SubscriptionId, SeqId)],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(pairs.iter().map(|(id, seq)| (id.as_str(), seq)))
+}
+
+/// The server's confirmation of a connection's credentials.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct AuthSuccess {
+    pub user_id: UserId,
+    /// The same as `user_id`.
+    user: UserId,
+    pub role: Role,
+    protocol: Protocol,
+    sync: bool,
+    /// The id of the database's history, if it was restored or copied. Resume points of another history are invalid.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history: Option<String>,
+}
+
+impl AuthSuccess {
+    #[must_use]
+    pub fn new(user: UserId, role: Role, history: Option<String>) -> Self {
+        Self {
+            user_id: user.clone(),
+            user,
+            role,
+            protocol: Protocol::CURRENT,
+            sync: true,
+            history,
+        }
+    }
+}
+
+/// The failure of a subscription, or the rejection of a message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct LiveError {
+    /// The subscription's id, or `subscribe`, `protocol` or `rate_limit` for an error that belongs to no subscription.
+    pub subscription_id: SubscriptionId,
+    pub code: LiveErrorCode,
+    pub message: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
+    /// The position of a syntax error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub position: Option<Position>,
+}
+
+impl LiveError {
+    /// Creates an error without a hint or a position.
+    #[must_use]
+    pub const fn new(
         subscription_id: SubscriptionId,
         code: LiveErrorCode,
         message: String,
-    },
-    /// The reply to `ping`.
-    Pong,
-    /// The response to a `query`. The server encodes it from a [`QueryResult`].
-    #[serde(skip_serializing)]
-    QueryResult(QueryReply),
+    ) -> Self {
+        Self {
+            subscription_id,
+            code,
+            message,
+            hint: None,
+            position: None,
+        }
+    }
 }
 
 /// The server's acknowledgement of a subscription, which describes its rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct SubscriptionAck {
     pub subscription_id: SubscriptionId,
     /// The number of rows, or 0 if the server has not counted them.
@@ -90,6 +157,32 @@ pub struct SubscriptionAck {
     /// The server's time in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_time_ms: Option<u64>,
+    /// A JSON object that maps the array columns, if there are any, to their element types.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub element_types: Option<JsonText>,
+}
+
+impl SubscriptionAck {
+    /// Creates an acknowledgement without the optional fields.
+    #[must_use]
+    pub const fn new(
+        subscription_id: SubscriptionId,
+        batch_control: BatchControl,
+        schema: Vec<Field>,
+    ) -> Self {
+        Self {
+            subscription_id,
+            total_rows: 0,
+            batch_control,
+            schema,
+            key: Vec::new(),
+            order_by: Vec::new(),
+            limit: None,
+            ttl_ms: None,
+            server_time_ms: None,
+            element_types: None,
+        }
+    }
 }
 
 /// One column of a table's primary key.
@@ -184,6 +277,7 @@ pub struct QueryReply {
 
 /// The response to a `query`: the body of the equivalent HTTP response, with the query's id.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct QueryResult<Rows = Vec<Vec<Json>>> {
     pub id: String,
     pub status: Status,
@@ -192,20 +286,12 @@ pub struct QueryResult<Rows = Vec<Vec<Json>>> {
     pub took: f64,
     #[serde(default = "Option::default", skip_serializing_if = "Option::is_none")]
     pub error: Option<ServerError>,
+    /// The state of the query's interactive transaction, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transaction: Option<TransactionState>,
 }
 
 impl<Rows> QueryResult<Rows> {
-    #[must_use]
-    pub fn new(id: String, response: SqlResponse<Rows>) -> Self {
-        Self {
-            id,
-            status: response.status,
-            results: response.results,
-            took: response.took,
-            error: response.error,
-        }
-    }
-
     /// Converts to the equivalent HTTP response.
     #[must_use]
     pub fn into_response(self) -> SqlResponse<Rows> {

@@ -3,9 +3,8 @@
 use super::state_machine::{Link, Socket};
 use super::wire_ids::RESERVED;
 use super::{DisconnectReason, Output, Session, SessionEvent, SubscriptionError};
-use crate::codec::{DecodeError, Frame, decode_with_deltas, encode_client};
-use crate::ids::{SeqId, SubscriptionId};
-use crate::json::{field, fields, number_field, text_field};
+use crate::codec::{DecodeError, decode_with_deltas, encode_client};
+use crate::ids::SubscriptionId;
 use crate::message::{Change, ClientMessage, LiveErrorCode, Params, ServerMessage};
 use crate::time::Millis;
 
@@ -26,32 +25,11 @@ impl Session {
             }
             _ => return,
         };
-        let decoded = decode_with_deltas(frame, deltas);
-
-        match decoded {
-            Ok(message) => {
-                if let Link::Authenticating { .. } = self.link {
-                    self.history = text_field(frame, "history").unwrap_or_default();
-                }
-                self.message(message, frame, now);
-            }
-            Err(DecodeError::UnknownKind(kind)) if kind == "synced" => {
-                self.on_synced(number_field(frame, "id").unwrap_or_default());
-            }
-            Err(DecodeError::UnknownKind(kind)) if kind == "progress" => self.on_progress(frame),
+        match decode_with_deltas(frame, deltas) {
+            Ok(message) => self.message(message, frame, now),
             // A message type from a newer server is safe to ignore.
             Err(DecodeError::UnknownKind(_)) => {}
             Err(error) => self.unreadable(&error, now),
-        }
-    }
-
-    fn on_progress(&mut self, text: &str) {
-        for (wire, seq) in &fields(field(text, "seqs").unwrap_or_default()).unwrap_or_default() {
-            if let Some(name) = self.wire_ids.name(&SubscriptionId::new(wire.as_str()))
-                && let Some(subscription) = self.subscriptions.get_mut(name)
-            {
-                subscription.on_progress(seq.parse().ok().map(SeqId));
-            }
         }
     }
 
@@ -66,15 +44,13 @@ impl Session {
 
     fn message(&mut self, message: ServerMessage, frame: &str, now: Millis) {
         match message {
-            ServerMessage::AuthSuccess { user_id, role, .. } => {
-                self.auth_success(user_id, role, now)
-            }
+            ServerMessage::AuthSuccess(success) => self.auth_success(success, now),
             ServerMessage::AuthError { message } => self.auth_error(message, now),
             ServerMessage::AuthExpiring { .. } => self.auth_expiring(now),
             ServerMessage::SubscriptionAck(ack) => {
                 let wire = ack.subscription_id.clone();
                 self.with_subscription(&wire, |subscription| {
-                    subscription.on_ack(ack, frame, now);
+                    subscription.on_ack(ack, now);
                 });
             }
             ServerMessage::InitialDataBatch {
@@ -103,13 +79,15 @@ impl Session {
             } => self.with_subscription(&subscription_id, |subscription| {
                 subscription.on_resync(reason, now);
             }),
-            ServerMessage::Error {
-                subscription_id,
-                code,
-                message,
-            } => {
+            ServerMessage::Error(error) => {
                 frame.clone_into(&mut self.last_error);
-                self.server_error(&subscription_id, code, message, now);
+                self.server_error(&error.subscription_id, error.code, error.message, now);
+            }
+            ServerMessage::Synced { id } => self.on_synced(id),
+            ServerMessage::Progress { seqs } => {
+                for (wire, seq) in seqs {
+                    self.with_subscription(&wire, |subscription| subscription.on_progress(seq));
+                }
             }
             ServerMessage::Pong => {}
             ServerMessage::QueryResult(result) => {
@@ -151,12 +129,8 @@ impl Session {
     /// Sends a message if the socket is open, and drops it otherwise.
     pub(super) fn send(&mut self, message: &ClientMessage<Params>) {
         if let Link::Authenticating { .. } | Link::Ready(_) = self.link {
-            self.send_frame(encode_client(message));
+            let (connection, frame) = (self.reconnect.connection, encode_client(message));
+            self.outputs.push_back(Output::Send { connection, frame });
         }
-    }
-
-    pub(super) fn send_frame(&mut self, frame: Frame) {
-        let connection = self.reconnect.connection;
-        self.outputs.push_back(Output::Send { connection, frame });
     }
 }

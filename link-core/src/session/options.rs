@@ -20,7 +20,6 @@ impl SessionOptions {
     pub fn new(url: impl Into<String>) -> Self {
         Self {
             urls: vec![url.into()],
-
             authenticate_by: AuthenticateBy::Message,
             backoff: BackoffOptions::default(),
             heartbeat: HeartbeatOptions::default(),

@@ -1,11 +1,11 @@
 //! Tracks WebSocket queries from submission until their response arrives.
 
 use super::{MESSAGE_BYTES_MAX, QUERIES_MAX, QueryError, QueryId, SocketQuery};
-use crate::codec::{Frame, query_text};
+use crate::codec::encode_client;
 use crate::error::{ErrorCode, ServerError};
 use crate::json::{field, items, text_field};
 use crate::json_text::JsonText;
-use crate::message::{Params, Query, QueryReply};
+use crate::message::{ClientMessage, Params, Query, QueryReply};
 use crate::retry::Outcome;
 
 /// The pending queries, in submission order.
@@ -48,7 +48,7 @@ impl Queries {
         if self.open.len() >= QUERIES_MAX {
             return Err(QueryError::TooMany);
         }
-        if query_text(&message(u64::MAX, &query), transaction).len() > MESSAGE_BYTES_MAX {
+        if encode_client(&message(u64::MAX, &query, transaction)).len() > MESSAGE_BYTES_MAX {
             return Err(QueryError::TooLarge);
         }
         self.number += 1;
@@ -66,17 +66,16 @@ impl Queries {
         self.open.retain(|open| open.query.id != id);
     }
 
-    /// Marks the waiting queries as sent and returns their frames.
-    pub(super) fn send(&mut self) -> Vec<Frame> {
-        let mut frames = Vec::new();
+    /// Marks the waiting queries as sent and returns their messages.
+    pub(super) fn send(&mut self) -> Vec<ClientMessage<Params>> {
+        let mut messages = Vec::new();
         for open in &mut self.open {
             if !open.is_sent {
                 open.is_sent = true;
-                let query = message(open.number, &open.query);
-                frames.push(query_text(&query, open.transaction));
+                messages.push(message(open.number, &open.query, open.transaction));
             }
         }
-        frames
+        messages
     }
 
     /// Removes the query that `reply` belongs to, and returns its id and outcome.
@@ -140,12 +139,13 @@ fn hides_earlier_attempt(response: &str) -> bool {
     outcome != Outcome::Unknown && !outcome.decides_earlier_attempt(error.code.http_status())
 }
 
-fn message(number: u64, query: &SocketQuery) -> Query<Params> {
-    Query {
+fn message(number: u64, query: &SocketQuery, transaction: Option<u64>) -> ClientMessage<Params> {
+    ClientMessage::Query(Query {
         id: number.to_string(),
         sql: query.sql.clone(),
         params: query.params.clone(),
         namespace_id: query.namespace.clone(),
         request_id: query.request_id.clone(),
-    }
+        transaction: transaction.map(|id| id.to_string()),
+    })
 }

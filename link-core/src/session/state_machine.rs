@@ -8,9 +8,9 @@ use super::{
 };
 use crate::BytesEncoding;
 use crate::auth::Token;
-use crate::codec::{DeltaDecoder, authenticate_object};
-use crate::ids::{Role, UserId};
-use crate::message::{Authenticate, ClientMessage, Credentials};
+use crate::codec::DeltaDecoder;
+use crate::ids::UserId;
+use crate::message::{AuthSuccess, Authenticate, ClientMessage, Credentials};
 use crate::time::Millis;
 
 // A connection that lasts this long is stable, which resets the backoff.
@@ -57,7 +57,6 @@ pub(super) enum Link {
 #[derive(Debug)]
 pub(super) struct Ready {
     since: Millis,
-
     pub(super) heartbeat: Heartbeat,
     pub(super) deltas: DeltaDecoder,
     renewal: Renewal,
@@ -287,8 +286,8 @@ impl Session {
             (self.options.authenticate_by, &credentials)
         {
             let options = [
-                (self.bytes == BytesEncoding::Base64).then_some("bytes=base64"),
-                self.requests_deltas.then_some("deltas=true"),
+                (self.row_options.bytes == Some(BytesEncoding::Base64)).then_some("bytes=base64"),
+                self.row_options.deltas.then_some("deltas=true"),
             ];
             for (separator, option) in ["?", "&"].into_iter().zip(options.into_iter().flatten()) {
                 dial.url.push_str(separator);
@@ -324,17 +323,14 @@ impl Session {
     }
 
     fn authenticate(&mut self, credentials: Credentials) {
-        let mut message = authenticate_object(&Authenticate { credentials });
-        if self.bytes == BytesEncoding::Base64 {
-            message.text("bytes", "base64");
-        }
-        if self.requests_deltas {
-            message.raw("deltas", "true");
-        }
-        self.send_frame(message.end());
+        self.send(&ClientMessage::Authenticate(Authenticate {
+            credentials,
+            options: self.row_options,
+        }));
     }
 
-    pub(super) fn auth_success(&mut self, user: UserId, role: Role, now: Millis) {
+    pub(super) fn auth_success(&mut self, success: AuthSuccess, now: Millis) {
+        let (user, role) = (success.user_id, success.role);
         if self
             .required_user
             .as_ref()
@@ -347,9 +343,9 @@ impl Session {
             // This confirms a renewal on an open connection.
             return;
         };
+        self.history = success.history.unwrap_or_default();
         self.link = Link::Ready(Ready {
             since: now,
-
             heartbeat: Heartbeat::new(self.options.heartbeat, now),
             deltas: DeltaDecoder::default(),
             renewal: Renewal::NotDue,

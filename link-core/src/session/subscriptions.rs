@@ -5,7 +5,7 @@ use super::{
     NAME_BYTES_MAX, Output, QueryError, SUBSCRIPTIONS_MAX, Session, SessionEvent, SocketQuery,
     Subscribe, SubscriptionError, SubscriptionEvent,
 };
-use crate::codec::subscribe_text;
+use crate::codec::encode_client;
 use crate::ids::SubscriptionId;
 use crate::message::ClientMessage;
 use crate::subscription::Subscription;
@@ -30,7 +30,7 @@ impl Session {
             subscription.request.options,
         );
         self.unsubscribe(&id);
-        let bytes = subscribe_text(&subscription.message(id.clone(), options), None).len();
+        let bytes = encode_client(&subscription.message(id.clone(), options)).len();
         let rejection = if !(1..=NAME_BYTES_MAX).contains(&id.as_str().len()) {
             Some(SubscriptionError::InvalidId)
         } else if self.subscriptions.len() >= SUBSCRIPTIONS_MAX {
@@ -76,8 +76,7 @@ impl Session {
             }
             _ => return,
         };
-        let frame = subscribe_text(&request, subscription.seq_sum());
-        self.send_frame(frame);
+        self.send(&request);
         self.emit_events(id);
     }
 
@@ -209,8 +208,8 @@ impl Session {
 
     pub(super) fn send_queries(&mut self) {
         if let Link::Ready(_) = self.link {
-            for frame in self.queries.send() {
-                self.send_frame(frame);
+            for message in self.queries.send() {
+                self.send(&message);
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use super::Session;
 use super::state_machine::Link;
-use crate::json::Object;
+use crate::message::ClientMessage;
 
 /// The numbers of a session's `sync` messages. One is in flight at a time, and stands for all lower numbers.
 #[derive(Debug, Default)]
@@ -44,10 +44,8 @@ impl Session {
         let syncs = &mut self.syncs;
         if matches!(self.link, Link::Ready(_)) && !syncs.is_in_flight && syncs.done < syncs.wanted {
             syncs.is_in_flight = true;
-            let mut message = Object::new();
-            message.text("type", "sync");
-            message.number("id", Some(syncs.wanted));
-            self.send_frame(message.end());
+            let id = syncs.wanted;
+            self.send(&ClientMessage::Sync { id });
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Bounded-staleness reads: the request field `max_staleness_ms`, and the response field `staleness_ms`.
 //!
-//! The body types of link-core are a released API that cannot gain fields, so the server has its own.
+//! Only this route reads the field, so it is not part of the request that sockets, batches and other nodes share.
 
 use std::time::Duration;
 

@@ -318,7 +318,6 @@ pub(super) fn header(kind: FrameKind, payload_bytes: usize) -> ([u8; HEADER_BYTE
     let header = FrameHeader {
         opcode: match kind {
             FrameKind::Text => OpCode::Data(Data::Text),
-
             FrameKind::Ping => OpCode::Control(Control::Ping),
             FrameKind::Pong => OpCode::Control(Control::Pong),
             FrameKind::Close => OpCode::Control(Control::Close),

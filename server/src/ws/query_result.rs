@@ -44,7 +44,6 @@ pub(super) struct QueryJob {
     pub _memory: RequestReservation,
     pub presence: Arc<Presence>,
     pub client_ip: IpAddr,
-
     pub bytes: BytesEncoding,
 }
 

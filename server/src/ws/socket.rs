@@ -78,8 +78,6 @@ struct Socket {
     /// The parameters of the last message whose values were rounded by JSON parsing. One slot is enough, because no
     /// other message is read until `conn` has output that query.
     rounded: Option<Box<RoundedParams>>,
-    /// The `transaction` field of the last message, which is kept like `rounded`.
-    transaction: Option<String>,
     /// The memory of the last query message, which is kept like `rounded`.
     query_memory: RequestReservation,
     large_message: Option<Box<reserve_memory::LargeMessage>>,
@@ -145,7 +143,7 @@ impl PendingSocket {
         };
         let live = self.sockets.engine.live();
         let mut conn = live.connect(peer, &self.sockets.options, now);
-        self.encoding.apply(&mut conn);
+        conn.set_row_options(self.row_options);
         let mut socket = Socket {
             stream,
             reader: Reader::default(),
@@ -155,12 +153,10 @@ impl PendingSocket {
             transactions: Transactions::default(),
             address: self.peer.ip(),
             sockets: self.sockets,
-
             handshake: self.handshake,
             session: None,
             grantor: None,
             rounded: None,
-            transaction: None,
             query_memory: RequestReservation::default(),
             large_message: None,
             presence: None,
@@ -494,7 +490,7 @@ impl Socket {
             Output::Recheck(user) => self.recheck(&user),
             Output::Load(job) => self.admit_load(job),
             Output::Query(query) => self.query(query),
-            Output::RejectQuery { id, error } => self.reject(id, error),
+            Output::RejectQuery { query, error } => self.reject(query.id, query.transaction, error),
             Output::Sync { id } => self.sync(id),
             Output::Ping => self.send_queue.push(FrameKind::Ping, Vec::new()),
             Output::Close { code, reason } => self.close(code, &reason),

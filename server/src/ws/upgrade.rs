@@ -10,13 +10,13 @@ use axum::http::header::{SEC_WEBSOCKET_VERSION, UPGRADE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::Response;
 use kalam_link_core::ErrorCode;
+use kalam_link_core::message::RowOptions;
 use kalam_serving::auth::ConnectionAuth;
 use kalam_serving::auth::credentials::{Authorization, authorization};
 use kalam_serving::response::RequestError;
 use tungstenite::handshake::server::create_response_with_body;
 
 use super::SocketContext;
-use super::row_encoding::RowEncoding;
 use super::socket::relay::Handshake;
 use crate::http::cors::check_browser_origin;
 use crate::http::openapi;
@@ -28,7 +28,7 @@ pub(crate) struct PendingSocket {
     pub(super) peer: SocketAddr,
     /// The authentication from a Bearer token on the upgrade request.
     pub(super) auth: Option<ConnectionAuth>,
-    pub(super) encoding: RowEncoding,
+    pub(super) row_options: RowOptions,
     /// The handshake for another node, if this node may have to relay the socket.
     pub(super) handshake: Option<Box<Handshake>>,
 }
@@ -64,18 +64,18 @@ pub(crate) async fn open(
     let on_upgrade = hyper::upgrade::on(&mut request);
     let (parts, _) = request.into_parts();
     match admit(&sockets, &parts.headers, &parts.uri).await {
-        Ok((auth, encoding)) => {
+        Ok((auth, row_options)) => {
             let peer = canonical(peer);
             let handshake = sockets
                 .auth
                 .is_clustered()
-                .then(|| Handshake::new(peer, &parts.headers, encoding));
+                .then(|| Handshake::new(peer, &parts.headers, row_options));
             let pending = PendingSocket {
                 handshake,
                 sockets,
                 peer,
                 auth,
-                encoding,
+                row_options,
             };
             upgrade_slot.put(on_upgrade, pending);
             response
@@ -105,9 +105,9 @@ async fn admit(
     sockets: &SocketContext,
     headers: &HeaderMap,
     uri: &Uri,
-) -> Result<(Option<ConnectionAuth>, RowEncoding), RequestError> {
+) -> Result<(Option<ConnectionAuth>, RowOptions), RequestError> {
     check_browser_origin(headers, &sockets.origins, sockets.exposure, sockets.scheme)?;
-    let Query(encoding) = Query::<RowEncoding>::try_from_uri(uri)
+    let Query(row_options) = Query::<RowOptions>::try_from_uri(uri)
         .map_err(|error| RequestError::new(ErrorCode::InvalidInput, error.body_text()))?;
     let connection_auth = match authorization(headers) {
         Some(Authorization::Bearer(token)) => Some(sockets.auth.connect_with_bearer(token).await?),
@@ -120,5 +120,5 @@ async fn admit(
         // Basic credentials are ignored, because a browser adds them automatically for an authenticating proxy.
         Some(Authorization::Basic { .. }) | None => None,
     };
-    Ok((connection_auth, encoding))
+    Ok((connection_auth, row_options))
 }

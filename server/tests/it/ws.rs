@@ -1,4 +1,4 @@
-//! WebSocket tests: framing, the protocol,  misbehaving clients and isolation between users.
+//! WebSocket tests: framing, the protocol, misbehaving clients and isolation between users.
 
 mod account_totals;
 mod arrays;

@@ -52,7 +52,6 @@ fn a_server_that_confirms_no_features_is_too_old() {
 fn a_token_can_be_sent_in_the_upgrade_request() {
     let options = SessionOptions {
         authenticate_by: AuthenticateBy::Upgrade,
-
         ..SessionOptions::new("ws://server/v1/ws")
     };
     let mut harness = Harness::with(options);

@@ -105,7 +105,13 @@ async fn obsolete_loads_are_removed_from_the_queue() {
             params: None,
             options: None,
         };
-        conn.handle_message(ClientMessage::Subscribe { subscription }, now);
+        conn.handle_message(
+            ClientMessage::Subscribe {
+                subscription,
+                seq_sum: None,
+            },
+            now,
+        );
         while let Some(output) = conn.poll_output() {
             if let Output::Load(job) = output {
                 tasks.load(job, Arc::clone(&nobody_loads));

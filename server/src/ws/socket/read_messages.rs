@@ -5,16 +5,16 @@ use std::pin::pin;
 use std::task::{Context, Poll, ready};
 
 use kalam_executor::{RequestReservation, RoundedParams, rounded_params, write_out_rounded};
-use kalam_link_core::codec::{CodecError, decode_client_with_transaction};
+use kalam_link_core::codec::{CodecError, decode_client};
 use kalam_link_core::message::ClientMessage;
 use kalam_link_core::{ErrorCode, SubscriptionId};
 use kalam_model::{ServerError, Timestamp};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use tokio::io::AsyncReadExt as _;
 
 use super::{CONGESTED_BYTES, Socket, SocketEnd};
 use crate::ws::frames::{FrameKind, Incoming, Violation, close_payload};
-use crate::ws::row_encoding::RowEncoding;
 
 /// The fields that identify a `query` or `subscribe` message. Its other fields are skipped without being decoded.
 #[derive(Deserialize)]
@@ -23,19 +23,7 @@ struct MessageIds {
     id: Option<String>,
     transaction: Option<String>,
     subscription: Option<SubscriptionIds>,
-}
-
-/// The `sync` message, which is always JSON. [`ClientMessage`] is a released type that cannot gain variants.
-#[derive(Deserialize)]
-#[serde(tag = "type", rename_all = "lowercase")]
-enum SyncMessage {
-    Sync { id: u64 },
-}
-
-/// The field of a `subscribe` message that [`ClientMessage`] lacks.
-#[derive(Deserialize)]
-struct RowChecksum {
-    seq_sum: Option<u64>,
+    seq_sum: Option<IgnoredAny>,
 }
 
 /// The identifying part of the field `subscription`.
@@ -124,66 +112,39 @@ impl Socket {
 
     pub(super) fn handle_message(&mut self, frame: &str, memory: RequestReservation) {
         self.sockets.metrics.socket_message_in();
-        match decode_client_with_transaction(frame) {
-            Ok((mut message, transaction)) => {
-                self.transaction = transaction;
-                if matches!(message, ClientMessage::Query(_)) {
-                    self.query_memory = memory;
-                }
-                self.rounded = rounded(&mut message, frame);
-                if let ClientMessage::Authenticate(_) = message {
-                    if let Some(handshake) = &mut self.handshake {
-                        handshake.record_message(frame);
-                    }
-                    match RowEncoding::of_message(frame) {
-                        Ok(encoding) => encoding.apply(&mut self.conn),
-                        Err(message) => return self.conn.auth_failed(message),
-                    }
-                }
-                self.pass_to_conn(message, frame);
-            }
-            Err(error) => match serde_json::from_slice::<SyncMessage>(frame.as_bytes()) {
-                Ok(SyncMessage::Sync { id }) if self.conn.is_authenticated() => {
-                    self.conn.handle_sync(id, Timestamp::now());
-                }
-                _ => self.reject_undecodable(frame, &error),
-            },
+        let mut message = match decode_client(frame) {
+            Ok(message) => message,
+            Err(error) => return self.reject_undecodable(frame, &error),
+        };
+        match (&message, &mut self.handshake) {
+            (ClientMessage::Query(_), _) => self.query_memory = memory,
+            (ClientMessage::Authenticate(_), Some(handshake)) => handshake.record_message(frame),
+            _ => {}
         }
-    }
-
-    /// Passes on a decoded message, together with the `seq_sum` that its frame has.
-    fn pass_to_conn(&mut self, message: ClientMessage, frame: &str) {
-        let mut seq_sum = None;
-        if let ClientMessage::Subscribe { subscription } = &message
-            && self.conn.is_authenticated()
-            && subscription.id.is_valid()
-        {
-            let Ok(checksum) = serde_json::from_str::<RowChecksum>(frame) else {
-                let message = "`seq_sum` must be an unsigned 64-bit integer";
-                return self.conn.reject_subscription(&subscription.id, message);
-            };
-            seq_sum = checksum.seq_sum;
-        }
-        self.conn
-            .handle_message_with(message, seq_sum, Timestamp::now());
+        self.rounded = rounded(&mut message, frame);
+        self.conn.handle_message(message, Timestamp::now());
     }
 
     /// Fails only the query or subscription if the message is valid JSON with a value that cannot be represented, such as
-    /// an unpaired surrogate. After a close, the client would reconnect and send the same message again.
+    /// an unpaired surrogate or a quoted `seq_sum`. After a close, the client would reconnect and send the same message again.
     fn reject_undecodable(&mut self, frame: &str, error: &CodecError) {
+        const BAD_VALUE: &str = "the SQL text or a parameter has an unpaired surrogate, a number that is out of range, or too many levels of nesting";
         let has_bad_value = matches!(error, CodecError::Json(cause) if cause.is_syntax());
         let ids = serde_json::from_str::<MessageIds>(frame).ok();
-        let Some(ids) = ids.filter(|_| has_bad_value && self.conn.is_authenticated()) else {
+        let Some(ids) = ids.filter(|_| self.conn.is_authenticated()) else {
             return self.conn.handle_bad_message(error);
         };
-        let message = "the SQL text or a parameter has an unpaired surrogate, a number that is out of range, or too many levels of nesting";
-        match (ids.r#type.as_str(), ids.id, ids.subscription) {
-            ("query", Some(id), _) => {
-                self.transaction = ids.transaction;
-                self.reject(id, ServerError::new(ErrorCode::InvalidInput, message));
+        let subscription = ids.subscription.filter(|own| own.id.is_valid());
+        match (ids.r#type.as_str(), ids.id, subscription) {
+            ("query", Some(id), _) if has_bad_value => {
+                let error = ServerError::new(ErrorCode::InvalidInput, BAD_VALUE);
+                self.reject(id, ids.transaction, error);
             }
-            ("subscribe", _, Some(SubscriptionIds { id })) if id.is_valid() => {
-                self.conn.reject_subscription(&id, message)
+            ("subscribe", _, Some(SubscriptionIds { id })) if has_bad_value => {
+                self.conn.reject_subscription(&id, BAD_VALUE);
+            }
+            ("subscribe", _, Some(SubscriptionIds { id })) if ids.seq_sum.is_some() => {
+                self.conn.reject_subscription(&id, &error.to_string());
             }
             _ => self.conn.handle_bad_message(error),
         }
@@ -205,7 +166,7 @@ impl Socket {
 fn rounded(message: &mut ClientMessage, frame: &str) -> Option<Box<RoundedParams>> {
     match message {
         ClientMessage::Query(query) => rounded_params(query.params.as_deref()?, frame.as_bytes()),
-        ClientMessage::Subscribe { subscription } => {
+        ClientMessage::Subscribe { subscription, .. } => {
             write_out_rounded(subscription.params.as_mut()?, frame.as_bytes());
             None
         }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use kalam_engine::cluster::{Cluster, Tunnel};
+use kalam_link_core::message::RowOptions;
 use kalam_model::{MemberId, RaftGroup, versioned_msgpack};
 use kalam_serving::auth::ConnectionAuth;
 use kalam_serving::auth::credentials::{Authorization, authorization};
@@ -24,7 +25,6 @@ use tokio_util::task::TaskTracker;
 
 use super::{SHUTDOWN_CLOSE_TIMEOUT, Socket, SocketEnd, finish, write_all};
 use crate::ws::frames::{FrameKind, close, close_payload};
-use crate::ws::row_encoding::RowEncoding;
 use crate::ws::{PendingSocket, SocketContext};
 
 /// The silence of the other node after which the client is disconnected, and how often that is checked.
@@ -37,8 +37,7 @@ const READ_BUFFER_BYTES: usize = 512;
 #[derive(Serialize, Deserialize)]
 pub(in crate::ws) struct Handshake {
     peer: SocketAddr,
-
-    encoding: RowEncoding,
+    row_options: RowOptions,
     /// The Bearer token of the upgrade request.
     token: Option<String>,
     /// The `authenticate` message.
@@ -48,14 +47,14 @@ pub(in crate::ws) struct Handshake {
 }
 
 impl Handshake {
-    pub fn new(peer: SocketAddr, headers: &HeaderMap, encoding: RowEncoding) -> Box<Self> {
+    pub fn new(peer: SocketAddr, headers: &HeaderMap, row_options: RowOptions) -> Box<Self> {
         let token = match authorization(headers) {
             Some(Authorization::Bearer(token)) => Some(token.to_owned()),
             _ => None,
         };
         Box::new(Self {
             peer,
-            encoding,
+            row_options,
             token,
             message: None,
             unparsed: Bytes::new(),
@@ -181,7 +180,7 @@ async fn open(
 ) -> Socket {
     let Handshake {
         peer,
-        encoding,
+        row_options,
         token,
         message,
         unparsed,
@@ -201,7 +200,7 @@ async fn open(
         sockets,
         peer,
         auth,
-        encoding,
+        row_options,
         handshake: None,
     }
     .socket(stream);

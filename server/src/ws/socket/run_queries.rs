@@ -19,10 +19,10 @@ use crate::ws::query_result::{QueryJob, QueryResultFrame, reject_query};
 use crate::ws::transactions::{Request, Turn};
 
 impl Socket {
-    pub(super) fn query(&mut self, query: Query) {
+    pub(super) fn query(&mut self, mut query: Query) {
         let rounded = self.rounded.take();
         let memory = std::mem::take(&mut self.query_memory);
-        if let Some(transaction) = self.transaction.take() {
+        if let Some(transaction) = query.transaction.take() {
             self.submit(
                 transaction,
                 Request::Run {
@@ -54,9 +54,9 @@ impl Socket {
     }
 
     /// Responds to a query that exceeded the message rate or cannot be decoded.
-    pub(super) fn reject(&mut self, id: String, error: ServerError) {
+    pub(super) fn reject(&mut self, id: String, transaction: Option<String>, error: ServerError) {
         self.query_memory = RequestReservation::default();
-        match self.transaction.take() {
+        match transaction {
             Some(transaction) => self.submit(transaction, Request::Reject { id, error }),
             None => self.send_rejection(id, error, None),
         }
@@ -164,7 +164,6 @@ impl Socket {
             _memory: memory,
             presence: Arc::clone(presence),
             client_ip: self.address,
-
             bytes: self.conn.bytes_encoding(),
         })
     }

@@ -141,7 +141,6 @@ impl Sequence<'_> {
     /// Opens an authenticated socket.
     async fn authenticated(&self) -> RawSocket {
         let mut socket = self.unauthenticated().await;
-        let protocol = json!({ "features": ["pong", "seq", "resync"]});
         socket.authenticate(self.token).await;
         socket
     }

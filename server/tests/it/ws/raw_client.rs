@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kalam_link_core::codec::decode_server;
 use kalam_link_core::diagnostics::{ErrorFields, Notice};
-use kalam_link_core::message::{QueryResult, ServerMessage, TransactionState};
+use kalam_link_core::message::{QueryResult, ServerMessage};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -118,7 +118,6 @@ pub fn fragments(opcode: u8, payload: &[u8], size: usize) -> Vec<Frame> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Received {
     Text(String),
-
     Ping(Vec<u8>),
     Pong(Vec<u8>),
     /// A close frame with its code, if it has one.
@@ -132,7 +131,6 @@ impl Received {
     pub fn message(&self) -> Option<Value> {
         match self {
             Self::Text(text) => Some(serde_json::from_str(text).unwrap()),
-
             _ => None,
         }
     }
@@ -398,10 +396,6 @@ pub fn assert_known(message: &Value) {
             let mut written = serde_json::to_value(result).unwrap();
             written["type"] = "query_result".into();
             copy_diagnostics(message, &mut written);
-            if let Some(state) = message.get("transaction") {
-                let state = serde_json::from_value(state.clone()).unwrap();
-                written["transaction"] = serde_json::to_value::<TransactionState>(state).unwrap();
-            }
             written
         }
         ServerMessage::PartialChange(change) => {
@@ -409,20 +403,7 @@ pub fn assert_known(message: &Value) {
             written["more"] = true.into();
             written
         }
-        typed => {
-            // A session reads these fields from the text, because the type is released and cannot gain any.
-            let added: &[&str] = match typed {
-                ServerMessage::AuthSuccess { .. } => &["history"],
-                ServerMessage::SubscriptionAck(_) => &["element_types"],
-                ServerMessage::Error { .. } => &["hint", "position"],
-                _ => &[],
-            };
-            let mut written = serde_json::to_value(typed).unwrap();
-            for name in added.iter().filter(|name| !message[name].is_null()) {
-                written[name] = message[name].clone();
-            }
-            written
-        }
+        typed => serde_json::to_value(typed).unwrap(),
     };
     assert_eq!(&written, message, "{typed:?}");
 }

@@ -11,7 +11,7 @@ mod utf8;
 use std::fmt::Write as _;
 
 use futures::StreamExt as _;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::raw_client::{Frame, RawSocket, Received, TEXT, assert_known};
 use crate::harness::TestNode;
@@ -139,7 +139,6 @@ impl Case {
 
     async fn run(&self, url: &str, token: &str) {
         let mut socket = RawSocket::open(url, "/v1/ws", &[]).await.unwrap();
-        let protocol = json!({ "features": ["pong"]});
         socket.authenticate(token).await;
         for sent in &self.sent {
             socket.send_in_chunks(&sent.bytes, sent.chunk_bytes).await;

@@ -70,7 +70,6 @@ impl Client {
         let (socket, _) = connect_async(request).await.unwrap();
         Self {
             socket,
-
             waiting: VecDeque::new(),
             queries: 0,
             keeps_commits: false,

@@ -13,10 +13,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use kalam_link_core::codec::{CodecError, Frame, encode_json};
-use kalam_link_core::message::{ClientMessage, Credentials, LiveErrorCode, Query, ServerMessage};
+use kalam_link_core::message::{
+    ClientMessage, Credentials, LiveErrorCode, Query, RowOptions, ServerMessage,
+};
 use kalam_link_core::{BytesEncoding, ErrorCode, SubscriptionId, UserId};
 use kalam_model::{Caller, ServerError, Timestamp};
-use serde::Serialize;
 
 use crate::feed::outbound_queue::{ConnQueue, Event, Peer, QueueLimits, Slot};
 use crate::feed::row_deltas::DeltaSlots;
@@ -97,8 +98,8 @@ pub enum Output {
     Load(LoadJob),
     /// Run the query as [`Conn::caller`], then pass the response to [`Conn::send`].
     Query(Query),
-    /// Respond to the query with this id with an error.
-    RejectQuery { id: String, error: ServerError },
+    /// Respond to the query with an error.
+    RejectQuery { query: Query, error: ServerError },
     /// Pass a read barrier, then call [`Live::send_marker`].
     Sync { id: u64 },
     /// Send a ping frame.
@@ -116,12 +117,9 @@ pub struct Conn {
     auth: AuthState,
     /// The time at which the connection is closed, even if the client renews its token.
     close_at: Option<Timestamp>,
-
     bytes: BytesEncoding,
     deltas: DeltaSlots,
-
     subscriptions: Subscriptions,
-
     /// The time from which other traffic carries a progress report.
     progress_at: Timestamp,
     sync: Option<Box<PendingSync>>,
@@ -151,15 +149,6 @@ impl Live {
     }
 }
 
-/// The `error` message. [`ServerMessage::Error`] is a released type that cannot gain fields.
-#[derive(Serialize)]
-#[serde(tag = "type", rename = "error")]
-struct ErrorMessage<'a> {
-    subscription_id: &'a str,
-    #[serde(flatten)]
-    failure: &'a SubscriptionFailure,
-}
-
 impl Conn {
     pub(crate) fn new(
         live: Arc<Live>,
@@ -179,12 +168,9 @@ impl Conn {
             number,
             queue,
             options,
-
             bytes: BytesEncoding::default(),
             deltas: DeltaSlots::default(),
-
             subscriptions: Subscriptions::default(),
-
             progress_at: now.plus_ms(REPORT_PAUSE_MS),
             sync: None,
             output: OutputQueue::default(),
@@ -217,17 +203,13 @@ impl Conn {
         self.bytes
     }
 
-    /// Sets the encoding of BYTES values. It has no effect after authentication, so that all rows of a connection have
-    /// the same form.
-    pub fn set_bytes_encoding(&mut self, bytes: BytesEncoding) {
+    /// Applies the options that a client has requested. The encoding of BYTES values is fixed at authentication, so that
+    /// all rows of a connection have the same form.
+    pub fn set_row_options(&mut self, options: RowOptions) {
         if !self.is_authenticated() {
-            self.bytes = bytes;
+            self.bytes = options.bytes.unwrap_or(self.bytes);
         }
-    }
-
-    /// Sends further updates as deltas.
-    pub fn enable_deltas(&mut self) {
-        self.deltas.is_requested = true;
+        self.deltas.is_requested |= options.deltas;
     }
 
     /// Returns the next action. There is none after [`Output::Close`].
@@ -247,16 +229,6 @@ impl Conn {
 
     /// Handles a client message.
     pub fn handle_message(&mut self, message: ClientMessage, now: Timestamp) {
-        self.handle_message_with(message, None, now);
-    }
-
-    /// Handles a client message with its `seq_sum`, which only a `subscribe` has.
-    pub fn handle_message_with(
-        &mut self,
-        message: ClientMessage,
-        seq_sum: Option<u64>,
-        now: Timestamp,
-    ) {
         if self.auth.is_closed() {
             return;
         }
@@ -269,7 +241,7 @@ impl Conn {
             return self.close(close::POLICY, "authenticate first");
         }
         if self.check_rate_limit(now) {
-            self.dispatch(message, seq_sum, now);
+            self.dispatch(message, now);
         } else {
             self.reject_message(message);
         }
@@ -281,10 +253,9 @@ impl Conn {
         let subscription_id = match message {
             ClientMessage::Query(query) => {
                 let error = ServerError::new(ErrorCode::RateLimitExceeded, TOO_MANY_MESSAGES);
-                let id = query.id;
-                return self.output.push_back(Output::RejectQuery { id, error });
+                return self.output.push_back(Output::RejectQuery { query, error });
             }
-            ClientMessage::Subscribe { subscription } if subscription.id.is_valid() => {
+            ClientMessage::Subscribe { subscription, .. } if subscription.id.is_valid() => {
                 // The rejected subscription would have replaced the one with the same id.
                 self.subscriptions.remove_id(&subscription.id);
                 subscription.id
@@ -298,10 +269,13 @@ impl Conn {
         );
     }
 
-    fn dispatch(&mut self, message: ClientMessage, seq_sum: Option<u64>, now: Timestamp) {
+    fn dispatch(&mut self, message: ClientMessage, now: Timestamp) {
         match message {
             ClientMessage::Authenticate(authenticate) => self.authenticate(authenticate),
-            ClientMessage::Subscribe { subscription } => self.subscribe(subscription, seq_sum, now),
+            ClientMessage::Subscribe {
+                subscription,
+                seq_sum,
+            } => self.subscribe(subscription, seq_sum, now),
             ClientMessage::NextBatch {
                 subscription_id, ..
             } => {
@@ -311,6 +285,7 @@ impl Conn {
             ClientMessage::Unsubscribe { subscription_id } => {
                 self.subscriptions.remove_id(&subscription_id);
             }
+            ClientMessage::Sync { id } => self.output.push_back(Output::Sync { id }),
             ClientMessage::Ping => {
                 self.report_progress(now);
                 self.message(&ServerMessage::Pong);
@@ -479,16 +454,16 @@ impl Conn {
         .min()
     }
 
-    fn message(&mut self, message: &impl Serialize) {
+    fn message(&mut self, message: &ServerMessage) {
         let frame = encode_json(message);
         self.output.push_back(Output::Send(frame));
     }
 
     fn error(&mut self, subscription_id: &str, code: LiveErrorCode, message: &str) {
-        self.message(&ErrorMessage {
-            subscription_id,
-            failure: &SubscriptionFailure::new(code, message),
-        });
+        self.message(
+            &SubscriptionFailure::new(code, message)
+                .to_message(SubscriptionId::new(subscription_id)),
+        );
     }
 
     /// Closes the connection. This is the last output.
@@ -504,9 +479,7 @@ impl Conn {
     fn client(&self, caller: &Caller) -> ClientInfo {
         ClientInfo {
             queue: Arc::clone(&self.queue),
-
             bytes: self.bytes,
-
             caller: caller.clone(),
             batch_rows: self.options.batch_rows,
         }

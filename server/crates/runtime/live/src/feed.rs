@@ -126,7 +126,6 @@ impl QueryShape {
     /// Encodes a row that has its computed values.
     pub(crate) fn append_row(
         &self,
-
         bytes: BytesEncoding,
         row: &Row,
         seq: SeqId,
@@ -171,7 +170,6 @@ impl QueryShape {
     /// Encodes the old values of a delete of which only the primary key is known.
     pub(crate) fn append_key(
         &self,
-
         bytes: BytesEncoding,
         key: &[Value],
         seq: SeqId,

@@ -14,12 +14,13 @@ use std::time::Instant;
 
 use kalam_link_core::codec::Frame;
 use kalam_link_core::diagnostics::{ErrorFields, Position};
-use kalam_link_core::message::{LiveErrorCode, ResyncReason, SubscribeOptions};
+use kalam_link_core::message::{
+    LiveError, LiveErrorCode, ResyncReason, ServerMessage, SubscribeOptions,
+};
 use kalam_link_core::{BytesEncoding, ErrorCode, SubscriptionId};
 use kalam_model::{Caller, SeqId, ServerError, Timestamp, UserId};
 use kalam_state::{Error, Permissions};
 use kalam_store::Snapshot;
-use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
 
 pub(crate) use read_batches::BATCH_ROWS_MAX;
@@ -42,9 +43,7 @@ use crate::service::Live;
 #[derive(Clone)]
 pub(crate) struct ClientInfo {
     pub(crate) queue: Arc<ConnQueue>,
-
     pub(crate) bytes: BytesEncoding,
-
     pub(crate) caller: Caller,
     pub(crate) batch_rows: u32,
 }
@@ -196,16 +195,12 @@ impl NextAction {
 }
 
 /// The error that is sent to the client when a load job fails.
-#[derive(Serialize)]
 pub(crate) struct SubscriptionFailure {
     code: LiveErrorCode,
     message: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     hint: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     position: Option<Position>,
     /// Whether the query cannot be evaluated row by row, but may be valid for a derived feed.
-    #[serde(skip)]
     needs_re_execution: bool,
 }
 
@@ -218,6 +213,12 @@ impl SubscriptionFailure {
             position: None,
             needs_re_execution: false,
         }
+    }
+
+    pub(crate) fn to_message(&self, subscription_id: SubscriptionId) -> ServerMessage {
+        let mut error = LiveError::new(subscription_id, self.code, self.message.clone());
+        (error.hint, error.position) = (self.hint.clone(), self.position);
+        ServerMessage::Error(error)
     }
 }
 

@@ -289,7 +289,7 @@ impl Client {
                     sent.extend(rows.iter().map(|row| format!("{sign}{}", id_of(row))));
                 }
                 ServerMessage::Resync { reason, .. } => sent.push(format!("{reason:?}")),
-                ServerMessage::Error { code, .. } => sent.push(format!("{code:?}")),
+                ServerMessage::Error(error) => sent.push(format!("{:?}", error.code)),
                 other => sent.push(format!("{other:?}")),
             }
         }

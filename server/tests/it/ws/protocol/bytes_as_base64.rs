@@ -124,6 +124,6 @@ async fn subscribers_of_one_query_each_get_their_own_encoding() {
 
     let mut unknown = Client::connect(&node.url(), "", None).await;
     unknown.send_unchecked(authenticate(&token, "hex")).await;
-    assert_eq!(unknown.next().await["type"], "auth_error");
+    assert_eq!(unknown.next().await["code"], "PROTOCOL");
     node.stop().await;
 }

@@ -78,8 +78,7 @@ async fn a_socket_closes_when_its_token_expires() {
     let node = node().await;
     let expiring = token(&node, "root", SOON).await;
     let mut in_band = Client::open_by_token(&node, &expiring).await;
-    let query = "";
-    let mut on_upgrade = Client::connect(&node.url(), query, Some(&expiring)).await;
+    let mut on_upgrade = Client::connect(&node.url(), "", Some(&expiring)).await;
     for client in [&mut in_band, &mut on_upgrade] {
         let (messages, expiring) = client.read_until_closed().await;
         assert_eq!(expiring, EXPIRED, "{messages:?}");
@@ -111,18 +110,6 @@ async fn a_new_token_keeps_the_socket_and_its_subscriptions() {
         assert_eq!(change["rows"][0]["id"], id.to_string());
     }
     client.ping().await;
-    node.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_socket_without_renewal_closes_when_its_token_expires() {
-    let node = node().await;
-    let expiring = token(&node, "root", SOON).await;
-    let mut client = Client::open_by_token(&node, &expiring).await;
-    let (messages, status) = client.read_until_closed().await;
-    assert_eq!(status, EXPIRED, "{messages:?}");
-    assert_eq!(messages.len(), 1, "{messages:?}");
-    assert_eq!(messages[0]["type"], "auth_expiring");
     node.stop().await;
 }
 

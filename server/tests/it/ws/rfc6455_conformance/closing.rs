@@ -69,7 +69,6 @@ async fn autobahn_7_closing() {
             .frame(&Frame::close(1000, "Hello World!"))
             .in_chunks(1)
             .ends(NORMAL),
-        ,
     ];
     println!("{} cases", run(cases).await);
 }

@@ -86,13 +86,13 @@ async fn autobahn_4_reserved_opcodes() {
     for (section, opcodes) in [("4.1", 3..=7), ("4.2", 11..=15)] {
         for opcode in opcodes {
             let case = |number: u8, frame: &Frame| {
-                Case::new(format!("1.1.{number} opcode {opcode}"))
+                Case::new(format!("{section}.{number} opcode {opcode}"))
                     .ends(PROTOCOL_ERROR)
                     .frame(frame)
             };
             let (empty, full) = (Frame::new(opcode, ""), Frame::new(opcode, PING_JSON));
             let after_a_ping = |number: u8, frame: &Frame| {
-                Case::new(format!("1.1.{number} opcode {opcode}"))
+                Case::new(format!("{section}.{number} opcode {opcode}"))
                     .ping(100)
                     .frame(frame)
                     .frame(&Frame::new(PING, ""))

@@ -2,8 +2,7 @@
 //! they expire or are revoked.
 
 use chrono::{DateTime, SecondsFormat, Utc};
-use kalam_link_core::codec::encode_json;
-use kalam_link_core::message::{Authenticate, Protocol, ServerMessage};
+use kalam_link_core::message::{AuthSuccess, Authenticate, ServerMessage};
 use kalam_model::{Caller, Timestamp, UserId};
 use kalam_store::history::History;
 
@@ -20,18 +19,6 @@ pub struct Identity {
     pub user_version: u32,
     /// The expiry of the credentials. A password has none.
     pub expires_at: Option<Timestamp>,
-}
-
-/// The `auth_success` message. [`ServerMessage`] is a released type that cannot gain fields.
-#[derive(serde::Serialize)]
-struct AuthSuccess {
-    #[serde(flatten)]
-    message: ServerMessage,
-
-    sync: bool,
-    /// The id of the database's history, if that is a fork. Resume points of another history are invalid.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    history: Option<String>,
 }
 
 /// The authentication state of a connection.
@@ -91,6 +78,7 @@ impl Conn {
     }
 
     pub(super) fn authenticate(&mut self, authenticate: Authenticate) {
+        self.set_row_options(authenticate.options);
         match &self.auth {
             AuthState::AwaitingCredentials { .. } => {
                 self.auth = AuthState::Checking;
@@ -161,23 +149,14 @@ impl Conn {
             }
         };
         let user = identity.caller.user.clone();
-        let success = ServerMessage::AuthSuccess {
-            user_id: user.clone(),
-            user: user.clone(),
-            role: identity.caller.role,
-            protocol: Protocol::CURRENT,
-        };
+        let history = history
+            .filter(|own| own.parent().is_some())
+            .map(|own| own.id);
+        let success = AuthSuccess::new(user.clone(), identity.caller.role, history);
         self.live.registry.identify(self.number, &user);
         // An account change between verification and now did not notify this connection.
         self.output.push_back(Output::Recheck(user));
-        let success = AuthSuccess {
-            message: success,
-            sync: true,
-            history: history
-                .filter(|own| own.parent().is_some())
-                .map(|own| own.id),
-        };
-        self.output.push_back(Output::Send(encode_json(&success)));
+        self.message(&ServerMessage::AuthSuccess(success));
         let expiring_ms = match (&self.auth, identity.expires_at) {
             // After a renewal, warn no earlier than halfway to the expiry. With short-lived tokens, the client would
             // otherwise renew in an endless loop.
@@ -198,7 +177,7 @@ impl Conn {
         let error = ServerMessage::AuthError {
             message: message.to_owned(),
         };
-        self.output.push_back(Output::Send(encode_json(&error)));
+        self.message(&error);
         self.close(close::POLICY, "authentication failed");
     }
 

@@ -22,7 +22,7 @@ use kalam_link_core::message::{
 use kalam_model::{SeqId, Timestamp};
 
 use super::sync::AwaitedWork;
-use super::{ABOUT_SUBSCRIBE, Conn, ErrorMessage, Output};
+use super::{ABOUT_SUBSCRIBE, Conn, Output};
 use crate::feed::encode_ack_and_window::WindowChangeEncoder;
 use crate::feed::limit_window::{Window, WindowChange};
 use crate::feed::outbound_queue::Slot;
@@ -376,10 +376,7 @@ impl Conn {
 
     fn fail_with(&mut self, slot: Slot, failure: &SubscriptionFailure) {
         if let Some(sub) = self.subscriptions.remove(slot) {
-            self.message(&ErrorMessage {
-                subscription_id: sub.id.as_str(),
-                failure,
-            });
+            self.message(&failure.to_message(sub.id));
         }
     }
 
@@ -607,7 +604,6 @@ impl Conn {
         let feed = &registration.feed;
         let encoder = WindowChangeEncoder {
             feed,
-
             bytes: self.bytes,
         };
         let mut changes = changes(window, feed).into_iter().peekable();

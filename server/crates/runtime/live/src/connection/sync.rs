@@ -4,12 +4,9 @@
 //! is in a subscription's hands. The response then waits for the subscriptions that are loading or re-executing.
 
 use kalam_link_core::SubscriptionId;
-use kalam_link_core::codec::encode_json;
-use kalam_link_core::message::LiveErrorCode;
-use kalam_model::Timestamp;
-use serde::Serialize;
+use kalam_link_core::message::ServerMessage;
 
-use super::{ABOUT_RATE, Conn, Output, TOO_MANY_MESSAGES};
+use super::Conn;
 use crate::feed::outbound_queue::Slot;
 
 /// A `sync` whose marker has arrived.
@@ -22,27 +19,7 @@ pub(super) struct PendingSync {
 /// The slot of a derived subscription, and the work of its feed that a `sync` waits for.
 pub(super) type AwaitedWork = Option<(Slot, u64)>;
 
-/// The response, which also stands for those to all lower ids.
-#[derive(Serialize)]
-struct Synced {
-    r#type: &'static str,
-    id: u64,
-}
-
 impl Conn {
-    /// Handles a `sync` message of an authenticated client.
-    pub fn handle_sync(&mut self, id: u64, now: Timestamp) {
-        if self.check_rate_limit(now) {
-            self.output.push_back(Output::Sync { id });
-        } else {
-            self.error(
-                ABOUT_RATE,
-                LiveErrorCode::RateLimitExceeded,
-                TOO_MANY_MESSAGES,
-            );
-        }
-    }
-
     /// Handles the marker of a `sync`. It replaces an earlier marker, whose commits it includes.
     pub(super) fn marker_arrived(&mut self, id: u64) {
         let id = self.sync.take().map_or(id, |earlier| earlier.id.max(id));
@@ -56,17 +33,13 @@ impl Conn {
 
     /// Responds to the pending `sync` if no subscription owes it anything.
     pub(super) fn advance_sync(&mut self) {
-        let Some(sync) = &mut self.sync else {
+        let Some(sync) = self.sync.as_mut().filter(|_| !self.auth.is_closed()) else {
             return;
         };
         sync.waiting
             .retain_mut(|(id, work)| self.subscriptions.is_behind(id, work));
         if let Some(sync) = self.sync.take_if(|sync| sync.waiting.is_empty()) {
-            let synced = Synced {
-                r#type: "synced",
-                id: sync.id,
-            };
-            self.send(encode_json(&synced));
+            self.message(&ServerMessage::Synced { id: sync.id });
         }
     }
 }

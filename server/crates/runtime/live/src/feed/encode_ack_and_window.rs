@@ -7,29 +7,23 @@ use std::sync::Arc;
 use kalam_link_core::codec::{ChangeBody, ChangeParts};
 use kalam_link_core::message::{BatchControl, ChangeType, KeyField, OrderBy, SubscriptionAck};
 use kalam_link_core::value::FieldFlag;
-use kalam_link_core::{BytesEncoding, DataType, Field, SubscriptionId};
+use kalam_link_core::{BytesEncoding, DataType, Field, JsonText, SubscriptionId};
 use kalam_model::{SeqId, Timestamp};
 use kalam_sql::{LiveQuery, SelectedColumn};
-use serde::Serialize;
 
 use super::limit_window::{SeqRow, WindowChange};
 use super::row_deltas::{RowVersion, VersionedDelta};
 use super::{Feed, QueryShape};
 
-/// The element type of each array column, by column name.
-pub(crate) type ElementTypes<'a> = BTreeMap<&'a str, DataType>;
-
-/// The `subscription_ack` message. [`SubscriptionAck`] is a released type that cannot gain fields.
-#[derive(Serialize)]
-#[serde(tag = "type", rename = "subscription_ack")]
-pub(crate) struct AckMessage<'a> {
-    #[serde(flatten)]
-    pub(crate) ack: SubscriptionAck,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) element_types: ElementTypes<'a>,
+/// Encodes the element type of each array column for an acknowledgement, unless there is no such column.
+pub(crate) fn encode_element_types<'a>(
+    columns: impl Iterator<Item = (&'a str, DataType)>,
+) -> Option<JsonText> {
+    let types = BTreeMap::from_iter(columns);
+    (!types.is_empty()).then(|| JsonText::of(&types))
 }
 
-pub(crate) fn element_types(feed: &Feed) -> ElementTypes<'_> {
+fn element_types(feed: &Feed) -> Option<JsonText> {
     let (query, def) = (&feed.shape.query, &feed.table().def);
     let ordered = query.order_by.iter().map(|term| &term.column);
     let of_column = |column: &SelectedColumn| match *column {
@@ -40,7 +34,7 @@ pub(crate) fn element_types(feed: &Feed) -> ElementTypes<'_> {
         SelectedColumn::Seq => None,
     };
     let columns = query.selected.iter().chain(ordered);
-    columns.filter_map(of_column).collect()
+    encode_element_types(columns.filter_map(of_column))
 }
 
 pub(crate) fn acknowledgement(
@@ -58,37 +52,38 @@ pub(crate) fn acknowledgement(
         ),
         SelectedColumn::Seq => ("_seq".to_owned(), DataType::BigInt),
     };
-    SubscriptionAck {
+    let mut ack = SubscriptionAck::new(
         subscription_id,
-        total_rows: 0,
         batch_control,
-        schema: schema(&feed.shape.query, def),
-        key: def
-            .key_indexes()
-            .map(|index| KeyField {
-                name: projection.name(def, index).to_owned(),
-                data_type: def.columns[index].data_type,
-            })
-            .collect(),
-        order_by: feed
-            .shape
-            .query
-            .order_by
-            .iter()
-            .map(|term| {
-                let (column, data_type) = name_of(&term.column);
-                OrderBy {
-                    column,
-                    data_type,
-                    descending: term.descending,
-                    nulls_first: term.nulls_first,
-                }
-            })
-            .collect(),
-        limit: feed.limit.map(u64::from),
-        ttl_ms: feed.ttl_seconds().map(|seconds| u64::from(seconds) * 1_000),
-        server_time_ms: Some(now.unix_ms()),
-    }
+        schema(&feed.shape.query, def),
+    );
+    ack.key = def
+        .key_indexes()
+        .map(|index| KeyField {
+            name: projection.name(def, index).to_owned(),
+            data_type: def.columns[index].data_type,
+        })
+        .collect();
+    ack.order_by = feed
+        .shape
+        .query
+        .order_by
+        .iter()
+        .map(|term| {
+            let (column, data_type) = name_of(&term.column);
+            OrderBy {
+                column,
+                data_type,
+                descending: term.descending,
+                nulls_first: term.nulls_first,
+            }
+        })
+        .collect();
+    ack.limit = feed.limit.map(u64::from);
+    ack.ttl_ms = feed.ttl_seconds().map(|seconds| u64::from(seconds) * 1_000);
+    ack.server_time_ms = Some(now.unix_ms());
+    ack.element_types = element_types(feed);
+    ack
 }
 
 /// Removes the key from an acknowledgement, so that the client identifies rows by `_seq`. A window on a STREAM table
@@ -136,7 +131,6 @@ fn schema(query: &LiveQuery, def: &kalam_model::TableDef) -> Vec<Field> {
 /// An encoder for the changes to a LIMIT window.
 pub(crate) struct WindowChangeEncoder<'a> {
     pub(crate) feed: &'a Feed,
-
     pub(crate) bytes: BytesEncoding,
 }
 

@@ -109,7 +109,6 @@ impl DeltaSlots {
     /// Encodes a change, as a delta if possible. The frames must be sent in the order of the calls.
     pub(crate) fn frame<Body: Borrow<ChangeBody>>(
         &mut self,
-
         (subscription, id): (Slot, &SubscriptionId),
         body: impl FnOnce() -> Body,
         more: bool,

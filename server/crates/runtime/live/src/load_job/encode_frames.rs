@@ -1,10 +1,10 @@
 //! Encodes the results of a load job as WebSocket frames.
 
 use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame, batch_frame, encode_json};
-use kalam_link_core::message::{BatchControl, ChangeType};
+use kalam_link_core::message::{BatchControl, ChangeType, ServerMessage};
 
 use super::JobContext;
-use crate::feed::encode_ack_and_window::{AckMessage, acknowledgement, element_types, remove_key};
+use crate::feed::encode_ack_and_window::{acknowledgement, remove_key};
 use crate::feed::read_snapshot_or_changes::{LoadBatch, RemovedRow};
 use crate::feed::{Feed, Subscriber};
 
@@ -14,9 +14,7 @@ impl JobContext<'_> {
         if feed.is_window() && feed.ttl_seconds().is_some() {
             remove_key(&mut ack);
         }
-        let element_types = element_types(feed);
-        let message = AckMessage { ack, element_types };
-        encode_json(&message)
+        encode_json(&ServerMessage::SubscriptionAck(ack))
     }
 
     pub(super) fn rows(
@@ -44,7 +42,6 @@ impl JobContext<'_> {
         removed: &RemovedRow,
     ) -> Frame {
         let mut old = Vec::new();
-
         feed.shape
             .append_key(self.client.bytes, &removed.key, removed.seq, &mut old);
         let parts = ChangeParts {

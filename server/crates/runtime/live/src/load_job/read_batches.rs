@@ -171,10 +171,8 @@ impl JobContext<'_> {
         let seq = load.progress.snapshot_seq;
         let window = Window::load(&load, feed, &self.scan_control)?;
         let changes = Window::difference(feed, shown, window.visible());
-
         let encoder = WindowChangeEncoder {
             feed,
-
             bytes: self.client.bytes,
         };
         let frames = changes

@@ -79,8 +79,11 @@ fn i6_a_resume_omits_its_deletes_only_if_no_row_of_the_client_has_changed() {
         let sql = "SELECT * FROM notes WHERE n < 5";
         let subscription = json!({"id": "s", "sql": sql, "options": {"from": from}});
         let subscription = serde_json::from_value(subscription).unwrap();
-        let message = ClientMessage::Subscribe { subscription };
-        (client.conn).handle_message_with(message, Some(seq_sum), START);
+        let message = ClientMessage::Subscribe {
+            subscription,
+            seq_sum: Some(seq_sum),
+        };
+        client.conn.handle_message(message, START);
         client.drain();
         assert!(resume(&mut client) < 2_000);
         client.assert_sent(sent);

@@ -41,6 +41,7 @@ impl TestConnection {
     fn subscribe(&mut self, request: SubscriptionRequest) {
         let message = ClientMessage::Subscribe {
             subscription: request,
+            seq_sum: None,
         };
         self.conn.handle_message(message, Timestamp::now());
         self.run_pending_loads();

@@ -7,6 +7,7 @@ use kalam_engine::InjectedBug;
 use kalam_engine::live::{Conn, ConnOptions, Identity, Output, Peer};
 use kalam_executor::{NumberedWrite, RequestMeta, WriteBatch, WriteStatus, Writer};
 use kalam_link_core::Role;
+use kalam_link_core::codec::decode_client;
 use kalam_link_core::message::Credentials;
 use kalam_model::{Caller, Command, GroupId, Timestamp};
 use serde_json::{Value as Json, json};
@@ -216,18 +217,8 @@ impl Socket {
     }
 
     pub fn receive(&mut self, frame: &str) {
-        let message: Json = serde_json::from_slice(frame.as_bytes()).unwrap();
-        match message["type"].as_str() {
-            Some("sync") => self
-                .conn
-                .handle_sync(message["id"].as_u64().unwrap(), Timestamp::now()),
-            _ => {
-                let seq_sum = message["seq_sum"].as_u64();
-                let message = serde_json::from_value(message).unwrap();
-                self.conn
-                    .handle_message_with(message, seq_sum, Timestamp::now());
-            }
-        }
+        self.conn
+            .handle_message(decode_client(frame).unwrap(), Timestamp::now());
         // A socket reads no further message until it has checked the credentials.
         if !self.conn.is_authenticated() {
             self.poll_outputs();

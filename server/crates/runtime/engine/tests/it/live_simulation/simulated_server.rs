@@ -11,7 +11,7 @@ use kalam_engine::live::{
 };
 use kalam_link_core::Role;
 use kalam_link_core::codec::{Frame, decode_client, decode_server, encode_json};
-use kalam_link_core::message::{BatchStatus, ChangeReason, ChangeType, Query, ServerMessage};
+use kalam_link_core::message::{BatchStatus, ChangeReason, ChangeType, ServerMessage};
 use kalam_link_core::session::ConnectionId;
 use kalam_link_core::testing::{self, PeerOutput};
 use kalam_link_core::time::Millis;
@@ -463,8 +463,8 @@ impl SimulatedServer {
                         by_overflow,
                     });
                 }
-                Output::Query(Query { id, .. }) | Output::RejectQuery { id, .. } => {
-                    panic!("unexpected query: {id}")
+                Output::Query(query) | Output::RejectQuery { query, .. } => {
+                    panic!("unexpected query: {query:?}")
                 }
                 Output::Sync { id } => panic!("unexpected sync: {id}"),
                 // The client's socket responds to a ping without involving the client.
@@ -569,9 +569,7 @@ impl testing::Peer for SimulatedServer {
         {
             link.conn.frame_received(time);
             let message = decode_client(&frame).unwrap();
-            let json = serde_json::from_slice::<serde_json::Value>(frame.as_bytes());
-            let seq_sum = json.ok().and_then(|json| json["seq_sum"].as_u64());
-            link.conn.handle_message_with(message, seq_sum, time);
+            link.conn.handle_message(message, time);
             self.drain(connection, Cause::Message, now);
         }
     }

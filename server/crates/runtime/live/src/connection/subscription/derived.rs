@@ -129,7 +129,6 @@ impl Conn {
         let encoder = ResultEncoder {
             result,
             id: &subscriber.id,
-
             bytes: self.bytes,
         };
         let control = BatchControl::new(0, has_rows, (!has_rows).then_some(result.seq));
@@ -175,7 +174,6 @@ impl Conn {
         let encoder = ResultEncoder {
             result,
             id: &subscriber.id,
-
             bytes: self.bytes,
         };
         let frame = encoder.batch(&rows, &control);
@@ -203,7 +201,6 @@ impl Conn {
         let encoder = ResultEncoder {
             result,
             id: &subscriber.id,
-
             bytes: self.bytes,
         };
         let changes = result.changes_since(earlier);
@@ -226,7 +223,6 @@ impl Conn {
         if sent.is_none() {
             return self.begin(start.request, start.resync, now);
         }
-
         // The resume point only matters if the query has become one that is evaluated row by row.
         let sent = SeqId::ZERO;
         self.begin(start.request, Some(Resync { reason, sent }), now);

@@ -1,23 +1,13 @@
 //! The `progress` message, which advances the resume points of quiet subscriptions. Without it, a reconnect would read
 //! every change to the slice since the subscription's last own change.
 
-use std::collections::BTreeMap;
-
-use kalam_link_core::codec::encode_json;
-use kalam_model::{SeqId, Timestamp};
+use kalam_link_core::message::ServerMessage;
+use kalam_model::Timestamp;
 use kalam_store::raft_groups;
-use serde::Serialize;
 
 use super::State;
 use crate::connection::{Conn, Output, REPORT_PAUSE_MS};
 use crate::feed::polled_rows::is_system_table;
-
-/// The message, with the seq up to which each subscription has been sent everything.
-#[derive(Serialize)]
-struct ProgressReport<'a> {
-    r#type: &'static str,
-    seqs: BTreeMap<&'a str, SeqId>,
-}
 
 impl Conn {
     pub(in crate::connection) fn report_progress_if_due(&mut self, now: Timestamp) {
@@ -26,8 +16,8 @@ impl Conn {
         }
     }
 
-    /// Processes the queued events and sends a report. A subscription is listed
-    /// even if its seq has not advanced, because hidden rows can decide that (I16).
+    /// Processes the queued events and sends a report. A subscription is listed even if its seq has not advanced,
+    /// because hidden rows can decide that (I16).
     pub fn report_progress(&mut self, now: Timestamp) {
         if self.subscriptions.subs.is_empty() {
             return;
@@ -48,7 +38,7 @@ impl Conn {
             return;
         }
         let (catalog, snapshot) = (self.live.catalog(), self.live.store.snapshot());
-        let mut seqs = BTreeMap::new();
+        let mut seqs = Vec::new();
         for sub in &mut self.subscriptions.subs {
             let (State::Live { after }, Some(registration)) = (&mut sub.state, &sub.registration)
             else {
@@ -65,17 +55,13 @@ impl Conn {
             match raft_groups::owner(&snapshot, &feed.key.slice) {
                 Ok(group) => {
                     *after = routed.get(&group).copied().unwrap_or_default().max(*after);
-                    seqs.insert(sub.id.as_str(), *after);
+                    seqs.push((sub.id.clone(), *after));
                 }
                 Err(error) => tracing::warn!(%error, "could not report a subscription's progress"),
             }
         }
         if !seqs.is_empty() {
-            let frame = encode_json(&ProgressReport {
-                r#type: "progress",
-                seqs,
-            });
-            self.output.push_back(Output::Send(frame));
+            self.message(&ServerMessage::Progress { seqs });
         }
     }
 }

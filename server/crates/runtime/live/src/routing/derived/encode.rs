@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame, batch_frame, encode_json};
-use kalam_link_core::message::{BatchControl, ChangeType, KeyField, OrderBy, SubscriptionAck};
+use kalam_link_core::message::{
+    BatchControl, ChangeType, KeyField, OrderBy, ServerMessage, SubscriptionAck,
+};
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{BytesEncoding, SubscriptionId};
 use kalam_model::{DataType, OrderColumn, Row, SeqId, Timestamp};
@@ -12,7 +14,7 @@ use kalam_store::arrow_types::SEQ_COLUMN;
 
 use super::query::RESULT_ROWS_MAX;
 use super::result::{DerivedResult, ResultRow, RowChange};
-use crate::feed::encode_ack_and_window::AckMessage;
+use crate::feed::encode_ack_and_window::encode_element_types;
 use crate::feed::outbound_queue::Slot;
 use crate::feed::row_deltas::{DeltaSlots, RowVersion, VersionedDelta};
 use crate::feed::row_object::RowObject;
@@ -21,7 +23,6 @@ use crate::feed::row_object::RowObject;
 pub(crate) struct ResultEncoder<'a> {
     pub(crate) result: &'a DerivedResult,
     pub(crate) id: &'a SubscriptionId,
-
     pub(crate) bytes: BytesEncoding,
 }
 
@@ -53,21 +54,15 @@ impl ResultEncoder<'_> {
             descending: term.is_descending,
             nulls_first: term.nulls_first,
         };
-        let ack = SubscriptionAck {
-            subscription_id: self.id.clone(),
-            total_rows: 0,
-            batch_control,
-            schema,
-            key: layout.key.iter().map(key_field).collect(),
-            order_by: layout.order_by.iter().map(order_term).collect(),
-            limit: Some(RESULT_ROWS_MAX as u64),
-            ttl_ms: None,
-            server_time_ms: Some(now.unix_ms()),
-        };
-        let element_types = (layout.fields.iter())
-            .filter_map(|field| Some((field.name.as_str(), field.element_type()?)))
-            .collect();
-        encode_json(&AckMessage { ack, element_types })
+        let mut ack = SubscriptionAck::new(self.id.clone(), batch_control, schema);
+        ack.key = layout.key.iter().map(key_field).collect();
+        ack.order_by = layout.order_by.iter().map(order_term).collect();
+        ack.limit = Some(RESULT_ROWS_MAX as u64);
+        ack.server_time_ms = Some(now.unix_ms());
+        let arrays = (layout.fields.iter())
+            .filter_map(|field| Some((field.name.as_str(), field.element_type()?)));
+        ack.element_types = encode_element_types(arrays);
+        encode_json(&ServerMessage::SubscriptionAck(ack))
     }
 
     pub(crate) fn batch(&self, rows: &[Arc<ResultRow>], control: &BatchControl) -> Frame {

@@ -112,7 +112,13 @@ fn subscribe(node: &Node, from: Option<SeqId>) -> Conn {
             ..SubscribeOptions::default()
         }),
     };
-    connection.handle_message(ClientMessage::Subscribe { subscription }, START);
+    connection.handle_message(
+        ClientMessage::Subscribe {
+            subscription,
+            seq_sum: None,
+        },
+        START,
+    );
     if from.is_some() {
         report::count("resumed subscription");
     }
@@ -131,7 +137,7 @@ impl Subscriber {
     /// Handles a message. The history of deletes is never purged, so no node may refuse to resume.
     fn receive(&mut self, message: ServerMessage) {
         match message {
-            ServerMessage::AuthSuccess { .. }
+            ServerMessage::AuthSuccess(_)
             | ServerMessage::SubscriptionAck(_)
             | ServerMessage::Commit { .. }
             | ServerMessage::Progress { .. } => {}
