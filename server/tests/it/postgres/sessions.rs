@@ -11,7 +11,8 @@ use crate::harness::{PgClient, ServerProcess, TestNode, unused_address};
 async fn set_role_has_exactly_the_permissions_of_the_user() {
     let (node, mut root) = start("CREATE USER ada WITH INTERNAL;
         CREATE USER TABLE plans (id INT PRIMARY KEY, plan TEXT, note TEXT); REVOKE UPDATE (plan) ON plans FROM user;
-        CREATE USER TABLE credits (id INT PRIMARY KEY) WITH (WRITE_LEVEL = 'SERVICE')").await;
+        CREATE USER TABLE credits (id INT PRIMARY KEY) WITH (WRITE_LEVEL = 'SERVICE');
+        CREATE STREAM TABLE cursors (x INT) WITH (TTL_SECONDS = 60, ACCESS_LEVEL = 'PUBLIC')").await;
     root.ok("SET ROLE ada; INSERT INTO plans VALUES (1, 'free', ''); UPDATE plans SET note = 'a'")
         .await;
     let protected = [
@@ -23,6 +24,8 @@ async fn set_role_has_exactly_the_permissions_of_the_user() {
     }
     let copied = root.copy_in("COPY credits FROM STDIN", "1\n", 8).await;
     assert_eq!(copied["error"]["sqlstate"], "42501");
+    let privileges = "SELECT has_table_privilege('credits', 'INSERT'), has_table_privilege('cursors', 'DELETE'), has_table_privilege('plans', 'DELETE')";
+    assert_eq!(root.ok(privileges).await, json!([[false, false, true]]));
     root.ok("SET kalam.service_writes = on").await;
     for sql in protected {
         root.ok(sql).await;

@@ -49,6 +49,9 @@ fn on_table(call: &mut Call<'_, '_>) -> Result<Value> {
             columns.any(|may| may)
         }
     });
+    let may_delete = writable.is_some_and(|table| {
+        !caller.deletes_only_own_rows(table) || table.options.owner_column.is_some()
+    });
     let may_alter = writable.is_some() && caller.may(Action::ChangeTable);
     has_any(
         call,
@@ -56,7 +59,7 @@ fn on_table(call: &mut Call<'_, '_>) -> Result<Value> {
             ("SELECT", true),
             ("INSERT", writable.is_some()),
             ("UPDATE", may_update),
-            ("DELETE", writable.is_some()),
+            ("DELETE", may_delete),
             ("TRUNCATE", may_alter),
             ("REFERENCES", may_alter),
             ("TRIGGER", false),
