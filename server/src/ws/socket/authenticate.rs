@@ -67,8 +67,7 @@ impl Socket {
                 .grantor
                 .as_ref()
                 .map(|grantor| grantor.user.clone());
-            self.conn
-                .set_credential_dependencies(account, connection_auth.key_expires_at);
+            self.conn.set_sponsor(account);
         }
         self.session = connection_auth.session;
         self.grantor = connection_auth.grantor;

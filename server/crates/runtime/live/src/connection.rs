@@ -115,8 +115,6 @@ pub struct Conn {
     queue: Arc<ConnQueue>,
     options: Arc<ConnOptions>,
     auth: AuthState,
-    /// The time at which the connection is closed, even if the client renews its token.
-    close_at: Option<Timestamp>,
     bytes: BytesEncoding,
     deltas: DeltaSlots,
     subscriptions: Subscriptions,
@@ -163,7 +161,6 @@ impl Conn {
             auth: AuthState::AwaitingCredentials {
                 until: now.plus_ms(options.auth_timeout_ms),
             },
-            close_at: None,
             live,
             number,
             queue,
@@ -446,7 +443,6 @@ impl Conn {
         [
             Some(idle_deadline),
             self.auth.deadline(),
-            self.close_at,
             self.subscriptions.deadline(),
         ]
         .into_iter()

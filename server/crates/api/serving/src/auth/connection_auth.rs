@@ -16,8 +16,6 @@ pub struct ConnectionAuth {
     pub session: Option<Box<str>>,
     /// The API key used, or the account that requested the token. Revoking it also closes the connection.
     pub grantor: Option<Box<Grantor>>,
-    /// The expiry of the grantor's API key.
-    pub key_expires_at: Option<Timestamp>,
 }
 
 impl From<Authenticated> for ConnectionAuth {
@@ -40,7 +38,6 @@ impl From<Authenticated> for ConnectionAuth {
             identity: identity(&authenticated.user, expires_at),
             session,
             grantor: grantor.map(Box::new),
-            key_expires_at: authenticated.key_expiry(),
         }
     }
 }

@@ -115,15 +115,9 @@ impl Conn {
         }
     }
 
-    /// Sets the dependencies of the next credentials. `sponsor` is another account whose changes also trigger a
-    /// [`Recheck`](Output::Recheck). At `close_at`, the connection is closed.
-    pub fn set_credential_dependencies(
-        &mut self,
-        sponsor: Option<UserId>,
-        close_at: Option<Timestamp>,
-    ) {
+    /// Sets the other account whose changes also trigger a [`Recheck`](Output::Recheck).
+    pub fn set_sponsor(&self, sponsor: Option<UserId>) {
         self.live.registry.set_sponsor(self.number, sponsor);
-        self.close_at = close_at;
     }
 
     /// Returns whether an account that the connection depends on has changed since the last call. This is for a driver
@@ -213,9 +207,6 @@ impl Conn {
     }
 
     pub(super) fn auth_timer(&mut self, now: Timestamp) {
-        if self.close_at.is_some_and(|expiry| now >= expiry) {
-            return self.close_revoked("the API key has expired");
-        }
         self.close_if_expired(now);
         match &mut self.auth {
             AuthState::AwaitingCredentials { until } if now >= *until => {
