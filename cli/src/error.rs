@@ -144,14 +144,18 @@ impl Error {
         }
     }
 
-    /// Adds the position and the context that the server has reported, if any.
+    /// Makes the error show the position and the context that the server has reported, if any.
     #[must_use]
-    pub fn at(self, fields: ErrorFields) -> Self {
-        match self {
-            Self::Link(error) if fields.position.is_some() || fields.context.is_some() => {
-                Self::Located(Box::new(error), Box::new(fields))
+    pub fn located(self) -> Self {
+        let Self::Link(link) = self else { return self };
+        match &link {
+            kalam_link::Error::Server { error, .. }
+                if error.fields.position.is_some() || error.fields.context.is_some() =>
+            {
+                let fields = error.fields.clone();
+                Self::Located(Box::new(link), fields)
             }
-            other => other,
+            _ => Self::Link(link),
         }
     }
 

@@ -58,7 +58,7 @@ pub fn render(error: &Error, sql: Option<&str>, origin: Origin<'_>, colors: Colo
     let message = escape_for_terminal(message);
     let position = sql.zip(match error {
         Error::Located(_, fields) => fields.position,
-        // The client returns no fields for a subscription or for BEGIN.
+        // The error of a subscription has no fields.
         _ => Position::split_off(&message).map(|(_, position)| position),
     });
     let position = position.filter(|(_, at)| at.line > 0 && at.column > 0);

@@ -18,7 +18,7 @@ use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
 use kalam_link::core::statements::{Piece, line_and_column, pieces};
-use kalam_link::{Client, Diagnostics, Json, SqlRequest, SqlResponse, Transport};
+use kalam_link::{Client, Json, SqlRequest, SqlResponse, Transport};
 
 use crate::connection::{Target, UserDirectories};
 use crate::error::{Error, is_connection_error};
@@ -228,8 +228,7 @@ impl Shell {
         }
         self.confirm(&sql).await?;
         let started = Instant::now();
-        let mut diagnostics = Diagnostics::default();
-        match self.execute(&sql, &mut diagnostics).await {
+        match self.execute(&sql).await {
             Ok(response) => {
                 self.show(&response, started.elapsed())?;
                 if let Some(namespace) = script_parser::chosen_namespace(&sql) {
@@ -246,7 +245,7 @@ impl Shell {
                         }
                     }
                 }
-                Err(error.at(diagnostics.error.unwrap_or_default()))
+                Err(error.located())
             }
         }
     }

@@ -1,7 +1,4 @@
 //! The machine-readable fields of errors and results, so that programs need not parse messages.
-//!
-//! They are not part of [`ServerError`](crate::ServerError) and [`QueryResult`](crate::http::QueryResult), because a new
-//! field would break the struct literals of applications.
 
 mod from_message;
 

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::diagnostics::ErrorFields;
+
 macro_rules! error_codes {
     ($($(#[doc = $doc:literal])+ $variant:ident = $text:literal,)+) => {
         /// The reason why a request failed. The wire strings never change.
@@ -217,6 +219,7 @@ impl fmt::Display for ErrorCode {
 /// The error object in a server response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
+#[non_exhaustive]
 pub struct ServerError {
     pub code: ErrorCode,
     /// A description that names the affected object, in lower case and without a full stop.
@@ -226,6 +229,8 @@ pub struct ServerError {
     /// Advice on how to fix the error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
+    #[serde(flatten)]
+    pub fields: Box<ErrorFields>,
 }
 
 impl ServerError {
@@ -236,6 +241,7 @@ impl ServerError {
             message: message.into(),
             details: None,
             hint: None,
+            fields: Box::default(),
         }
     }
 

@@ -15,6 +15,7 @@ pub use request::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use crate::diagnostics::Notice;
 use crate::error::ServerError;
 use crate::ids::{Role, UserId};
 use crate::value::Field;
@@ -68,6 +69,7 @@ pub struct SqlResponse<Rows = Vec<Vec<Json>>, Columns = Vec<Field>> {
     serialize = "Rows: Serialize, Columns: Serialize + AsRef<[Field]>",
     deserialize = "Rows: Deserialize<'de>, Columns: Deserialize<'de> + Default"
 ))]
+#[non_exhaustive]
 pub struct QueryResult<Rows = Vec<Vec<Json>>, Columns = Vec<Field>> {
     /// The columns of `rows`. It is empty if the statement returns no rows.
     #[serde(default, skip_serializing_if = "has_none")]
@@ -80,6 +82,8 @@ pub struct QueryResult<Rows = Vec<Vec<Json>>, Columns = Vec<Field>> {
     /// A human-readable summary of a statement that is not a query.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notices: Vec<Notice>,
     /// The user on whose rows the statement ran.
     pub as_user: UserId,
     /// Always false. A result that exceeds a limit is an error instead of being truncated.

@@ -1,8 +1,8 @@
 //! Applies one step. The fence, the step and its record are one request, so that the server finishes all three even if
 //! the runner is suspended.
 
-use kalam_link::core::diagnostics::{ErrorFields, Position};
-use kalam_link::{Diagnostics, ErrorCode, QueryResult, ServerError, SqlRequest};
+use kalam_link::core::diagnostics::Position;
+use kalam_link::{ErrorCode, QueryResult, ServerError, SqlRequest, Transport};
 
 use super::files::Migration;
 use super::history::History;
@@ -45,18 +45,16 @@ impl StepRequest<'_> {
             request_id: needs_request_id(&self.step.sql)
                 .then(|| self.history.client.new_request_id()),
         };
-        let (client, mut diagnostics) = (&self.history.client, Diagnostics::default());
-        let response = client.request_with_diagnostics(request, &mut diagnostics);
+        let response = self.history.client.request(request, Transport::Http);
         let (error, completed) = match response.await {
             Ok(response) => {
-                let messages = std::iter::zip(response.results, diagnostics.results)
-                    .filter_map(|(result, one)| result.message.filter(|_| !one.notices.is_empty()));
+                let messages = (response.results.into_iter())
+                    .filter_map(|result| result.message.filter(|_| !result.notices.is_empty()));
                 return Ok(StepOutcome::Applied(messages.collect()));
             }
             Err(kalam_link::Error::Server { error, completed }) => (error, completed),
             Err(error) => return Ok(StepOutcome::Unknown(error.into())),
         };
-        let fields = diagnostics.error.unwrap_or_default();
         let is_claimed =
             self.step.kind == StepKind::Standalone && completed.len() >= BEFORE_STANDALONE;
         // The error of a DO block does not say whether any of its statements has committed.
@@ -65,7 +63,7 @@ impl StepRequest<'_> {
             || may_have_taken_effect(&error)
             || (is_claimed && completed.len() > BEFORE_STANDALONE)
         {
-            return Ok(StepOutcome::Unknown(in_step(error, fields)));
+            return Ok(StepOutcome::Unknown(in_step(error)));
         }
         if is_claimed {
             let sql = format!("DELETE FROM {} WHERE {}", self.table(), self.own_row());
@@ -73,7 +71,7 @@ impl StepRequest<'_> {
         } else if is_fenced(&error, &completed) || self.is_recorded().await? {
             return Ok(StepOutcome::Overtaken);
         }
-        Ok(StepOutcome::Failed(in_step(error, fields)))
+        Ok(StepOutcome::Failed(in_step(error)))
     }
 
     /// Returns the statement that records the step as applied.
@@ -146,15 +144,15 @@ fn may_have_taken_effect(error: &ServerError) -> bool {
 }
 
 /// Makes an error refer to the step instead of the request: without a statement number, and with the step's own lines.
-fn in_step(mut error: ServerError, mut fields: ErrorFields) -> Error {
-    error.message = fields.reason.take().unwrap_or(error.message);
+fn in_step(mut error: ServerError) -> Error {
+    error.message = error.fields.reason.take().unwrap_or(error.message);
     if error.code == ErrorCode::BatchParseError {
         error.code = ErrorCode::InvalidSql;
     }
-    if let Some(Position { line, column }) = &mut fields.position {
+    if let Some(Position { line, column }) = &mut error.fields.position {
         *line = line.saturating_sub(1).max(1);
         error.message += &format!(" at line {line}, column {column}");
     }
     let completed = Vec::new();
-    Error::Link(kalam_link::Error::Server { error, completed }).at(fields)
+    Error::Link(kalam_link::Error::Server { error, completed }).located()
 }

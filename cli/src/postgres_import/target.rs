@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kalam_link::{Client, Diagnostics, ErrorCode, SqlRequest, SqlResponse, Transport};
+use kalam_link::{Client, ErrorCode, SqlRequest, SqlResponse, Transport};
 
 use super::plan::Table;
 use super::plan::{Plan, Stage, split_command};
@@ -157,20 +157,8 @@ impl Target<'_> {
 
 /// Runs a statement, and returns its notices.
 pub(super) async fn execute(client: &Client, sql: &str) -> Result<Vec<String>, Error> {
-    let mut diagnostics = Diagnostics::default();
-    let request = SqlRequest {
-        sql: sql.to_owned(),
-        ..SqlRequest::default()
-    };
-    while unless_rate_limited(
-        client
-            .request_with_diagnostics(request.clone(), &mut diagnostics)
-            .await,
-    )
-    .await?
-    .is_none()
-    {}
-    Ok(diagnostics
+    Ok(query(client, sql)
+        .await?
         .results
         .into_iter()
         .flat_map(|result| result.notices)

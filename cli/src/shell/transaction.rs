@@ -2,7 +2,7 @@
 
 use kalam_link::core::http::Status;
 use kalam_link::core::statements::split;
-use kalam_link::{Diagnostics, SqlResponse, Transaction, TransactionState};
+use kalam_link::{SqlResponse, Transaction, TransactionState, Transport};
 
 use crate::error::Error;
 use crate::script_parser::{TransactionEnd, is_begin, needs_request_id, transaction_end};
@@ -58,11 +58,7 @@ impl TransactionBlock {
 
 impl Shell {
     /// Sends one of the user's statements, in the open transaction if there is one.
-    pub(super) async fn execute(
-        &mut self,
-        sql: &str,
-        diagnostics: &mut Diagnostics,
-    ) -> Result<SqlResponse, Error> {
+    pub(super) async fn execute(&mut self, sql: &str) -> Result<SqlResponse, Error> {
         match &self.transaction {
             TransactionBlock::Outside if is_begin(sql) && split(sql).count() == 1 => {
                 self.begin(sql).await
@@ -70,11 +66,11 @@ impl Shell {
             TransactionBlock::Outside => {
                 let mut request = self.request(sql);
                 request.request_id = needs_request_id(sql).then(|| self.client.new_request_id());
-                self.wait_for(self.client.request_with_diagnostics(request, diagnostics))
+                self.wait_for(self.client.request(request, Transport::Http))
                     .await
             }
             TransactionBlock::Inside(transaction) => {
-                self.execute_in(transaction.clone(), sql, diagnostics).await
+                self.execute_in(transaction.clone(), sql).await
             }
             TransactionBlock::Aborted => self.execute_aborted(sql),
         }
@@ -95,9 +91,8 @@ impl Shell {
         &mut self,
         transaction: Transaction,
         sql: &str,
-        diagnostics: &mut Diagnostics,
     ) -> Result<SqlResponse, Error> {
-        let response = transaction.request_with_diagnostics(self.request(sql), diagnostics);
+        let response = transaction.request(self.request(sql));
         let result = self.wait_for(response).await;
         let end = last_transaction_end(sql);
         let has_response = matches!(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use kalam_link_core::http::failover::{Failover, Failure, Next};
 use kalam_link_core::http::{HealthResponse, SqlRequest, SqlResponse, StatementDescription};
 use kalam_link_core::ids::{Role, SubscriptionId, UserId};
-use kalam_link_core::message::{Params, RowObject, SubscribeOptions, TRANSACTIONS_MAX};
+use kalam_link_core::message::{self, Params, RowObject, SubscribeOptions, TRANSACTIONS_MAX};
 use kalam_link_core::retry::Outcome;
 use kalam_link_core::session::{
     CredentialsFailure, Delivery, NetworkHint, QueryId, SocketQuery, Subscribe,
@@ -22,8 +22,7 @@ use crate::accounts::Accounts;
 use crate::agent_run::AgentRun;
 use crate::auth::{Auth, ProviderError, Tokens};
 use crate::builder::{ClientBuilder, SocketSettings};
-use crate::diagnostics::Diagnostics;
-use crate::driver::{Command, Driver, Parts, Signal, Signals, SocketResponse};
+use crate::driver::{Command, Driver, Parts, Signal, Signals};
 use crate::error::Error;
 use crate::files::Files;
 use crate::http::{Http, accept, millis};
@@ -318,17 +317,6 @@ impl Client {
         }
     }
 
-    /// Runs a request over HTTP. If a response arrives, stores its error fields and notices in `diagnostics`.
-    pub async fn request_with_diagnostics(
-        &self,
-        request: SqlRequest,
-        diagnostics: &mut Diagnostics,
-    ) -> Result<SqlResponse, Error> {
-        let Shared { http, tokens, .. } = &*self.shared;
-        http.sql_with_diagnostics(request, tokens, diagnostics)
-            .await
-    }
-
     /// Runs a request over the WebSocket, and repeats it while the cluster is unavailable. The session moves to another
     /// server when the current one closes the WebSocket.
     async fn retry_over_socket(&self, mut request: SqlRequest) -> Result<SqlResponse, Error> {
@@ -373,8 +361,7 @@ impl Client {
         request: SqlRequest,
         wait: Duration,
     ) -> Result<SqlResponse, Error> {
-        let (response, ..) = self.send_query(request, None, wait).await?;
-        accept(response)
+        accept(self.send_query(request, None, wait).await?.into_response())
     }
 
     /// Sends a request of a transaction. The response may have an error status.
@@ -382,7 +369,7 @@ impl Client {
         &self,
         transaction: u64,
         request: SqlRequest,
-    ) -> Result<SocketResponse, Error> {
+    ) -> Result<message::QueryResult, Error> {
         self.send_query(request, Some(transaction), Duration::ZERO)
             .await
     }
@@ -392,7 +379,7 @@ impl Client {
         request: SqlRequest,
         transaction: Option<u64>,
         wait: Duration,
-    ) -> Result<SocketResponse, Error> {
+    ) -> Result<message::QueryResult, Error> {
         let (reply, receiver) = oneshot::channel();
         let query = SocketQuery {
             id: QueryId(self.shared.number()),

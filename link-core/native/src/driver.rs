@@ -18,10 +18,8 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use kalam_link_core::JsonText;
-use kalam_link_core::http::SqlResponse;
 use kalam_link_core::ids::SubscriptionId;
-use kalam_link_core::message::{QueryResult, TransactionState};
+use kalam_link_core::message::QueryResult;
 use kalam_link_core::offline::ViewOptions;
 use kalam_link_core::session::{
     BackoffOptions, ConnectionId, CredentialsReason, DisconnectReason, Input, LinkState, Output,
@@ -47,9 +45,6 @@ use open_socket::Dialled;
 pub(crate) use signals::{Signal, Signals};
 use socket::{Received, Socket};
 
-/// A response, the state of the query's transaction if it has one, and the message's text.
-pub(crate) type SocketResponse = (SqlResponse, Option<TransactionState>, JsonText);
-
 // While this many messages are queued for sending, the driver takes no more commands.
 const OUTBOX_MESSAGES_MAX: usize = 64;
 
@@ -73,7 +68,7 @@ pub(crate) enum Command {
     Query {
         query: SocketQuery,
         transaction: Option<u64>,
-        reply: oneshot::Sender<Result<SocketResponse, Error>>,
+        reply: oneshot::Sender<Result<QueryResult, Error>>,
     },
 }
 
@@ -110,7 +105,7 @@ pub(crate) struct Driver {
     /// Sockets that are in their closing handshake, which has a timeout.
     closing: JoinSet<()>,
     readers: BTreeMap<SubscriptionId, Reader>,
-    replies: BTreeMap<QueryId, oneshot::Sender<Result<SocketResponse, Error>>>,
+    replies: BTreeMap<QueryId, oneshot::Sender<Result<QueryResult, Error>>>,
     /// The callers that are waiting for the connection.
     connects: Vec<oneshot::Sender<Result<(), Error>>>,
     /// The session's pending inputs, which are drained after each event.
@@ -571,11 +566,8 @@ impl Driver {
             SessionEvent::Subscription { id, event } => self.subscription_event(id, event),
             SessionEvent::Query { id, outcome } => {
                 if let Some(reply) = self.replies.remove(&id) {
-                    let response = outcome.and_then(|text| {
-                        let result: QueryResult = serde_json::from_str(text.as_str())?;
-                        let state = result.transaction;
-                        Ok((result.into_response(), state, text))
-                    });
+                    let response =
+                        outcome.and_then(|text| Ok(serde_json::from_str(text.as_str())?));
                     // The caller may have stopped waiting.
                     let _ = reply.send(response.map_err(|error| self.query_error(error)));
                 }

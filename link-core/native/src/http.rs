@@ -17,7 +17,6 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 
 use crate::auth::{Token, Tokens};
-use crate::diagnostics::Diagnostics;
 use crate::error::Error;
 use crate::query_stream::{QueryStream, StreamFormat};
 use crate::resend::{after_attempt, send_write};
@@ -165,18 +164,6 @@ impl Http {
         self.send_sql(request, Mode::Current, tokens)
             .await?
             .result()
-    }
-
-    pub async fn sql_with_diagnostics(
-        &self,
-        request: SqlRequest,
-        tokens: &Arc<Tokens>,
-        diagnostics: &mut Diagnostics,
-    ) -> Result<SqlResponse, Error> {
-        let reply = self.send_sql(request, Mode::Current, tokens).await?;
-        let result = reply.result();
-        *diagnostics = Diagnostics::read(&reply.body, &result)?;
-        result
     }
 
     /// Runs a SELECT on data that may be up to `max_staleness` old.

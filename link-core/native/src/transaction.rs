@@ -6,7 +6,6 @@ mod retry;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kalam_link_core::JsonText;
 use kalam_link_core::http::{SqlRequest, SqlResponse};
 use kalam_link_core::message::TransactionState;
 use kalam_link_core::retry::Outcome;
@@ -16,7 +15,6 @@ use serde_json::Value as Json;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::client::{Client, request};
-use crate::diagnostics::Diagnostics;
 use crate::error::Error;
 use crate::http::accept;
 pub use options::{Isolation, TransactionOptions};
@@ -97,37 +95,15 @@ impl Transaction {
     }
 
     /// Like [`query`](Self::query), with the request's own default namespace. The server rejects a `request_id`.
-    pub async fn request(&self, request: SqlRequest) -> Result<SqlResponse, Error> {
-        self.send(request, &mut None).await
-    }
-
-    /// Like [`request`](Self::request). If a response arrives, stores its error fields and notices in `diagnostics`.
-    pub async fn request_with_diagnostics(
-        &self,
-        request: SqlRequest,
-        diagnostics: &mut Diagnostics,
-    ) -> Result<SqlResponse, Error> {
-        let mut text = None;
-        let result = self.send(request, &mut text).await;
-        if let Some(text) = text {
-            *diagnostics = Diagnostics::read(text.as_str().as_bytes(), &result)?;
-        }
-        result
-    }
-
-    async fn send(
-        &self,
-        mut request: SqlRequest,
-        response_text: &mut Option<JsonText>,
-    ) -> Result<SqlResponse, Error> {
+    pub async fn request(&self, mut request: SqlRequest) -> Result<SqlResponse, Error> {
         let shared = &*self.0;
         request.namespace_id = request.namespace_id.or_else(|| shared.namespace.clone());
         let is_commit = has_commit(&request.sql);
         let closed = Some(TransactionState::Closed);
         let (result, state) = match shared.client.request_in(shared.id, request).await {
-            Ok((response, state, text)) => {
-                *response_text = Some(text);
-                (accept(response), state)
+            Ok(result) => {
+                let state = result.transaction;
+                (accept(result.into_response()), state)
             }
             Err(Error::Query(QueryError::NotSent)) => (Err(Error::TransactionLost), closed),
             Err(Error::Query(QueryError::Interrupted)) if !is_commit => {

@@ -1,4 +1,4 @@
-//! Recovers the fields from a message that comes without them: from an older server, a stored record or a library.
+//! Recovers the fields from a message that comes without them: from a stored record or a library.
 //!
 //! Do not add phrases for new errors. Set their fields where they arise.
 
@@ -6,7 +6,7 @@ use super::{ErrorFields, ErrorKind, Notice, Position, Severity};
 use crate::ErrorCode;
 
 impl ErrorFields {
-    /// Fills in the fields of an error that has none, because it may come from an older server.
+    /// Fills in the fields of an error that has none.
     #[doc(hidden)]
     pub fn recover(&mut self, code: ErrorCode, message: &str) {
         if *self != Self::default() {

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use kalam_link_core::codec::decode_server;
-use kalam_link_core::diagnostics::{ErrorFields, Notice};
 use kalam_link_core::message::{QueryResult, ServerMessage};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -395,7 +394,6 @@ pub fn assert_known(message: &Value) {
             let result: QueryResult = serde_json::from_str(reply.text.as_str()).unwrap();
             let mut written = serde_json::to_value(result).unwrap();
             written["type"] = "query_result".into();
-            copy_diagnostics(message, &mut written);
             written
         }
         ServerMessage::PartialChange(change) => {
@@ -406,18 +404,4 @@ pub fn assert_known(message: &Value) {
         typed => serde_json::to_value(typed).unwrap(),
     };
     assert_eq!(&written, message, "{typed:?}");
-}
-
-/// Copies the fields of an error and the notices of results through the types that clients decode them with.
-fn copy_diagnostics(message: &Value, written: &mut Value) {
-    if let Some(Value::Object(error)) = written.get_mut("error") {
-        let fields: ErrorFields = serde_json::from_value(message["error"].clone()).unwrap();
-        error.append(json!(fields).as_object_mut().unwrap());
-    }
-    for (index, result) in message["results"].as_array().unwrap().iter().enumerate() {
-        if let Some(notices) = result.get("notices") {
-            let notices: Vec<Notice> = serde_json::from_value(notices.clone()).unwrap();
-            written["results"][index]["notices"] = json!(notices);
-        }
-    }
 }

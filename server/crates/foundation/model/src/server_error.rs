@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The longest string in an error. Errors quote values, which can have megabytes, and no limit on results applies to them.
 const TEXT_BYTES_MAX: usize = 4_000;
 
-/// A superset of [`kalam_link_core::ServerError`]. Fields are encoded by name, so each type decodes the other.
+/// The server's [`kalam_link_core::ServerError`], which abridges its strings. Fields are encoded by name, so each type decodes the other.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct ServerError {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use kalam_backup::{BackupInfo, BackupJob, BackupOutcome, Backups, ListedBackup, iso_8601};
+use kalam_link_core::diagnostics::{Notice, Severity};
 use kalam_link_core::{DataType, Value};
 use kalam_model::BackupLocation;
 use kalam_query::request::statement_env::StatementEnv;
@@ -123,9 +124,14 @@ async fn await_job(
         let end = iso_8601(end);
         format!(". Later commits were not applied: to include them, repeat the statement with AT '{end}'")
     });
-    let warning = String::from_iter(warnings.iter().map(|text| format!(". Warning: {text}")));
+    let notices = Vec::from_iter(warnings.iter().map(|text| Notice {
+        severity: Severity::Warning,
+        message: text.clone(),
+    }));
+    let warning = String::from_iter(notices.iter().map(|notice| format!(". {notice}")));
     Ok(StatementResult {
         message: Some(format!("{action}{omitted}{warning}. Job ID: {}", job.id)),
+        notices,
         ..result::rows(&env.caller.user, fields, &[row])
     })
 }

@@ -13,7 +13,7 @@ use super::json_encoding;
 use super::unsent_responses::{ResponseReservation, UnsentResponses};
 use crate::error::Error;
 
-/// The result of one statement: the fields of [`kalam_link_core::http::QueryResult`], and the notices.
+/// The result of one statement: a [`kalam_link_core::http::QueryResult`] whose columns and rows are already encoded.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound(
     serialize = "Rows: Serialize, Columns: Serialize + AsRef<[Field]>",
