@@ -188,6 +188,7 @@ impl Node {
         let context = postgres_context(&parts, postgres_rate, config);
         let socket_monitor = SocketMonitor::start(&engine);
         engine.ledgers().set_limits(config.account_limits());
+        engine.ledgers().set_memory_max(config.live_memory_bytes());
         let disk_monitor = DiskMonitor::start(&engine);
         let job_runners = [
             executor.spawn_all_users_runner(),

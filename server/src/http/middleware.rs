@@ -14,6 +14,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use futures::FutureExt as _;
 use kalam_link_core::ErrorCode;
+use kalam_serving::auth::requests_in_flight;
 use kalam_serving::metrics::Metrics;
 use kalam_serving::response::RequestError;
 use kalam_serving::shutdown::Lifecycle;
@@ -112,7 +113,10 @@ impl Middleware {
                 .into_response_for(path);
         }
         // Unwind safety: only commands modify shared state, so a panic cannot leave it inconsistent for later requests.
-        match AssertUnwindSafe(handler).catch_unwind().await {
+        match AssertUnwindSafe(requests_in_flight::counted(handler))
+            .catch_unwind()
+            .await
+        {
             Ok(response) => response,
             Err(_) => {
                 self.metrics.panicked();

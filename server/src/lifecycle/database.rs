@@ -15,7 +15,18 @@ use crate::error::Error;
 use crate::secret_files;
 use kalam_serving::config::{Config, DurabilitySetting};
 
-pub(super) fn engine_options(config: &Config) -> EngineOptions {
+const USER_QUOTA_BYTES: u64 = 10_000_000_000;
+const SIGN_UP_QUOTA_BYTES: u64 = 100_000_000;
+
+/// The least number of default quotas that fit on the disk. With its retained data and unowned rows, an account takes up to six.
+const QUOTAS_PER_DISK: u64 = 16;
+
+pub(super) fn engine_options(config: &Config, store: &Store) -> EngineOptions {
+    let disk_bytes = store.disk_space().map_or(u64::MAX, |disk| disk.total_bytes);
+    let quota = |setting: Option<u64>, default_bytes: u64| {
+        let bytes = setting.unwrap_or(default_bytes.min(disk_bytes / QUOTAS_PER_DISK));
+        (bytes > 0).then_some(bytes)
+    };
     EngineOptions {
         durability: match config.durability {
             DurabilitySetting::Sync => Durability::Sync,
@@ -29,9 +40,9 @@ pub(super) fn engine_options(config: &Config) -> EngineOptions {
         upload_bytes_max: config.files.bytes_max,
         concurrent_hashes: config.concurrent_hashes(),
         cached_accounts: config.cached_accounts(),
-        sign_up_quota_bytes: Some(config.accounts.quota_bytes).filter(|bytes| *bytes > 0),
+        sign_up_quota_bytes: quota(config.accounts.quota_bytes, SIGN_UP_QUOTA_BYTES),
         guest_quota_bytes: Some(config.accounts.guest_quota_bytes).filter(|bytes| *bytes > 0),
-        user_quota_bytes: Some(config.storage.user_quota_bytes).filter(|bytes| *bytes > 0),
+        user_quota_bytes: quota(config.storage.user_quota_bytes, USER_QUOTA_BYTES),
     }
 }
 
@@ -58,7 +69,8 @@ pub(super) fn open_database(config: &Config) -> Result<Store, Error> {
 /// Starts the engine of a single node. Blocks.
 pub(super) fn open_engine(config: &Config, store: Store) -> Result<Arc<Engine>, Error> {
     kalam_backup::open_history(&store, &config.data.dir)?;
-    let engine = Engine::open(store, engine_options(config)).map_err(Error::Engine)?;
+    let options = engine_options(config, &store);
+    let engine = Engine::open(store, options).map_err(Error::Engine)?;
     kalam_backup::apply_revocations(&engine, &config.data.dir)?;
     Ok(engine)
 }

@@ -118,7 +118,7 @@ async fn start(config: &Config, store: Store, host: Arc<Host>) -> Result<Member,
     tracing::info!(node = member.0, "started as a cluster member");
     let options = EngineOptions {
         node: (member.0 % SNOWFLAKE_NODES) as u16,
-        ..engine_options(config)
+        ..engine_options(config, &store)
     };
     let starting = Arc::clone(&host);
     let start_proposer =

@@ -12,7 +12,8 @@ const DISK_MIB: u64 = 32;
 const RESERVE_BYTES: u64 = 16 << 20;
 
 /// The write buffer is scaled down with the disk, so that the tests write little.
-const SETTINGS: [(&str, &str); 2] = [
+const SETTINGS: [(&str, &str); 3] = [
+    ("KALAMDB_STORAGE_USER_QUOTA_BYTES", "0"),
     ("KALAMDB_STORAGE_RESERVE_BYTES", "16777216"),
     ("KALAMDB_STORAGE_WRITE_BUFFER_BYTES", "2097152"),
 ];
@@ -53,8 +54,8 @@ async fn metric(node: &TestNode, name: &str) -> u64 {
 }
 
 async fn start_on(disk: &SmallDisk, durability: &str) -> TestNode {
-    let [reserve, buffer] = SETTINGS;
-    let node = TestNode::start_with(&[reserve, buffer, ("KALAMDB_DURABILITY", durability)]).await;
+    let settings = [&SETTINGS[..], &[("KALAMDB_DURABILITY", durability)]].concat();
+    let node = TestNode::start_with(&settings).await;
     let node = node.restart_after(|data| disk.link(data)).await;
     for table in ["t", "other"] {
         let sql = format!("CREATE USER TABLE {table} (id BIGINT PRIMARY KEY, body TEXT)");

@@ -3,6 +3,7 @@
 use futures::future::join_all;
 use serde_json::{Value, json};
 
+use crate::disk_space::small_disk::SmallDisk;
 use crate::harness::{TestNode, TestResponse, eventually};
 
 const SETTINGS: [(&str, &str); 1] = [("KALAMDB_STORAGE_USER_QUOTA_BYTES", "10500")];
@@ -295,14 +296,60 @@ async fn deleted_files_are_limited() {
     };
     let kept = fill_retained(&node, "deleted_file_bytes", request).await;
     assert_eq!(kept, RETAINED_BYTES_MAX);
+    let node = node.restart().await;
+    let sql = "SELECT deleted_file_bytes FROM system.storage_usage";
+    assert_eq!(rows(&node, "alice", sql).await, json!([[kept.to_string()]]));
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_user_has_a_quota_by_default() {
+async fn users_and_tenants_have_a_default_quota_that_fits_the_disk() {
+    let disk = SmallDisk::mount(160);
     let node = TestNode::start().await;
+    let node = node.restart_after(|data| disk.link(data)).await;
     prepare(&node).await;
-    let quota = "SELECT quota_bytes FROM system.storage_usage";
-    assert_eq!(rows(&node, "alice", quota).await, json!([["10000000000"]]));
+    let services = "CREATE USER tenant WITH PASSWORD 'password-of-a-tenant' ROLE 'service';
+        CREATE USER worker WITH PASSWORD 'password-of-a-worker' ROLE 'service'; GRANT IMPERSONATION TO worker";
+    node.sql_ok("root", services).await;
+    let sql = "SELECT user_id, quota_bytes FROM system.storage_usage WHERE user_id IN ('alice', 'tenant', 'worker') ORDER BY 1";
+    let expected = json!([
+        ["alice", "10485760"],
+        ["tenant", "10485760"],
+        ["worker", null]
+    ]);
+    assert_eq!(rows(&node, "root", sql).await, expected);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rows_without_an_owner_count_against_their_writer() {
+    let node = TestNode::start_with(&SETTINGS).await;
+    prepare(&node).await;
+    node.create_user("bob", "user").await;
+    let tables = "
+        CREATE SHARED TABLE board (id BIGINT PRIMARY KEY, body TEXT) WITH (ACCESS_LEVEL = 'PUBLIC', WRITE_LEVEL = 'PUBLIC');
+        CREATE STREAM TABLE news (id BIGINT, body TEXT) WITH (TTL_SECONDS = 3600, ACCESS_LEVEL = 'PUBLIC', WRITE_LEVEL = 'PUBLIC')";
+    node.sql_ok("root", tables).await;
+    // Three of these rows exceed the limit of 16 MiB.
+    let large = |table: &str| format!("INSERT INTO {table} VALUES (1, repeat('x', 6000000))");
+    for (sql, expected) in [
+        (large("board"), "OK"),
+        (large("news"), "OK"),
+        (large("news"), "QUOTA_EXCEEDED"),
+        ("UPDATE board SET body = repeat('y', 6000000)".into(), "OK"),
+        (
+            "UPDATE board SET body = body || body".into(),
+            "QUOTA_EXCEEDED",
+        ),
+        ("DELETE FROM board".into(), "OK"),
+        (large("news"), "OK"),
+    ] {
+        assert_eq!(run(&node, "alice", &sql).await, expected, "{sql}");
+    }
+    let node = node.restart().await;
+    let sql = "SELECT unowned_bytes / 1000000 FROM system.storage_usage";
+    assert_eq!(rows(&node, "alice", sql).await, json!([["12"]]));
+    assert_eq!(run(&node, "alice", &large("board")).await, "QUOTA_EXCEEDED");
+    assert_eq!(run(&node, "bob", &insert("board", 1)).await, "OK");
     node.stop().await;
 }

@@ -1,6 +1,7 @@
 //! The limits on what all connections of one account hold together. Another account is never affected.
 
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::prepared_with;
@@ -80,6 +81,58 @@ async fn an_account_has_a_limited_number_of_connections() {
     drop(postgres);
     eventually("a free connection", async || log_in().await.ok()).await;
     drop((sockets, of_guest));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_account_has_a_limited_number_of_requests_in_flight() {
+    let node = start(&[("KALAMDB_LIMITS_CONNECTIONS_PER_USER", "1")]).await;
+    let (url, token) = (node.url(), node.token("alice").await);
+    let address = url.trim_start_matches("http://");
+    let head = format!(
+        "POST /v1/api/sql HTTP/1.1\r\nHost: {address}\r\nAuthorization: Bearer {token}\r\n\
+         Content-Type: application/json\r\nContent-Length: 9\r\nExpect: 100-continue\r\n\r\n"
+    );
+    let mut unfinished = TcpStream::connect(address).await.unwrap();
+    unfinished.write_all(head.as_bytes()).await.unwrap();
+    // The server asks for the body once it has authenticated the request.
+    unfinished.read_u8().await.unwrap();
+    let error = node.sql("alice", "SELECT 1").await["error"].take();
+    assert_eq!(error["code"], "RATE_LIMIT_EXCEEDED");
+    assert!(error.to_string().contains("limits.connections_per_user"));
+    node.sql_ok("bob", "SELECT 1").await;
+    drop(unfinished);
+    eventually("the request has ended", async || {
+        let response = node.sql("alice", "SELECT 1").await;
+        response["error"].is_null().then_some(())
+    })
+    .await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_subscriptions_of_all_accounts_share_a_quarter_of_the_memory() {
+    let node = start(&[
+        ("KALAMDB_LIMITS_MEMORY_BYTES", "16000000"),
+        ("KALAMDB_LIMITS_LIVE_MEMORY_PER_USER_BYTES", "4000000"),
+        ("KALAMDB_LIMITS_REQUEST_MEMORY_BYTES", "100000000"),
+        ("KALAMDB_LIMITS_QUERY_MEMORY_BYTES", "100000000"),
+    ])
+    .await;
+    for user in ["alice", "bob"] {
+        insert(&node, user, 0, 1_500_000).await;
+    }
+    let window = "SELECT * FROM app.notes ORDER BY id LIMIT 10";
+    let mut first = Client::open(&node, "alice").await;
+    let mut second = Client::open(&node, "bob").await;
+    first.subscribe("a", window).await;
+    second.request("a", window, json!({})).await;
+    let error = second.error_of("a").await;
+    assert_eq!(error["code"], "SUBSCRIPTION_LIMIT_EXCEEDED");
+    assert!(error.to_string().contains("limits.memory_bytes"));
+    let small = second.subscribe("b", "SELECT id FROM app.notes").await;
+    assert_eq!(small.rows.len(), 1);
+    drop((first, second));
     node.stop().await;
 }
 

@@ -13,6 +13,7 @@ pub mod jwt;
 mod login;
 pub mod oidc;
 pub mod rate_limit;
+pub mod requests_in_flight;
 mod self_service;
 mod user_tokens;
 
@@ -175,7 +176,7 @@ impl Auth {
         authorization: Option<&Authorization<'_>>,
         from: IpAddr,
     ) -> Result<Authenticated, RequestError> {
-        match authorization {
+        let authenticated = match authorization {
             Some(Authorization::Bearer(token)) => self.bearer_unconfirmed(token).await,
             Some(Authorization::Basic { user, password }) => {
                 let user = Box::pin(self.verify_password(user, password, from)).await?;
@@ -196,13 +197,16 @@ impl Auth {
                 ErrorCode::MissingAuthorization,
                 "missing Authorization header: `Bearer <token>` or `Basic <base64>`",
             )),
-        }
+        }?;
+        self.count_request(&authenticated.user)?;
+        Ok(authenticated)
     }
 
     /// Authenticates a Bearer token of any kind.
     #[inline]
     pub async fn authenticate_bearer(&self, token: &str) -> Result<Authenticated, RequestError> {
         let unconfirmed = self.bearer_unconfirmed(token).await?;
+        self.count_request(&unconfirmed.user)?;
         if !self.is_clustered() {
             return Ok(unconfirmed);
         }

@@ -259,9 +259,9 @@ settings! {
         /// unset, it is 5% of the file system, between 64 and 256 MiB, and less on a file system under 128 MiB. See
         /// [disk space](../operations/server.md#disk-space).
         reserve_bytes: Option<u64> = None,
-        /// Storage quota of each account with the role `user`; 0 means no limit. `ALTER USER … SET QUOTA` overrides it.
-        /// See [storage quotas](../sql/users-and-permissions.md#storage-quotas).
-        user_quota_bytes: u64 = 10_000_000_000,
+        /// Default [storage quota](../sql/users-and-permissions.md#storage-quotas) of an account; 0 means no limit. If unset, it
+        /// is 10 GB, and at most 1/16 of the file system.
+        user_quota_bytes: Option<u64> = None,
         /// Time limit for a request to a bucket, including retries. One second is added per 256 KB.
         bucket_timeout_ms: u64 = kalam_segment::FileOptions::default().bucket_timeout_ms,
         /// Whether a storage without CREDENTIALS may access its bucket with the machine's own cloud role.
@@ -361,8 +361,9 @@ settings! {
         self_service: bool = false,
         /// URL of the web app that mailed links open, without a fragment.
         link_url: String = String::new(),
-        /// Storage quota of each account that signed up by mail, instead of `storage.user_quota_bytes`; 0 means no limit.
-        quota_bytes: u64 = 100_000_000,
+        /// Storage quota of each account that signed up by mail, instead of `storage.user_quota_bytes`; 0 means no limit. If
+        /// unset, it is 100 MB, and at most 1/16 of the file system.
+        quota_bytes: Option<u64> = None,
         /// Storage quota of each guest; 0 means no limit.
         guest_quota_bytes: u64 = 5_000_000,
         /// Replaces `limits.connections_per_user` for guests.
@@ -447,8 +448,8 @@ settings! {
         transaction_memory_bytes: u64 = kalam_executor::Limits::default().transaction_memory_bytes,
         /// The part of `transaction_memory_bytes` that the transactions of one user can take.
         transaction_memory_per_user_bytes: u64 = kalam_executor::Limits::default().transaction_memory_per_user_bytes,
-        /// Maximum number of WebSockets and PostgreSQL connections of [one account](limits.md#totals-per-account) per node; 0
-        /// means no limit.
+        /// Maximum number of WebSockets and PostgreSQL connections of [one account](limits.md#totals-per-account) per node, and
+        /// of its HTTP requests in flight; 0 means no limit.
         connections_per_user: usize = kalam_engine::live::AccountLimits::USER.connections,
         /// Memory for the subscriptions of one account per node, and as much again for its send queues; 0 means no limit.
         live_memory_per_user_bytes: usize = kalam_engine::live::AccountLimits::USER.live_memory_bytes,

@@ -18,6 +18,9 @@ use crate::engine::Engine;
 /// How often the disks are measured.
 const INTERVAL: Duration = Duration::from_secs(1);
 
+/// How often the accounts' counts are saved. A crash loses the changes since then.
+const SAVE_INTERVAL: Duration = Duration::from_secs(60);
+
 /// The first delay after a failed compaction, which RocksDB needs to clear its error. It doubles up to
 /// `RETRY_DELAY_MAX`, because each attempt may fill the disk for a moment.
 const RETRY_DELAY_FIRST: Duration = Duration::from_secs(6);
@@ -48,7 +51,11 @@ impl DiskMonitor {
         let task = tokio::spawn(supervise(engine.store().workers(), "disk", move || {
             let (engine, compaction) = shared.clone();
             async move {
-                tokio::join!(watch(&engine), free_space(&engine, &compaction));
+                tokio::join!(
+                    watch(&engine),
+                    free_space(&engine, &compaction),
+                    save_counts(&engine)
+                );
             }
         }));
         Self { task, compaction }
@@ -84,6 +91,13 @@ async fn watch(engine: &Engine) {
             let _ = engine.propose(GroupId::LOCAL, empty).await;
         }
         sleep(INTERVAL).await;
+    }
+}
+
+async fn save_counts(engine: &Engine) {
+    loop {
+        sleep(SAVE_INTERVAL).await;
+        kalam_live::outside_workers(|| engine.save_counts());
     }
 }
 

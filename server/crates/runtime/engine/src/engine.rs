@@ -128,6 +128,7 @@ impl Engine {
         let state = Arc::new(NodeState::new(applier.catalog(), last_seq));
         state.users.set_capacity(options.cached_accounts);
         (state.usage.retained).set_keep_hours(options.keep_replaced_hours);
+        admission::saved_counts::load(&store, &state.usage.retained);
         applier.report_usage_to(Arc::clone(&state.usage));
         let live = Live::start(store.clone(), Arc::clone(&state))?;
         let reclaimer = Reclaimer::start(store.clone()).map_err(Error::Thread)?;
@@ -450,6 +451,7 @@ impl Engine {
         self.reclaimer.close();
         self.proposer.close();
         self.live.close();
+        self.save_counts();
     }
 }
 

@@ -79,7 +79,17 @@ pub struct Ledgers {
     /// The connections of all accounts except administrators.
     connections: Arc<AtomicUsize>,
     activity: Arc<Activity>,
+    memory: Arc<NodeMemory>,
     by_user: Mutex<HashMap<UserId, Arc<Ledger>>>,
+}
+
+/// The memory of all accounts that have a limit on it.
+#[derive(Default)]
+struct NodeMemory {
+    /// The bytes of each kind of [`Memory`].
+    bytes: [AtomicUsize; 3],
+    /// The limit on the subscriptions. Unread frames can take half as much.
+    bytes_max: OnceLock<usize>,
 }
 
 /// The kind of an account, which determines its limits.
@@ -96,8 +106,11 @@ pub(crate) struct Ledger {
     tier: Tier,
     limits: AccountLimits,
     connections: AtomicUsize,
+    /// The HTTP requests in flight.
+    requests: AtomicUsize,
     /// The bytes of each kind of [`Memory`].
     memory: [AtomicUsize; 3],
+    node_memory: Option<Arc<NodeMemory>>,
     /// The loads that may run concurrently. Each can hold tens of megabytes and a thread.
     loads: Arc<Semaphore>,
     opened_at: Instant,
@@ -128,13 +141,15 @@ pub struct LedgerUsage {
     pub filter_time: Duration,
 }
 
-/// The reason why a connection is rejected. It fits into a close frame.
+/// The reason why a connection or a request is rejected. It fits into a close frame.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectionLimit {
     #[error("too many connections: the account can have {max} (`{setting}`)")]
     OfAccount { max: usize, setting: &'static str },
     #[error("too many connections: the rest of `server.connections_max` is reserved")]
     OfServer,
+    #[error("too many concurrent requests: the account can have {max} (`{setting}`)")]
+    OfRequests { max: usize, setting: &'static str },
 }
 
 impl Ledgers {
@@ -146,6 +161,20 @@ impl Ledgers {
         self.connections_max.get_or_init(|| max);
     }
 
+    pub fn set_memory_max(&self, bytes: usize) {
+        self.memory.bytes_max.get_or_init(|| bytes);
+    }
+
+    /// Counts an HTTP request in flight. Each holds a connection, so an account can have as many as it can have sockets.
+    pub fn admit_request(&self, account: &UserRecord) -> Result<RequestCharge, ConnectionLimit> {
+        let charge = RequestCharge(self.ledger_of(account));
+        let (max, setting) = charge.0.connections_max(self.connections_max());
+        if charge.0.requests.fetch_add(1, Ordering::Relaxed) >= max {
+            return Err(ConnectionLimit::OfRequests { max, setting });
+        }
+        Ok(charge)
+    }
+
     /// Counts a WebSocket or a PostgreSQL connection. An eighth of the node's connections is left for HTTP requests and
     /// administrators.
     pub fn admit(&self, account: &UserRecord) -> Result<ConnectionCharge, ConnectionLimit> {
@@ -155,18 +184,11 @@ impl Ledgers {
             ledger,
             node_connections: None,
         };
-        let node_max = self.connections_max.get().copied().unwrap_or(usize::MAX);
-        let (share, setting) = match charge.ledger.tier {
-            Tier::Administrator => return Ok(charge),
-            Tier::Service => (node_max.div_ceil(2), "limits.connections_per_user"),
-            Tier::User => (node_max.div_ceil(4), "limits.connections_per_user"),
-            Tier::Guest => (node_max.div_ceil(4), "accounts.guest_connections"),
-        };
-        let (max, setting) = match charge.ledger.limits.connections {
-            0 => (usize::MAX, setting),
-            max if max > share => (share, "server.connections_max"),
-            max => (max, setting),
-        };
+        let node_max = self.connections_max();
+        if !charge.ledger.has_limits() {
+            return Ok(charge);
+        }
+        let (max, setting) = charge.ledger.connections_max(node_max);
         if own > max {
             return Err(ConnectionLimit::OfAccount { max, setting });
         }
@@ -192,6 +214,10 @@ impl Ledgers {
             queued_bytes: ledger.bytes(Memory::Changes) + ledger.bytes(Memory::Frames),
             filter_time: Duration::from_nanos(ledger.filter_ns.load(Ordering::Relaxed)),
         })
+    }
+
+    fn connections_max(&self) -> usize {
+        self.connections_max.get().copied().unwrap_or(usize::MAX)
     }
 
     fn ledger_of(&self, account: &UserRecord) -> Arc<Ledger> {
@@ -227,7 +253,9 @@ impl Ledgers {
             tier,
             limits,
             connections: AtomicUsize::new(0),
+            requests: AtomicUsize::new(0),
             memory: Default::default(),
+            node_memory: (limits.live_memory_bytes > 0).then(|| Arc::clone(&self.memory)),
             loads: Arc::new(Semaphore::new(loads)),
             opened_at: Instant::now(),
             filter_ns: AtomicU64::new(0),
@@ -257,7 +285,10 @@ impl Ledger {
     /// Waits until a load may start. The load holds the permit.
     pub(crate) async fn load_turn(&self) -> OwnedSemaphorePermit {
         let turn = Arc::clone(&self.loads).acquire_owned().await;
-        while self.bytes(Memory::Frames) > self.bytes_max() {
+        // Anyone can create more guests, so a guest waits for a full node even without unread frames.
+        let least = usize::from(self.tier == Tier::Guest);
+        let bytes_max = || self.bytes_max().min(self.node_free_bytes(Memory::Frames));
+        while self.bytes(Memory::Frames).max(least) > bytes_max() {
             tokio::time::sleep(UNSENT_POLL_INTERVAL).await;
         }
         turn.expect("the semaphore is never closed")
@@ -295,6 +326,32 @@ impl Ledger {
         self.memory[kind as usize].load(Ordering::Relaxed)
     }
 
+    /// Returns the node's free memory of this kind. An account may hold no more than that, so some is always left for the next.
+    fn node_free_bytes(&self, kind: Memory) -> usize {
+        self.node_memory.as_ref().map_or(usize::MAX, |node| {
+            let bytes_max = node.bytes_max.get().copied().unwrap_or(usize::MAX);
+            let bytes_max = match kind {
+                Memory::Subscriptions => bytes_max,
+                Memory::Changes | Memory::Frames => bytes_max / 2,
+            };
+            bytes_max.saturating_sub(node.bytes[kind as usize].load(Ordering::Relaxed))
+        })
+    }
+
+    /// Returns the limit on the account's connections, and the setting that determines it.
+    fn connections_max(&self, node_max: usize) -> (usize, &'static str) {
+        let (share, setting) = match self.tier {
+            Tier::Guest => (node_max.div_ceil(4), "accounts.guest_connections"),
+            Tier::User => (node_max.div_ceil(4), "limits.connections_per_user"),
+            _ => (node_max.div_ceil(2), "limits.connections_per_user"),
+        };
+        match self.limits.connections {
+            0 => (usize::MAX, setting),
+            max if max > share => (share, "server.connections_max"),
+            max => (max, setting),
+        }
+    }
+
     const fn bytes_max(&self) -> usize {
         match self.limits.live_memory_bytes {
             0 => usize::MAX,
@@ -315,6 +372,15 @@ impl Drop for ConnectionCharge {
         if let Some(connections) = &self.node_connections {
             connections.fetch_sub(1, Ordering::Relaxed);
         }
+    }
+}
+
+/// A guard that counts an HTTP request in flight.
+pub struct RequestCharge(Arc<Ledger>);
+
+impl Drop for RequestCharge {
+    fn drop(&mut self) {
+        self.0.requests.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -352,6 +418,9 @@ impl MemoryCharge {
         {
             let growth = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
             ledger.memory[self.kind as usize].fetch_add(growth, Ordering::Relaxed);
+            if let Some(node) = &ledger.node_memory {
+                node.bytes[self.kind as usize].fetch_add(growth, Ordering::Relaxed);
+            }
         }
     }
 
@@ -359,18 +428,19 @@ impl MemoryCharge {
     pub(crate) fn try_resize(&mut self, bytes: usize) -> Result<(), MemoryLimit> {
         let before = self.bytes;
         self.resize(bytes);
-        let is_over = |ledger: &&Ledger| ledger.bytes(self.kind) > ledger.bytes_max();
-        let Some(ledger) = (self.ledger.as_deref()).filter(|own| bytes > before && is_over(own))
-        else {
+        let Some(ledger) = self.ledger.as_deref().filter(|_| bytes > before) else {
             return Ok(());
         };
-        let limit = MemoryLimit {
-            bytes_max: ledger.bytes_max(),
-            setting: match ledger.tier {
-                Tier::Guest => "accounts.guest_live_memory_bytes",
-                _ => "limits.live_memory_per_user_bytes",
-            },
+        let (own, node) = (ledger.bytes_max(), ledger.node_free_bytes(self.kind));
+        if ledger.bytes(self.kind) <= own.min(node) {
+            return Ok(());
+        }
+        let (bytes_max, setting) = match ledger.tier {
+            _ if ledger.bytes(self.kind) <= own => (node, "limits.memory_bytes"),
+            Tier::Guest => (own, "accounts.guest_live_memory_bytes"),
+            _ => (own, "limits.live_memory_per_user_bytes"),
         };
+        let limit = MemoryLimit { bytes_max, setting };
         self.resize(before);
         Err(limit)
     }

@@ -45,7 +45,9 @@ pub use feed::limit_window::check_limit;
 pub use feed::outbound_queue::{ConnQueue, Peer, QueueLimits};
 pub use feed::read_snapshot_or_changes::YieldFn;
 pub use ledger::cpu_share::{CpuShare, CpuTimer, CpuTurn, outside_workers};
-pub use ledger::{AccountLimits, ConnectionCharge, ConnectionLimit, LedgerUsage, Ledgers};
+pub use ledger::{
+    AccountLimits, ConnectionCharge, ConnectionLimit, LedgerUsage, Ledgers, RequestCharge,
+};
 pub use load_job::{LoadJob, LoadResult};
 pub use routing::derived::{
     DerivedFailure, DerivedQuery, FailureCause, PrepareDerived, QueryRows, QuerySources,

@@ -54,6 +54,11 @@ pub enum Error {
         used_bytes: u64,
         bytes_max: u64,
     },
+    #[error(
+        "storage quota exceeded: user '{user}' has added {bytes_max} bytes of shared rows without an owner; delete such rows, \
+         or have an administrator raise the quota"
+    )]
+    UnownedLimitExceeded { user: UserId, bytes_max: u64 },
     /// The writer need not be the owner, so the message shows neither the owner nor the usage (I16).
     #[error(
         "storage quota exceeded: the write does not fit in the quota of a row's owner; \
@@ -300,6 +305,7 @@ impl Error {
             | Self::ReserveReachedOn(_) => ErrorCode::DiskFull,
             Self::QuotaExceeded { .. }
             | Self::OwnerQuotaExceeded
+            | Self::UnownedLimitExceeded { .. }
             | Self::RetainedLimitExceeded { .. } => ErrorCode::QuotaExceeded,
             Self::WriteForPurgedUser(_) => ErrorCode::ConstraintViolation,
             Self::UploadTooLarge { .. } => ErrorCode::FileTooLarge,

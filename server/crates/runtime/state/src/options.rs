@@ -15,7 +15,7 @@ pub struct EngineOptions {
     pub user_retention_days: u32,
     /// How long a segment file or an uploaded file is kept after it is replaced or deleted.
     pub keep_replaced_hours: u32,
-    /// The storage quota of each account with the role `user` that has no quota of its own.
+    /// The storage quota of each user and each isolated service that has no quota of its own.
     pub user_quota_bytes: Option<u64>,
     /// The quota that replaces it for an account that signed up by mail.
     pub sign_up_quota_bytes: Option<u64>,

@@ -279,7 +279,11 @@ pub fn hot_charge(
     })
 }
 
-fn hot_row_bytes(reader: &impl Reader, slice: &Slice, seq: SeqId) -> Result<Option<u64>, Error> {
+pub fn hot_row_bytes(
+    reader: &impl Reader,
+    slice: &Slice,
+    seq: SeqId,
+) -> Result<Option<u64>, Error> {
     hot_tier::read(reader, slice, seq, |row| Ok(with_key(row.len())))
 }
 

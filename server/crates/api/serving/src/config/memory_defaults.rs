@@ -23,6 +23,12 @@ impl Config {
         (self.memory_bytes().unwrap_or_default() / 256 / ACCOUNT_BYTES) as usize
     }
 
+    /// Returns the memory for the subscriptions of all accounts together.
+    #[must_use]
+    pub fn live_memory_bytes(&self) -> usize {
+        (self.memory_bytes()).map_or(usize::MAX, |bytes| (bytes / 4) as usize)
+    }
+
     /// Returns the number of passwords that may be hashed concurrently.
     #[must_use]
     pub fn concurrent_hashes(&self) -> usize {

@@ -36,6 +36,7 @@ pub(super) const TABLE: SystemTable = SystemTable {
         ("subscription_bytes", DataType::BigInt),
         ("queued_bytes", DataType::BigInt),
         ("filter_ms", DataType::BigInt),
+        ("unowned_bytes", DataType::BigInt),
     ],
     rows: Rows::Pages(open),
 };
@@ -97,6 +98,7 @@ impl UsageReader {
                 unsigned(live.subscription_bytes as u64),
                 unsigned(live.queued_bytes as u64),
                 unsigned(live.filter_time.as_millis() as u64),
+                unsigned(self.engine.unowned_bytes(&user.id)),
             ]);
         }
         Ok(rows)

@@ -2,6 +2,8 @@
 //! admitted, unless it stores a large response.
 
 mod retained_data;
+pub(super) mod saved_counts;
+mod unowned_rows;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,6 +26,7 @@ use kalam_store::{Store, idempotent_requests, storage_usage};
 
 use super::Engine;
 use retained_data::CreditPermit;
+use unowned_rows::Outcome;
 
 /// The size of the response that an idempotent request may store at the reserve, plus as much for each row it deletes.
 const RESPONSE_ALLOWANCE_BYTES: usize = 4 << 10;
@@ -51,6 +54,7 @@ impl RejectedWrites {
         let counter = match error {
             Error::QuotaExceeded { .. }
             | Error::OwnerQuotaExceeded
+            | Error::UnownedLimitExceeded { .. }
             | Error::RetainedLimitExceeded { .. } => &self.quota,
             _ if error.code() == kalam_model::ErrorCode::DiskFull => &self.disk,
             _ => return,
@@ -151,7 +155,15 @@ impl Engine {
         if CpuShare::is_large_commit(bytes) {
             self.cpu_share(user)?.charge_commit(bytes);
         }
-        self.write_as(command, Command::Write).await
+        let reserved = self.reserve_unowned(user, &command);
+        let growth = reserved.inspect_err(|error| self.rejected_writes.count(error))?;
+        let applied = self.write_as(command, Command::Write).await;
+        let outcome = match &applied {
+            Ok(ApplyResult::Written(_)) => Outcome::Written,
+            _ => Outcome::NotWritten,
+        };
+        self.settle_unowned(user, growth, outcome);
+        applied
     }
 
     /// Returns the storage quota of an account, or `None` if it has none.
@@ -160,7 +172,7 @@ impl Engine {
         match user.quota {
             Some(Quota::Bytes(bytes)) => Some(bytes),
             Some(Quota::Unlimited) => None,
-            None if user.role != Role::User => None,
+            None if user.role != Role::User && !user.is_isolated => None,
             None if user.is_guest() => self.guest_quota_bytes,
             None if user.is_self_registered => self.sign_up_quota_bytes,
             None => self.user_quota_bytes,

@@ -11,6 +11,7 @@ use std::time::Instant;
 use kalam_model::{Timestamp, UserId};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
+use serde::{Deserialize, Serialize};
 
 use super::{USERS_CACHED, valid_until};
 
@@ -36,25 +37,43 @@ pub fn retained_bytes_max(quota_bytes: u64) -> u64 {
     RETAINED_BYTES_MIN.max(quota_bytes.saturating_mul(RETAINED_PER_QUOTA))
 }
 
+/// Returns the limit on the rows that an account with this quota adds without owning them.
+#[must_use]
+pub fn unowned_bytes_max(quota_bytes: u64) -> u64 {
+    RETAINED_BYTES_MIN.max(quota_bytes)
+}
+
 #[must_use]
 pub const fn is_large_quota(quota_bytes: u64) -> bool {
     quota_bytes >= LARGE_QUOTA_BYTES
 }
 
-/// The credit and the deleted files of each account.
+/// The credit and the counts of each account.
 #[derive(Default)]
 pub struct RetainedCache {
     /// The credit by account and quota.
     credits: OnceLock<Cache<(UserId, u64), Arc<Credit>>>,
-    deleted_files: Mutex<DeletedFiles>,
+    counts: Mutex<Counts>,
     keep_hours: AtomicU32,
 }
 
-/// The sizes of the files that were deleted since startup and are still kept.
+/// A kind of data that is counted, because no record says which account has caused it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Counted {
+    DeletedFiles,
+    UnownedRows,
+}
+
+/// An account, a kind of data, and the time in Unix milliseconds until which it counts.
+type CountKey = (UserId, Counted, u64);
+
+/// A key with its bytes.
+pub type Count = (CountKey, u64);
+
 #[derive(Default)]
-struct DeletedFiles {
-    by_user_and_hour: BTreeMap<(UserId, u64), u64>,
-    pruned_hour: u64,
+struct Counts {
+    bytes: BTreeMap<CountKey, u64>,
+    has_changed: bool,
 }
 
 impl RetainedCache {
@@ -70,28 +89,42 @@ impl RetainedCache {
         credit
     }
 
-    pub fn deleted_file_bytes(&self, user: &UserId) -> u64 {
-        let hours = (user.clone(), self.first_kept_hour())..(user.clone(), u64::MAX);
-        let deleted = self.deleted_files.lock();
-        let kept = deleted.by_user_and_hour.range(hours);
-        kept.map(|(_, bytes)| bytes).sum()
+    pub fn bytes(&self, user: &UserId, kind: Counted) -> u64 {
+        let key = |until_ms: u64| (user.clone(), kind, until_ms);
+        let unexpired = key(Timestamp::now().unix_ms())..key(u64::MAX);
+        let counts = self.counts.lock();
+        counts.bytes.range(unexpired).map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Changes a count, which never falls below zero. Round `until`, so that an account has few counts.
+    pub fn add(&self, user: &UserId, kind: Counted, until: Timestamp, bytes: i64) {
+        if bytes != 0 {
+            let mut counts = self.counts.lock();
+            counts.has_changed = true;
+            let key = (user.clone(), kind, until.unix_ms());
+            let count = counts.bytes.entry(key).or_default();
+            *count = count.saturating_add_signed(bytes);
+        }
+    }
+
+    /// Drops the expired counts, and returns the others if any has changed since the last call.
+    pub fn changed_counts(&self) -> Option<Vec<Count>> {
+        let (mut counts, now_ms) = (self.counts.lock(), Timestamp::now().unix_ms());
+        (counts.bytes).retain(|(_, _, until_ms), bytes| *until_ms >= now_ms && *bytes > 0);
+        std::mem::take(&mut counts.has_changed).then(|| Vec::from_iter(counts.bytes.clone()))
+    }
+
+    pub fn restore(&self, saved: Vec<Count>) {
+        self.counts.lock().bytes.extend(saved);
     }
 
     pub(super) fn record_deleted_file(&self, user: &UserId, bytes: u64) {
-        if self.keep_hours.load(Ordering::Relaxed) == 0 {
-            return;
+        let keep_ms = u64::from(self.keep_hours.load(Ordering::Relaxed)) * HOUR_MS;
+        if keep_ms > 0 {
+            let until_ms = (Timestamp::now().unix_ms() + keep_ms).next_multiple_of(HOUR_MS);
+            let until = Timestamp::from_unix_ms(until_ms);
+            self.add(user, Counted::DeletedFiles, until, bytes as i64);
         }
-        let (mut deleted, first_kept) = (self.deleted_files.lock(), self.first_kept_hour());
-        if std::mem::replace(&mut deleted.pruned_hour, first_kept) != first_kept {
-            (deleted.by_user_and_hour).retain(|(_, hour), _| *hour >= first_kept);
-        }
-        let key = (user.clone(), Timestamp::now().unix_ms() / HOUR_MS);
-        *deleted.by_user_and_hour.entry(key).or_default() += bytes;
-    }
-
-    fn first_kept_hour(&self) -> u64 {
-        let keep_hours = u64::from(self.keep_hours.load(Ordering::Relaxed));
-        (Timestamp::now().unix_ms() / HOUR_MS).saturating_sub(keep_hours)
     }
 }
 

@@ -9,7 +9,9 @@ use kalam_model::{Mutation, Scope, Timestamp, UserId, UserRecord, WriteCommand};
 use kalam_state::Error;
 use kalam_state::concurrency::run_blocking;
 use kalam_state::usage_cache::added_bytes;
-use kalam_state::usage_cache::retained::{Credit, Measurement, is_large_quota, retained_bytes_max};
+use kalam_state::usage_cache::retained::{
+    Counted, Credit, Measurement, is_large_quota, retained_bytes_max,
+};
 use kalam_store::Snapshot;
 use kalam_store::storage_usage::{RetainedUsage, StorageUsage};
 use kalam_store::system_records::TABLES;
@@ -45,7 +47,7 @@ impl Engine {
         snapshot: &Snapshot,
         user: &UserId,
     ) -> Result<RetainedUsage, Error> {
-        let deleted_file_bytes = self.state.usage.retained.deleted_file_bytes(user);
+        let deleted_file_bytes = self.state.usage.retained.bytes(user, Counted::DeletedFiles);
         Ok(RetainedUsage::measure(snapshot, user, deleted_file_bytes)?)
     }
 
@@ -177,7 +179,11 @@ impl Engine {
         quota_bytes: u64,
     ) -> Result<Measurement, Error> {
         let (store, lost, user) = (self.store.clone(), self.lost_groups(), user.clone());
-        let deleted_file_bytes = self.state.usage.retained.deleted_file_bytes(&user);
+        let deleted_file_bytes = self
+            .state
+            .usage
+            .retained
+            .bytes(&user, Counted::DeletedFiles);
         run_blocking(move || {
             let started = Instant::now();
             let snapshot = store.cluster_snapshot().without_remote(&lost);
