@@ -61,6 +61,8 @@ const SCHEMA: &str = "
     CREATE SHARED TABLE secrets (id INT PRIMARY KEY);
     CREATE POLICY unbanned ON secrets USING (NOT EXISTS (SELECT 1 FROM bans WHERE name = CURRENT_USER())) WITH (security_invoker = false);
     CREATE USER TABLE profiles (id INT PRIMARY KEY);
+    CREATE USER TABLE inbox (id BIGINT PRIMARY KEY); CREATE USER TABLE archive (id BIGINT PRIMARY KEY);
+    CREATE SHARED TABLE bookings (event BIGINT, guest INT, PRIMARY KEY (event, guest)) WITH (ACCESS_LEVEL = 'PUBLIC', WRITE_LEVEL = 'PUBLIC');
     CREATE STREAM TABLE readings (value TEXT) WITH (TTL_SECONDS = 5);
     CREATE SHARED TABLE counters (id INT PRIMARY KEY, n INT) WITH (ACCESS_LEVEL = 'PUBLIC', WRITE_LEVEL = 'PUBLIC');
     CREATE SHARED TABLE accounts (id INT PRIMARY KEY, balance INT)
@@ -110,6 +112,7 @@ struct Stress {
     database: Database,
     users: Vec<Mutex<User>>,
     banned: User,
+    greedy: [greedy_accounts::Account; 2],
     /// The client of root, which streams on behalf of the users.
     worker: kalam_link::Client,
     /// Each maintenance operation holds this lock.
@@ -189,7 +192,8 @@ impl Stress {
         };
         let clients = (0..USERS).map(|_| stress.repeat(&traffic, 200, |_| is_done.get()));
         let reader = stress.repeat(traffic::STABLE_READS, 20, |_| is_done.get());
-        tokio::join!(background, join_all(clients), reader);
+        let greedy = stress.repeat(greedy_accounts::OPERATIONS, 400, |_| is_done.get());
+        tokio::join!(background, join_all(clients), reader, greedy);
         for operation in maintenance::FINAL_CHECKS {
             stress.perform(operation).await;
         }
@@ -217,6 +221,7 @@ impl Stress {
         }
         let stress = Self {
             banned: User::create(&database, "banned").await,
+            greedy: greedy_accounts::create(&database).await,
             worker: database.connect("root", &database.root).await,
             database,
             users,

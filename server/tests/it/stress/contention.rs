@@ -1,5 +1,6 @@
 //! The writes of the stress test that compete for rows, or that span several requests.
 
+use futures::future::join_all;
 use kalam_link::{Error, TransactionOptions};
 use serde_json::json;
 
@@ -7,8 +8,15 @@ use super::database::until;
 use super::{Checked, Operation, Stress, expect_equal, operations};
 use crate::harness::PgClient;
 
-pub const OPERATIONS: &[Operation] =
-    operations![increment, transfer, read_total, copy_rows, add_readings];
+pub const OPERATIONS: &[Operation] = operations![
+    increment,
+    transfer,
+    read_total,
+    book_last_seat,
+    archive_inbox,
+    copy_rows,
+    add_readings
+];
 
 async fn increment(stress: &Stress) -> Checked {
     let user = stress.user().await;
@@ -49,6 +57,57 @@ async fn transfer(stress: &Stress) -> Checked {
 async fn read_total(stress: &Stress) -> Checked {
     let (database, sql) = (&stress.database, "SELECT sum(balance)::int FROM accounts");
     expect_equal(sql, database.rows(&database.root, sql).await?, json!([[0]]))
+}
+
+/// Three concurrent transactions book the only seat of an event, which `assert_true` guards.
+async fn book_last_seat(stress: &Stress) -> Checked {
+    let (user, database, event) = (stress.user().await, &stress.database, stress.next_id());
+    let book = async |guest: u32| {
+        let sql = format!(
+            "BEGIN; SELECT assert_true(count(*) < 1, 'sold out') FROM bookings WHERE event = {event};
+             INSERT INTO bookings VALUES ({event}, {guest}); COMMIT"
+        );
+        database.write(&user.token, &sql).await
+    };
+    let mut booked = Vec::new();
+    for (guest, outcome) in join_all([0, 1, 2].map(book)).await.iter().enumerate() {
+        match outcome {
+            Ok(_) => booked.push([guest]),
+            // The violation also quotes the SQL text.
+            Err(error) => expect_equal(error, error.matches("sold out").count() > 1, true)?,
+        }
+    }
+    expect_equal("the successful bookings", booked.len(), 1)?;
+    let sql = format!("SELECT guest FROM bookings WHERE event = {event}");
+    expect_equal(&sql, database.rows(&user.token, &sql).await?, json!(booked))
+}
+
+/// Moves rows with a transactional TRUNCATE while others are inserted. Each row must end up in exactly one table.
+async fn archive_inbox(stress: &Stress) -> Checked {
+    let (user, database) = (stress.user().await, &stress.database);
+    let ids = [(); 2].map(|()| stress.next_id());
+    let insert = async {
+        for id in ids {
+            let sql = format!("INSERT INTO inbox VALUES ({id})");
+            database.write(&user.token, &sql).await?;
+        }
+        Checked::Ok(())
+    };
+    let attempt = async || {
+        let transaction = user.client.begin(&TransactionOptions::default()).await?;
+        for sql in ["INSERT INTO archive SELECT * FROM inbox", "TRUNCATE inbox"] {
+            transaction.query(sql.to_owned(), &[]).await?;
+        }
+        transaction.commit().await
+    };
+    let archive = until(async || attempt().await.map_err(|error: Error| error.to_string()));
+    tokio::try_join!(insert, archive)?;
+    let sql = format!(
+        "SELECT id::int FROM (SELECT id FROM inbox UNION ALL SELECT id FROM archive) AS all_rows WHERE id >= {} ORDER BY 1",
+        ids[0]
+    );
+    let stored = database.rows(&user.token, &sql).await?;
+    expect_equal(&sql, stored, json!(ids.map(|id| [id])))
 }
 
 /// Copies rows in, updates one by its key on any node, and deletes them again. A COPY with an unknown outcome can commit much

@@ -51,6 +51,7 @@ impl Machine {
             (preload, format!("{clock_library} {}", disk.library)),
             (shifts, shifts_path.to_owned()),
             ("FAILPOINT_PAUSE_MS_MAX", "30".to_owned()),
+            ("KALAMDB_ACCOUNTS_GUESTS", "true".to_owned()),
             ("KALAMDB_JWT_ACCESS_SECONDS", "86400".to_owned()),
         ]);
         if has_continuous_backups {
