@@ -130,9 +130,7 @@ impl DerivedSubscriber {
             self.notify();
         }
     }
-}
 
-impl DerivedSubscriber {
     pub(super) fn cpu_share(&self) -> CpuShare {
         CpuShare(self.subscriber.queue.ledger().cloned())
     }
