@@ -251,6 +251,7 @@ async fn settings(client: &Client, address: &str) -> Vec<Finding> {
         let list = |rows: &[Vec<Json>]| checks::outdated_objects(rows, hint);
         findings.extend(check_rows(client, "upgrade", sql, list).await);
     }
+    findings.extend(policies(client).await);
     findings.extend(cluster(client).await);
     let sql = "SELECT type, connector_id, state FROM system.connectors WHERE state IN ('stopped', 'retrying') ORDER BY 2";
     findings.extend(check_rows(client, "connectors", sql, checks::connectors).await);
@@ -285,6 +286,18 @@ async fn check_rows(
             let message = format!("not checked: {}", with_causes(&error));
             Some(Finding::warn(check, message, format!("run {sql}")))
         }
+    }
+}
+
+/// Lists the policies that an upgrade has closed, which are the warnings of SHOW POLICIES.
+async fn policies(client: &Client) -> Option<Finding> {
+    match client.query("SHOW POLICIES", &[]).await {
+        Ok(response) => checks::policies(response.results.first()?),
+        Err(error) => Some(Finding::warn(
+            "upgrade",
+            format!("not checked: {}", with_causes(&error)),
+            "run SHOW POLICIES",
+        )),
     }
 }
 

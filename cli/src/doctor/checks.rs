@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use kalam_link::{Json, Role};
+use kalam_link::{Json, QueryResult, Role};
 
 use super::Finding;
 
@@ -252,6 +252,14 @@ pub fn outdated_objects(rows: &[Vec<Json>], hint: &str) -> Option<Finding> {
 fn names(rows: &[Vec<Json>]) -> impl Iterator<Item = String> {
     rows.iter()
         .filter_map(|row| Some(row.first()?.as_str()?.to_owned()))
+}
+
+/// Lists the closed policies from the result of SHOW POLICIES.
+pub fn policies(shown: &QueryResult) -> Option<Finding> {
+    let closed = shown.notices.iter().map(|notice| notice.message.clone());
+    let hint =
+        "check which rows each condition selects today, then repeat or correct it in ALTER POLICY";
+    list_problems("upgrade", closed, hint)
 }
 
 /// Lists the schedules, sinks and sources that do not work. Each row has a type, a name and a state.

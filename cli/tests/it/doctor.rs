@@ -61,10 +61,14 @@ async fn accounts_that_need_a_review_are_named() {
     node.rows("CREATE USER mailer WITH INTERNAL ROLE service ALLOW IMPERSONATION")
         .await;
     node.rows("CREATE USER ann WITH OAUTH ROLE user").await;
+    node.rows("CREATE SHARED TABLE t (n INT PRIMARY KEY)").await;
+    node.rows("CREATE POLICY p ON t USING (to_hex(n) = 'a') EDITION 2")
+        .await;
     let ran = node.run(&["doctor"]).ok();
     for line in [
         "ok    impersonation: other services can impersonate these service accounts: mailer\n",
         "warn  upgrade: account ann\n",
+        "warn  upgrade: policy 'p' on `default.t` allows nothing until ALTER POLICY",
     ] {
         assert!(ran.stdout.contains(line), "{ran:?}");
     }

@@ -1,9 +1,9 @@
 //! Opens a complete data directory of each format version. The fixtures are `tests/fixtures/format-N.tar.gz`, populated
 //! by the `content*.sql` files next to them.
 
+mod changed_results;
 mod char_and_auto_policies;
 mod corrections;
-mod editions;
 mod extended_routines;
 mod failed_messages;
 mod imported_schemas;

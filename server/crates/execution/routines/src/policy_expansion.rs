@@ -14,10 +14,10 @@ use std::ops::ControlFlow;
 use kalam_engine::Catalog;
 use kalam_model::policy::Condition;
 use kalam_model::{
-    AccessLevel, Edition, PolicyExpansion, PolicyPurpose, RoutineDef, TableDef, TableId,
+    AccessLevel, PolicyExpansion, PolicyPurpose, RoutineDef, SqlVersion, TableDef, TableId,
 };
 use kalam_model::{Caller, Namespace};
-use kalam_policy::{ConditionUse, in_edition, not_allowed};
+use kalam_policy::{ConditionUse, not_allowed};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::names::table_lookup;
 use kalam_sql::ast::{
@@ -45,12 +45,12 @@ pub struct Expander<'a> {
     namespace: &'a Namespace,
     catalog: &'a Catalog,
     pub used: PolicyExpansion,
+    /// A table with a closed SELECT policy that the last expanded condition would include.
+    pub closed_table: Option<TableId>,
     /// The table of each alias in the result.
     aliases: BTreeMap<String, &'a TableDef>,
     /// The tables whose SELECT policies are being expanded, outermost first.
     open_tables: Vec<&'a TableId>,
-    /// The edition of the condition that is being expanded.
-    edition: Edition,
     depth: usize,
     added_bytes: usize,
     trial: Option<Trial<'a>>,
@@ -114,7 +114,7 @@ impl<'a> Expander<'a> {
             },
             aliases: BTreeMap::new(),
             open_tables: Vec::new(),
-            edition: Edition::NEWEST,
+            closed_table: None,
             depth: 0,
             added_bytes: 0,
             trial: None,
@@ -131,9 +131,8 @@ impl<'a> Expander<'a> {
         table: &'a TableDef,
         condition: Expr,
         usage: ConditionUse,
-        edition: Edition,
     ) -> Result<Expr, Error> {
-        self.edition = edition;
+        self.closed_table = None;
         self.aliases = BTreeMap::from([(table.id.name.to_string(), table)]);
         self.open_tables = Vec::from_iter((usage == ConditionUse::Reads).then_some(&table.id));
         self.policy_condition(table, &table.id.name, condition, Mode::of(&self.used))
@@ -253,15 +252,22 @@ impl<'a> Expander<'a> {
                 &mut permissive
             };
             if let Some(using) = &policy.using {
+                // A table that closes `using` is found in the expansion itself, because the stored one can be stale.
+                if using.sql_version < SqlVersion::CURRENT
+                    && self.catalog.change_in_filters(def, using).is_some()
+                {
+                    self.closed_table = Some(def.id.clone());
+                    list.push(Expr::value(ast::Value::Boolean(false)));
+                    continue;
+                }
                 let written = kalam_sql::parse_expr(&with_qualified_tables(using)?)?;
-                let outer = std::mem::replace(&mut self.edition, using.edition);
-                let condition =
-                    self.policy_condition(def, &table.alias, written, Mode::of(&policy.expansion));
-                self.edition = outer;
-                list.push(match using.edition == outer {
-                    true => nested(condition?),
-                    false => in_edition(condition?, using.edition),
-                });
+                let mode = Mode::of(&policy.expansion);
+                list.push(nested(self.policy_condition(
+                    def,
+                    &table.alias,
+                    written,
+                    mode,
+                )?));
             }
         }
         self.used.functions = own_functions;

@@ -5,9 +5,9 @@ use std::fmt;
 use kalam_link_core::DataType;
 use serde::{Deserialize, Serialize};
 
-use crate::edition::{Edition, as_flag};
 use crate::index::{IndexDef, IndexState};
 use crate::object_name::IDENTIFIER_BYTES_MAX;
+use crate::sql_version::{SqlVersion, as_flag};
 use crate::table::ColumnDef;
 use crate::table::{ColumnId, TableDef, TableKind, TableNumber};
 
@@ -40,7 +40,7 @@ pub enum ConstraintRule {
             default = "as_flag::unset",
             skip_serializing_if = "as_flag::is_unset"
         )]
-        edition: Edition,
+        sql_version: SqlVersion,
     },
     ForeignKey(ForeignKey),
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use kalam_link_core::Value;
 use serde::{Deserialize, Serialize};
 
-use crate::edition::Edition;
 use crate::index::{IndexColumn, IndexDef, IndexMethod};
+use crate::sql_version::SqlVersion;
 use crate::table::ColumnId;
 use crate::table::{ColumnDef, TableDef};
 
@@ -26,9 +26,13 @@ pub struct DeclaredIndex {
     pub lowered: Vec<ColumnId>,
     /// The predicate of a unique index, as conditions that must all be true.
     pub conditions: Vec<IndexCondition>,
-    /// The edition that has computed the values of `conditions`.
-    #[serde(default, skip_serializing_if = "Edition::is_default")]
-    pub edition: Edition,
+    /// The version that has computed the values of `conditions`.
+    #[serde(
+        rename = "edition",
+        default,
+        skip_serializing_if = "SqlVersion::is_default"
+    )]
+    pub sql_version: SqlVersion,
 }
 
 /// A column or an expression of an index.

@@ -236,7 +236,7 @@ impl ColumnType {
             default: None,
             max_chars: self.max_chars,
             declared: self.declared.clone(),
-            edition: crate::Edition::V3,
+            sql_version: crate::SqlVersion::V3,
             initial: Value::Null,
             comment: None,
         }

@@ -31,7 +31,7 @@ impl TableDef {
             default: Some("SNOWFLAKE_ID()".to_owned()),
             max_chars: None,
             declared: None,
-            edition: crate::Edition::V3,
+            sql_version: crate::SqlVersion::V3,
             initial: Value::Null,
             comment: None,
         });

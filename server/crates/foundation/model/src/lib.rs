@@ -15,7 +15,6 @@ pub mod constraint;
 pub mod declared_index;
 mod declared_type;
 mod definition_change;
-mod edition;
 mod encoded_rows;
 mod enum_type;
 mod generated_column;
@@ -41,6 +40,7 @@ mod serial;
 mod server_error;
 pub mod slice_scope;
 pub mod snowflake_id;
+mod sql_version;
 pub mod sqlstate;
 pub mod storage_definition;
 pub mod table;
@@ -76,7 +76,6 @@ pub use constraint::{
 pub use declared_index::{DeclaredIndex, DeclaredKey, IndexCondition};
 pub use declared_type::{ClientField, ColumnType, DeclaredType, Field, HiddenType, TypeSynonym};
 pub use definition_change::{DefinitionChange, EnumChange};
-pub use edition::{DefinitionKind, Edition};
 pub use encoded_rows::{EncodedRows, EncodedRowsBuilder};
 pub use enum_type::EnumType;
 pub use index::{
@@ -113,6 +112,7 @@ pub use serial::{Identity, Sequence, SerialCounter};
 pub use server_error::ServerError;
 pub use slice_scope::Scope;
 pub use snowflake_id::SnowflakeGenerator;
+pub use sql_version::SqlVersion;
 pub use storage_definition::{BucketConfig, PathTemplates, StorageDef, StorageKind};
 pub use table::OwnerCheck;
 pub use table::{

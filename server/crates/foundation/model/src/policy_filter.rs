@@ -20,6 +20,8 @@ pub struct PolicyFilter {
     columns: Vec<usize>,
     /// The name and the rules of each restrictive policy, for error messages. `rules` already includes them.
     restrictive: Vec<(String, Vec<PolicyRule>)>,
+    /// The name of a policy that allows nothing until an administrator alters it, for error messages.
+    closed_policy: Option<String>,
     /// The keys that nested subqueries looked up, in ascending order.
     lookups: Vec<LookupKey>,
     /// The memory of the memberships that the rules' tests hold, if any membership is not in a list or a large set.
@@ -36,6 +38,7 @@ impl PolicyFilter {
             rules,
             columns,
             restrictive: Vec::new(),
+            closed_policy: None,
             lookups: Vec::new(),
             unlisted_bytes: None,
         }
@@ -46,6 +49,17 @@ impl PolicyFilter {
     pub fn with_restrictive(mut self, restrictive: Vec<(String, Vec<PolicyRule>)>) -> Self {
         self.restrictive = restrictive;
         self
+    }
+
+    #[must_use]
+    pub fn with_closed_policy(mut self, name: Option<String>) -> Self {
+        self.closed_policy = name;
+        self
+    }
+
+    #[must_use]
+    pub fn closed_policy(&self) -> Option<&str> {
+        self.closed_policy.as_deref()
     }
 
     /// Records the keys that nested subqueries looked up.

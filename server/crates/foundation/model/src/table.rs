@@ -11,12 +11,12 @@ use serde::{Deserialize, Serialize};
 use crate::column_privileges::UpdatableColumns;
 use crate::constraint::Constraint;
 use crate::declared_type::DeclaredType;
-use crate::edition::{Edition, as_flag};
 use crate::enum_type::EnumType;
 use crate::object_name::{Namespace, TableId};
 use crate::policy::{Policy, PolicyCommand};
 use crate::routine::{Language, RoutineKind};
 use crate::serial::{Sequence, SerialCounter};
+use crate::sql_version::{SqlVersion, as_flag};
 use crate::storage_definition::StorageKind;
 use crate::timestamp::Timestamp;
 use crate::trigger::{TriggerDef, TriggerEvent, TriggerTiming};
@@ -295,7 +295,6 @@ impl Default for TableOptions {
 
 /// The definition of a column.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(remote = "Self")]
 pub struct ColumnDef {
     pub id: ColumnId,
     pub name: String,
@@ -303,14 +302,14 @@ pub struct ColumnDef {
     pub nullable: bool,
     /// The SQL text of the default, evaluated for each inserted row that omits the column.
     pub default: Option<String>,
-    /// The edition of the default or the generation. Its value is ignored if the column has no row expression.
+    /// The version that the default or the generation was written for.
     #[serde(
         rename = "is_corrected",
         with = "as_flag",
         default = "as_flag::unset",
         skip_serializing_if = "as_flag::is_unset"
     )]
-    pub edition: Edition,
+    pub sql_version: SqlVersion,
     /// The maximum length in characters, for VARCHAR(n) and CHAR(n).
     pub max_chars: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -318,23 +317,6 @@ pub struct ColumnDef {
     /// The value for rows written before the column existed: the default of ADD COLUMN, evaluated once.
     pub initial: Value,
     pub comment: Option<String>,
-}
-
-impl Serialize for ColumnDef {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Self::serialize(self, serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for ColumnDef {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut column = Self::deserialize(deserializer)?;
-        // The record does not distinguish the oldest edition of a generated column from that of a default.
-        if column.generation().is_some() {
-            column.edition = column.edition.max(Edition::V4);
-        }
-        Ok(column)
-    }
 }
 
 /// The definition of a table at one schema version.

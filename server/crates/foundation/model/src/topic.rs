@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use twox_hash::XxHash64;
 
 use crate::connector::ConnectorNumber;
-use crate::edition::Edition;
 use crate::object_name::TableId;
+use crate::sql_version::SqlVersion;
 use crate::table::{ColumnId, TableNumber};
 use crate::timestamp::Timestamp;
 
@@ -118,13 +118,13 @@ pub struct TopicSource {
     /// The SQL text of the WHERE clause.
     pub condition: Option<String>,
     pub payload: Payload,
-    /// The edition of the condition. Its value is ignored if there is no condition.
+    /// The version that the condition was written for.
     #[serde(
         rename = "rules",
-        default = "Edition::first",
-        skip_serializing_if = "Edition::is_first"
+        default = "SqlVersion::first",
+        skip_serializing_if = "SqlVersion::is_first"
     )]
-    pub edition: Edition,
+    pub sql_version: SqlVersion,
     /// The column whose value is the ordering key of the messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordering_column: Option<ColumnId>,

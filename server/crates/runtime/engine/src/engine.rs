@@ -126,6 +126,7 @@ impl Engine {
         let snowflake_watermark = SnowflakeWatermark::load(&store)?;
         let used_until = snowflake_watermark.get().max(last_change);
         let state = Arc::new(NodeState::new(applier.catalog(), last_seq));
+        state.catalog().log_outdated_definitions();
         state.users.set_capacity(options.cached_accounts);
         (state.usage.retained).set_keep_hours(options.keep_replaced_hours);
         admission::saved_counts::load(&store, &state.usage.retained);

@@ -7,9 +7,10 @@
 mod build;
 mod deferred_entries;
 mod marked_rows;
+mod outdated_predicates;
 mod stale_entries;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -97,6 +98,7 @@ impl IndexWorker {
     fn run(&self) {
         let (mut next_sweep_at, mut suspended) = (Instant::now(), Suspended::new());
         let (mut term, mut next_markers_at) = (None, Instant::now());
+        let mut checked = BTreeSet::new();
         while self.check_open().is_ok() {
             self.state.indexer.take_wake_up();
             let adopted = self.proposer.adopt_terms().remove(&RaftGroup::MAIN);
@@ -108,7 +110,11 @@ impl IndexWorker {
                     job.fail(&Error::NotLeader);
                 }
             }
-            let built = term.map_or(Ok(()), |_| self.build_all(&mut suspended));
+            let built = term.map_or(Ok(()), |_| {
+                self.create_replacements(&mut checked)?;
+                self.build_all(&mut suspended)?;
+                self.finish_replacements()
+            });
             let worked = built.and_then(|()| {
                 let added = self.add_deferred_entries();
                 added.and(self.sweep_if_due(&mut next_sweep_at))

@@ -240,7 +240,7 @@ fn definition(number: TableNumber, table: &LiveSystemTable) -> Result<TableDef, 
                 default: None,
                 max_chars: None,
                 declared: None,
-                edition: kalam_model::Edition::V3,
+                sql_version: kalam_model::SqlVersion::V3,
                 initial: Value::Null,
                 comment: None,
             })

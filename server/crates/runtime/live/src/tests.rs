@@ -43,7 +43,7 @@ fn column(id: u16, name: &str) -> ColumnDef {
         default: None,
         max_chars: None,
         declared: None,
-        edition: kalam_model::Edition::V3,
+        sql_version: kalam_model::SqlVersion::V3,
         initial: Value::Null,
         comment: None,
     }

@@ -6,6 +6,7 @@
 mod dependencies;
 mod enums;
 mod foreign_keys;
+pub(crate) mod outdated;
 mod topics;
 
 use std::collections::BTreeMap;
@@ -87,9 +88,14 @@ impl Table {
     /// Returns the name and the condition of each CHECK constraint.
     pub fn checks(&self) -> Result<&[CompiledCheck], kalam_sql::Error> {
         let compile = |one: &Constraint| match &one.rule {
-            ConstraintRule::Check { sql, edition, .. } => {
-                let condition = CheckCondition::compile(sql, &self.def, *edition);
-                Some(condition.map(|condition| (one.name.clone(), condition)))
+            ConstraintRule::Check { sql, .. } => {
+                Some(match CheckCondition::compile(sql, &self.def) {
+                    Ok(condition) => Ok((one.name.clone(), condition)),
+                    Err(error) => Err(kalam_sql::Error::outdated(
+                        &format!("constraint '{}'", one.name),
+                        &error,
+                    )),
+                })
             }
             _ => None,
         };
@@ -189,6 +195,8 @@ pub struct Catalog {
     /// These two are resolved on first use, and reset whenever a table changes.
     foreign_keys: OnceLock<Arc<ForeignKeys>>,
     has_citext_column: OnceLock<bool>,
+    /// Resolved on first use, and reset whenever a table or a topic changes.
+    broken_sources: OnceLock<Vec<outdated::BrokenSource>>,
 }
 
 impl Catalog {
@@ -467,6 +475,7 @@ impl Catalog {
     }
 
     fn put_table(&mut self, table: Table) {
+        self.broken_sources.take();
         (self.foreign_keys, self.has_citext_column) = Default::default();
         match table.def.options.replaces {
             Some(replaced) => self.rewrites.insert(table.def.number, replaced),
@@ -486,6 +495,7 @@ impl Catalog {
     }
 
     pub(crate) fn topics_mut(&mut self) -> &mut TopicCatalog {
+        self.broken_sources.take();
         Arc::make_mut(&mut self.topics)
     }
 

@@ -159,6 +159,14 @@ pub enum Error {
         "constraint '{constraint}' on `{table}` depends on an object that this statement would change or drop"
     )]
     NeededByConstraint { constraint: String, table: TableId },
+    #[error(
+        "policy '{policy}' on `{table}` allows nothing since an upgrade: an administrator must check it and run ALTER POLICY"
+    )]
+    ClosedPolicy { policy: String, table: TableId },
+    #[error(
+        "the WHERE clause of a source of topic `{0}` no longer compiles: drop the source and add it again"
+    )]
+    BrokenSource(TableId),
     #[error("trigger '{trigger}' on `{table}` depends on an object that this statement would drop")]
     NeededByTrigger { trigger: String, table: TableId },
     #[error("function `{function}` returns the rows of a table that this statement would drop")]
@@ -325,6 +333,8 @@ impl Error {
             Self::Topic(_) | Self::ImpersonationNeedsService(_) => ErrorCode::InvalidInput,
             Self::SerialExhausted { .. } => ErrorCode::SqlExecutionError,
             Self::MayNotConsume | Self::NeedsImpersonationGrant(_) => ErrorCode::PermissionDenied,
+            Self::ClosedPolicy { .. } => ErrorCode::PermissionDenied,
+            Self::BrokenSource(_) => ErrorCode::InvalidInput,
             Self::TooManyWaits { .. } => ErrorCode::RateLimitExceeded,
             Self::Conflict | Self::BeingRewritten(_) => ErrorCode::Conflict,
             Self::Exists { .. } | Self::UserDeleted(_) => ErrorCode::AlreadyExists,

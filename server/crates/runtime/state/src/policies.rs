@@ -45,6 +45,7 @@ type MembersKey = (UserId, MemberQuery, Vec<DataType>, MemberOperator, Usage);
 pub struct PolicyCache {
     filters: VersionedCache<(UserId, TableNumber, u32, PolicyPurpose), Arc<PolicyFilter>>,
     memberships: VersionedCache<MembersKey, Arc<Members>>,
+    closed: VersionedCache<(TableNumber, u32, PolicyPurpose), Arc<[String]>>,
     injected_bugs: InjectedBugs,
 }
 
@@ -62,6 +63,7 @@ impl PolicyCache {
         Self {
             filters: VersionedCache::new(),
             memberships: VersionedCache::unsharded(),
+            closed: VersionedCache::unsharded(),
             injected_bugs,
         }
     }
@@ -179,7 +181,8 @@ impl Permissions<'_> {
 
     /// Returns whether the caller may access all rows, whatever the memberships are.
     fn allows_all_rows(self, table: &TableDef, purpose: PolicyPurpose) -> bool {
-        let is_true = |policy: &Policy| policy.condition(purpose).map(|one| one.root.is_empty());
+        let is_open = |one: &Condition| one.root.is_empty() && one.closed_table.is_none();
+        let is_true = |policy: &Policy| policy.condition(purpose).map(is_open);
         let opens = |policy: &Policy| !policy.is_restrictive && is_true(policy) == Some(true);
         let restricts = |policy: &Policy| policy.is_restrictive && is_true(policy) == Some(false);
         !self.caller.is_subject_to_policies(table)
@@ -193,6 +196,7 @@ impl Permissions<'_> {
         now: Option<Timestamp>,
         usage: Usage,
     ) -> Result<Arc<PolicyFilter>, Error> {
+        let closed = self.closed_policies(table, purpose)?;
         // The read log needs only the values that were looked up, which are validated more precisely than the rows that
         // the subqueries visit.
         let snapshot = &self.snapshot.without_read_log();
@@ -212,6 +216,7 @@ impl Permissions<'_> {
             email: account.as_ref().and_then(UserRecord::verified_email),
             now,
             snapshot,
+            closed: &closed,
             results: Vec::with_capacity(subqueries.len()),
         };
         for subquery in &subqueries {
@@ -219,6 +224,38 @@ impl Permissions<'_> {
             builder.results.push((subquery.check, members));
         }
         Ok(Arc::new(builder.policy_filter(table, purpose)))
+    }
+
+    /// Returns the names of the closed policies. Fails if they leave no row, because an empty result would hide the cause.
+    fn closed_policies(
+        self,
+        table: &TableDef,
+        purpose: PolicyPurpose,
+    ) -> Result<Arc<[String]>, Error> {
+        let policies =
+            || (table.each_policy()).filter_map(|own| Some((own, own.condition(purpose)?)));
+        let (cache, key) = (
+            &self.policy_cache.closed,
+            (table.number, table.schema_version, purpose),
+        );
+        let names = match cache.get(&key) {
+            Some(known) => known.value,
+            None => {
+                let closed =
+                    policies().filter(|(_, own)| self.catalog.why_closed(table, own).is_some());
+                let names = closed.map(|(policy, _)| policy.name.clone()).collect();
+                cache.insert(key, SeqId::ZERO, names, 0)
+            }
+        };
+        let is_closed = |policy: &Policy| names.contains(&policy.name);
+        let has_open = policies().any(|(own, _)| !own.is_restrictive && !is_closed(own));
+        match policies().find(|(own, _)| is_closed(own) && (own.is_restrictive || !has_open)) {
+            Some((policy, _)) => Err(Error::ClosedPolicy {
+                policy: policy.name.clone(),
+                table: table.id.clone(),
+            }),
+            None => Ok(Arc::clone(&names)),
+        }
     }
 
     /// Returns the result of a subquery. `builder` has the results of the subqueries within it.

@@ -47,8 +47,6 @@ pub enum ArrayOperation {
     Dimensions,
     /// `array_dims`.
     Bounds,
-    /// `array_dims` in a stored expression, which returns an array.
-    Lengths,
     /// `array_to_string`.
     Join,
     ToText,
@@ -140,21 +138,6 @@ impl ArrayOperation {
         }
     }
 
-    /// Returns whether the editions before 3 lack the operation.
-    #[must_use]
-    pub const fn needs_edition_3(self) -> bool {
-        matches!(
-            self,
-            Self::Replace
-                | Self::PositionFrom
-                | Self::Positions
-                | Self::Compare(_)
-                | Self::Dimensions
-                | Self::Bounds
-                | Self::Lengths
-        )
-    }
-
     #[must_use]
     pub const fn orders_elements(self) -> bool {
         matches!(self, Self::Compare([less, _, greater]) | Self::Quantified { holds: [less, _, greater], .. } if less != greater)
@@ -163,7 +146,7 @@ impl ArrayOperation {
     /// Returns whether the result is an array of BIGINT, whatever the element type is.
     #[must_use]
     pub const fn returns_counts(self) -> bool {
-        matches!(self, Self::Positions | Self::Lengths)
+        matches!(self, Self::Positions)
     }
 
     #[must_use]
@@ -249,9 +232,6 @@ impl ArrayOperation {
                     .map(|item| if is_same(item, &old) { &new } else { item });
                 check_size(chosen.clone().map(Value::heap_bytes).sum())?;
                 chosen.cloned().collect()
-            }
-            (Self::Lengths, [List(items)]) if !items.is_empty() => {
-                vec![Value::BigInt(items.len() as i64)]
             }
             (Self::Positions, [List(items), Scalar(value)]) => positions(items, convert(value)?)
                 .map(Value::BigInt)

@@ -148,6 +148,15 @@ pub enum Error {
 }
 
 impl Error {
+    /// Creates the error for a stored definition that only an earlier release could compile.
+    #[must_use]
+    pub fn outdated(subject: &str, cause: &Self) -> Self {
+        Self::Invalid {
+            message: format!("{subject} no longer compiles: {cause}"),
+            hint: Some("an administrator must replace or drop it"),
+        }
+    }
+
     /// Returns whether the caller should retry the evaluation with the planner.
     #[must_use]
     pub const fn needs_planner(&self) -> bool {

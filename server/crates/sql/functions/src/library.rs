@@ -51,7 +51,6 @@ pub use strings::STRING_TO_ARRAY;
 use crate::error::Error;
 use call::Call;
 use kalam_link_core::DataType;
-use kalam_model::Edition;
 use signature::Returns;
 
 /// The computation of a function for one row.
@@ -73,7 +72,6 @@ pub struct Function {
     is_portable: bool,
     is_storable: bool,
     has_kernel: bool,
-    oldest_edition: Edition,
     body: Body,
 }
 
@@ -155,7 +153,6 @@ impl Function {
             is_portable: true,
             is_storable: true,
             has_kernel: false,
-            oldest_edition: Edition::V1,
             body,
         }
     }
@@ -181,11 +178,6 @@ impl Function {
 
     const fn only_in_statements(mut self) -> Self {
         self.is_storable = false;
-        self
-    }
-
-    const fn since(mut self, edition: Edition) -> Self {
-        self.oldest_edition = edition;
         self
     }
 
@@ -215,15 +207,9 @@ impl Function {
         self.is_portable
     }
 
-    /// Returns whether a stored expression, such as a CHECK constraint, can call the function. Every server that supports the
-    /// expression's edition must have such a function.
+    /// Returns whether a stored expression, such as a CHECK constraint, can call the function.
     pub const fn is_storable(&self) -> bool {
         self.is_storable
-    }
-
-    /// Returns the oldest edition that has the function.
-    pub const fn oldest_edition(&self) -> Edition {
-        self.oldest_edition
     }
 
     /// Returns whether the planner runs a kernel over whole columns instead of this function's body. It does so where
@@ -275,17 +261,6 @@ impl Function {
         match self.returns {
             Returns::Fixed(ty) => Some(ty),
             Returns::Computed(rule) => rule(arguments),
-            Returns::Widened(_) => Some(Type::Of(DataType::Double)),
-        }
-    }
-
-    /// Works like [`result_type`](Self::result_type), for a call in an edition before 4.
-    #[must_use]
-    pub fn stored_result_type(&self, arguments: &[Argument<'_>]) -> Option<Type> {
-        let current = self.result_type(arguments)?;
-        match self.returns {
-            Returns::Widened(rule) => rule(arguments),
-            _ => Some(current),
         }
     }
 

@@ -3,21 +3,16 @@
 //! Primary key lookups and live query filters run on shared threads. Without a limit, a short statement that compares a
 //! long string a hundred times could block them.
 
-use std::borrow::Cow;
 use std::cell::Cell;
 
 use kalam_link_core::Value;
-use kalam_model::Edition;
 
 use crate::error::Error;
-use crate::json_operators::replace_unpaired_surrogates;
 
 /// The number of bytes of text that an evaluation may still scan.
 #[derive(Debug)]
 pub struct ScanBudget {
     bytes: Cell<usize>,
-    /// In edition 1, deep nesting and unpaired surrogates in JSON are errors.
-    edition: Edition,
 }
 
 impl ScanBudget {
@@ -34,27 +29,8 @@ impl ScanBudget {
     #[must_use]
     #[inline]
     pub const fn new(bytes: usize) -> Self {
-        Self::with_edition(bytes, Edition::NEWEST)
-    }
-
-    pub const fn with_edition(bytes: usize, edition: Edition) -> Self {
         Self {
             bytes: Cell::new(bytes),
-            edition,
-        }
-    }
-
-    pub(crate) const fn edition(&self) -> Edition {
-        self.edition
-    }
-
-    /// Returns JSON in the form in which this evaluation reads it.
-    #[inline]
-    pub fn readable_json<'j>(&self, json: &'j str) -> Cow<'j, str> {
-        if self.edition == Edition::V1 {
-            Cow::Borrowed(json)
-        } else {
-            replace_unpaired_surrogates(json)
         }
     }
 

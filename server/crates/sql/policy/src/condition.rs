@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use kalam_link_core::UserId;
 use kalam_model::{
-    ColumnId, Condition, Conjunction, Edition, MemberOperator, RowFilter, TableDef, Timestamp,
+    ColumnId, Condition, Conjunction, MemberOperator, RowFilter, SqlVersion, TableDef, Timestamp,
 };
 use sqlparser::ast::{Expr, Ident};
 
@@ -36,7 +36,8 @@ pub enum Scans {
 /// The context for compiling the conditions of a table's policies. `E` is the error type of `find_table`.
 pub struct ConditionContext<'a, E> {
     pub table: &'a TableDef,
-    pub edition: Edition,
+    /// The version that the condition was written for, which is only recorded.
+    pub sql_version: SqlVersion,
     /// Stand-ins for CURRENT_USER() and NOW() during type checking.
     pub user: &'a UserId,
     pub now: Timestamp,
@@ -67,9 +68,7 @@ pub fn compile_condition<E: From<Error>>(
     let (mut expr, is_read) = (written.clone(), usage == ConditionUse::Reads);
     let mut compiler = Compiler::new(context);
     let mut root = compiler.root(&expr, Ors::InFilters)?;
-    let needs_format_9 = !root.has_basic_form()
-        || compiler.has_extended_subquery
-        || (is_read && !root.is_key_only(context.table));
+    let needs_format_9 = !root.has_basic_form() || (is_read && !root.is_key_only(context.table));
     if needs_format_9 && is_read {
         root = Compiler::new(context).root(&expr, Ors::AsAlternatives)?;
     }
@@ -89,7 +88,8 @@ pub fn compile_condition<E: From<Error>>(
         sql: canonical(&expr),
         root,
         needs_format_9,
-        edition: context.edition,
+        sql_version: context.sql_version,
+        closed_table: None,
     };
     Ok(check_time(condition, usage)?)
 }
@@ -120,7 +120,8 @@ pub fn compile_expanded<E: From<Error>>(
         sql,
         root: compiler.root(&expanded, ors)?,
         needs_format_9: true,
-        edition: context.edition,
+        sql_version: context.sql_version,
+        closed_table: None,
     };
     Ok(check_time(condition, usage)?)
 }
@@ -142,9 +143,6 @@ pub(crate) struct Compiler<'a, E> {
     pub checks: usize,
     pub checks_max: usize,
     pub scans: Scans,
-    /// Whether the filter of a subquery uses a function that servers without storage format 8 lack. Those servers
-    /// choose the format from a table's own definition, which does not give the types of such a filter.
-    pub has_extended_subquery: bool,
     /// The qualified form of each unqualified reference to an outer column, by the address of its expression. A column
     /// that is later added to the subquery's table would otherwise change the meaning of the text.
     pub outer_columns: BTreeMap<usize, Vec<Ident>>,
@@ -176,7 +174,6 @@ impl<'a, E: From<Error>> Compiler<'a, E> {
             checks: 0,
             checks_max: MEMBERSHIPS_MAX,
             scans: Scans::Rejected,
-            has_extended_subquery: false,
             outer_columns: BTreeMap::new(),
         }
     }
@@ -186,7 +183,6 @@ impl<'a, E: From<Error>> Compiler<'a, E> {
             own: AliasedTable {
                 table: self.context.table,
                 alias: None,
-                edition: self.context.edition,
             },
             outer: None,
             is_negated: false,
@@ -197,11 +193,10 @@ impl<'a, E: From<Error>> Compiler<'a, E> {
 
     /// Compiles terms that must all be true.
     pub fn conjunction(&mut self, terms: &[Term<'_>], scope: Scope<'_>) -> Result<Conjunction, E> {
-        let (mut compiled, mut plain) = (Conjunction::default(), BTreeMap::<_, Vec<_>>::new());
+        let (mut compiled, mut plain) = (Conjunction::default(), Vec::new());
         for &term in terms {
             let (operands, has_subquery) = (term.disjuncts(), term.has_subquery());
-            let is_split =
-                has_subquery || scope.ors == Ors::AsAlternatives || term.has_other_edition();
+            let is_split = has_subquery || scope.ors == Ors::AsAlternatives;
             if operands.len() > 1 && is_split {
                 let mut either = Vec::with_capacity(operands.len());
                 for operand in operands {
@@ -221,37 +216,17 @@ impl<'a, E: From<Error>> Compiler<'a, E> {
                     compiled.memberships.extend(checks);
                 }
             } else {
-                let edition = term.edition.unwrap_or(self.context.edition);
-                plain.entry(edition).or_default().push(term);
+                plain.push(term);
             }
         }
-        for (edition, terms) in plain {
-            let own = AliasedTable {
-                edition,
-                ..scope.own
-            };
-            let filter = self.filter(&terms, Scope { own, ..scope })?;
-            if compiled.filter.is_none() {
-                compiled.filter = filter;
-            } else if filter.is_some() {
-                // A filter has one edition, so the terms of another edition become an OR with a single operand.
-                compiled.alternatives.push(vec![Conjunction {
-                    filter,
-                    ..Conjunction::default()
-                }]);
-            }
-        }
+        compiled.filter = self.filter(&plain, scope)?;
         Ok(compiled)
     }
 
-    fn filter(&mut self, terms: &[Term<'_>], scope: Scope<'_>) -> Result<Option<RowFilter>, Error> {
-        let filter = scope.own.filter(terms, self.context.user, self.context.now);
-        let filter = filter.map_err(|error| self.explained(error, scope))?;
-        if let (Some(filter), Some(_)) = (&filter, scope.outer) {
-            self.has_extended_subquery |=
-                kalam_sql::condition_is_extended(&filter.sql, scope.own.table);
-        }
-        Ok(filter)
+    fn filter(&self, terms: &[Term<'_>], scope: Scope<'_>) -> Result<Option<RowFilter>, Error> {
+        let context = self.context;
+        let filter = (scope.own).filter(terms, context.user, context.now, context.sql_version);
+        filter.map_err(|error| self.explained(error, scope))
     }
 
     /// Replaces "column not found" if a subquery uses an outer column in an unsupported way.

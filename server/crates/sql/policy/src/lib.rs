@@ -10,4 +10,3 @@ pub use condition::{ConditionContext, ConditionUse, Scans, compile_condition, co
 pub use row_filter::not_allowed;
 pub use single_row::{is_row_count, selected_value};
 pub use subquery::is_scan;
-pub use terms::in_edition;

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use kalam_link_core::UserId;
 use kalam_model::user_column::can_name_user;
-use kalam_model::{ColumnDef, Edition, RowFilter, TableDef, Timestamp};
+use kalam_model::{ColumnDef, RowFilter, SqlVersion, TableDef, Timestamp};
 use kalam_sql::parse::policy::{is_email, with_email};
 use sqlparser::ast::{self, BinaryOperator, Expr};
 
@@ -24,22 +24,17 @@ const FORM: &str = "use AND, OR and NOT to combine filters on the row's columns 
     column IN (SELECT column FROM table WHERE user_column = CURRENT_USER()) and \
     EXISTS (SELECT 1 FROM table m WHERE m.column = t.column AND m.user_column = CURRENT_USER())";
 
-/// A table, the alias by which expressions refer to it, and the edition of those expressions.
+/// A table, and the alias by which expressions refer to it.
 #[derive(Clone, Copy)]
 pub(crate) struct AliasedTable<'a> {
     pub table: &'a TableDef,
     pub alias: Option<&'a str>,
-    pub edition: Edition,
 }
 
 impl<'a> AliasedTable<'a> {
     pub fn node(self, expr: &Expr) -> Result<Node, Error> {
-        let Self {
-            table,
-            alias,
-            edition,
-        } = self;
-        let compiled = compile_stored(expr, &ColumnScope::Table { table, alias }, edition);
+        let Self { table, alias } = self;
+        let compiled = compile_stored(expr, &ColumnScope::Table { table, alias });
         Ok(compiled.map_err(in_policy)?.root.node)
     }
 
@@ -77,6 +72,7 @@ impl<'a> AliasedTable<'a> {
         terms: &[Term<'_>],
         user: &UserId,
         now: Timestamp,
+        sql_version: SqlVersion,
     ) -> Result<Option<RowFilter>, Error> {
         let is_true = |term: &Term<'_>| {
             !term.is_negated
@@ -95,7 +91,6 @@ impl<'a> AliasedTable<'a> {
             self.alias,
             user,
             Some(now),
-            self.edition,
         )
         .map_err(in_policy)?;
         let mut columns = Vec::new();
@@ -122,15 +117,14 @@ impl<'a> AliasedTable<'a> {
         columns.dedup();
         let sql = canonical(&filter);
         let stored = with_email(parse_expr(&sql)?, None);
-        Predicate::bind_policy(&stored, self.table, None, user, Some(now), self.edition)?;
-        let uses_time =
-            Predicate::bind_policy(&stored, self.table, None, user, None, self.edition).is_err();
+        Predicate::bind_policy(&stored, self.table, None, user, Some(now))?;
+        let uses_time = Predicate::bind_policy(&stored, self.table, None, user, None).is_err();
         Ok(Some(RowFilter {
             sql,
             columns,
             uses_time,
             uses_email,
-            edition: self.edition,
+            sql_version,
         }))
     }
 }

@@ -222,7 +222,6 @@ fn selects_own_row<E: From<Error>>(
     let own = AliasedTable {
         table: &table,
         alias: alias.as_deref(),
-        edition: context.edition,
     };
     Ok(Term::of(filter).conjuncts().into_iter().any(|term| {
         own.user_column(term)

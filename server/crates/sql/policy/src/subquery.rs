@@ -75,7 +75,6 @@ impl<E: From<Error>> Compiler<'_, E> {
             AliasedTable {
                 table: &table,
                 alias: parts.alias.as_deref(),
-                edition: term.edition.unwrap_or(self.context.edition),
             },
         );
         let comparison = parts.comparison(outer, own);
@@ -83,13 +82,7 @@ impl<E: From<Error>> Compiler<'_, E> {
         let mut rest = Vec::new();
         for term in parts
             .filter
-            .map(|filter| {
-                Term {
-                    edition: term.edition,
-                    ..Term::of(filter)
-                }
-                .conjuncts()
-            })
+            .map(|filter| Term::of(filter).conjuncts())
             .unwrap_or_default()
         {
             match self.correlation(term, outer, own)? {

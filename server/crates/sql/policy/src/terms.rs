@@ -1,26 +1,13 @@
 //! Splits a condition at AND and OR, and pushes each NOT that is above a subquery down to the operands.
 
-use kalam_model::Edition;
 use kalam_sql::walk;
-use sqlparser::ast::{BinaryOperator, Expr, Ident, UnaryOperator};
-
-/// Marks the condition of another table's policy, so that it keeps its edition inside a subquery. The parser produces no
-/// such expression.
-#[must_use]
-pub fn in_edition(condition: Expr, edition: Edition) -> Expr {
-    Expr::Named {
-        expr: Box::new(condition),
-        name: Ident::new(edition.to_string()),
-    }
-}
+use sqlparser::ast::{BinaryOperator, Expr, UnaryOperator};
 
 /// An expression or its negation.
 #[derive(Clone, Copy)]
 pub(crate) struct Term<'a> {
     pub expr: &'a Expr,
     pub is_negated: bool,
-    /// The edition, if the term is part of another table's policy.
-    pub edition: Option<Edition>,
 }
 
 impl<'a> Term<'a> {
@@ -28,7 +15,6 @@ impl<'a> Term<'a> {
         Self {
             expr,
             is_negated: false,
-            edition: None,
         }
     }
 
@@ -49,11 +35,6 @@ impl<'a> Term<'a> {
                 Expr::InSubquery { .. } | Expr::Exists { .. } | Expr::Subquery(_)
             )
         })
-    }
-
-    /// Returns whether a part of the term has [an edition of its own](in_edition).
-    pub fn has_other_edition(self) -> bool {
-        walk::any_expression(self.expr, |expr| matches!(expr, Expr::Named { .. }))
     }
 
     /// Returns the operands if the term is `left = right`.
@@ -88,19 +69,12 @@ impl<'a> Term<'a> {
             let part = |expr: &'a Expr| Self { expr, ..term };
             match term.expr {
                 Expr::Nested(inner) => pending.push(part(inner)),
-                Expr::Named { expr, name } => pending.push(Self {
-                    edition: Edition::ALL
-                        .into_iter()
-                        .find(|own| own.to_string() == name.value),
-                    ..part(expr)
-                }),
                 Expr::UnaryOp {
                     op: UnaryOperator::Not,
                     expr,
                 } if term.has_subquery() => pending.push(Self {
                     expr,
                     is_negated: !is_negated,
-                    ..term
                 }),
                 Expr::BinaryOp {
                     left,

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::ops::ControlFlow;
 
 use kalam_link_core::{SeqId, Value};
-use kalam_model::{ConstraintRule, Edition, TableDef};
+use kalam_model::{ConstraintRule, SqlVersion, TableDef};
 use sqlparser::ast::{self, Ident};
 
 use crate::error::Error;
@@ -21,15 +21,11 @@ pub struct CheckCondition(Predicate);
 
 impl CheckCondition {
     /// Validates a condition for `table`, and returns its stored form.
-    pub fn define(
-        condition: &ast::Expr,
-        table: &TableDef,
-        edition: Edition,
-    ) -> Result<ConstraintRule, Error> {
+    pub fn define(condition: &ast::Expr, table: &TableDef) -> Result<ConstraintRule, Error> {
         // The stored text compares the values of a row comparison.
         let condition = &row_comparison::expanded(condition).map_err(explain)?;
         let scope = ColumnScope::Table { table, alias: None };
-        let compiled = compile_stored(condition, &scope, edition).map_err(explain)?;
+        let compiled = compile_stored(condition, &scope).map_err(explain)?;
         let (mut columns, mut reads_seq) = (BTreeSet::new(), false);
         compiled.root.visit(&mut |node| match node {
             Node::Column(position) => columns.extend([table.columns[*position].id]),
@@ -41,16 +37,16 @@ impl CheckCondition {
         }
         // Without qualifiers, the text stays valid when the table is renamed.
         let sql = rewrite_columns(condition.clone(), |_| None);
-        Self::compile(&sql, table, edition)?;
+        Self::compile(&sql, table)?;
         Ok(ConstraintRule::Check {
             sql,
             columns: Vec::from_iter(columns),
-            edition,
+            sql_version: SqlVersion::CURRENT,
         })
     }
 
-    pub fn compile(sql: &str, table: &TableDef, edition: Edition) -> Result<Self, Error> {
-        let predicate = Predicate::bind_stored(&parse_expr(sql)?, table, edition);
+    pub fn compile(sql: &str, table: &TableDef) -> Result<Self, Error> {
+        let predicate = Predicate::bind_stored(&parse_expr(sql)?, table);
         predicate.map(Self).map_err(explain)
     }
 

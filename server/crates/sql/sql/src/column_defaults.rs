@@ -1,6 +1,6 @@
 //! Compiles column defaults and the expressions of generated columns, which the catalog stores as SQL text.
 
-use kalam_model::{ColumnDef, DataType, Edition, TableDef};
+use kalam_model::{ColumnDef, DataType, TableDef};
 use sqlparser::ast;
 use std::ops::ControlFlow;
 
@@ -28,25 +28,11 @@ pub fn compile_default(column: &ColumnDef) -> Result<Option<Expr>, Error> {
     if !calls_in(&default).is_empty() {
         return Ok(None);
     }
-    if column.edition >= Edition::V5 && matches!(column.data_type, DataType::Text | DataType::Json)
-    {
+    if matches!(column.data_type, DataType::Text | DataType::Json) {
         add_time_zones(&mut default);
     }
     let scope = ColumnScope::TypesOf(std::slice::from_ref(column));
     compile_for(column, &default, &scope).map(Some)
-}
-
-/// Returns whether the default may have other values in the newest edition. A constant or `UUID_V7()` cannot.
-#[must_use]
-pub fn default_depends_on_edition(column: &ColumnDef) -> bool {
-    let root = |edition| {
-        let column = ColumnDef {
-            edition,
-            ..column.clone()
-        };
-        compile_default(&column).map(|default| default.map(|own| own.root))
-    };
-    root(column.edition) != root(Edition::NEWEST)
 }
 
 /// Casts the current time to TIMESTAMPTZ, so that its text has a time zone.
@@ -74,11 +60,7 @@ fn compile_for(
     ast: &ast::Expr,
     scope: &ColumnScope<'_>,
 ) -> Result<Expr, Error> {
-    let compiled = compile_stored(ast, scope, column.edition)?;
-    match column.edition >= Edition::V5 {
-        true => compiled.assigned_to(column),
-        false => Ok(compiled),
-    }
+    compile_stored(ast, scope)?.assigned_to(column)
 }
 
 /// Returns the names in a column's default that are not built-in functions. Such a default is evaluated as a routine's body is.

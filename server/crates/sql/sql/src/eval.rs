@@ -140,11 +140,9 @@ impl TypedNode {
             }
             Node::Shared(call) => return call.eval(rows, context).map(Cow::Owned),
             Node::Negate(input) => arithmetic::negate(&*input.eval(rows, context)?)?,
-            Node::Arithmetic {
-                operator,
-                operands,
-                checks_floats,
-            } => calculate(*operator, operands, *checks_floats, rows, context)?,
+            Node::Arithmetic { operator, operands } => {
+                calculate(*operator, operands, rows, context)?
+            }
             Node::Concat(operands) => concat(operands, rows, context)?,
             Node::Case {
                 operand,
@@ -224,15 +222,12 @@ fn read_column<'a>(
 fn calculate(
     operator: Arithmetic,
     [left, right]: &[TypedNode; 2],
-    checks_floats: bool,
     rows: &RowValues<'_>,
     context: Context<'_>,
 ) -> Result<Value, Error> {
     let values = [left.eval(rows, context)?, right.eval(rows, context)?];
     let result = arithmetic::apply(operator, &values[0], &values[1], [left.ty, right.ty])?;
-    if checks_floats {
-        arithmetic::check_float(operator, [&values[0], &values[1]], &result)?;
-    }
+    arithmetic::check_float(operator, [&values[0], &values[1]], &result)?;
     Ok(result)
 }
 
@@ -388,7 +383,7 @@ fn concat(
         return Ok(Value::Null);
     }
     if let Some(documents) = json_operands(operands, [&left, &right]) {
-        let [left, right] = documents.map(|json| context.budget.readable_json(json));
+        let [left, right] = documents.map(crate::replace_unpaired_surrogates);
         return json_concat(&left, &right).map(Value::Json);
     }
     let mut text = String::with_capacity(left.heap_bytes() + right.heap_bytes());

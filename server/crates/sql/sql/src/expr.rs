@@ -11,7 +11,7 @@ use kalam_functions::routine_results::RoutineResults;
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_functions::{array, decimal_arithmetic};
 use kalam_link_core::{DataType, Decimal, SeqId, UserId, Value};
-use kalam_model::{ColumnDef, Edition, TableDef, Timestamp};
+use kalam_model::{ColumnDef, TableDef, Timestamp};
 use sqlparser::ast;
 
 use crate::error::Error;
@@ -160,10 +160,6 @@ pub(crate) struct Usage {
     pub user: bool,
     /// Whether a table name stands for its whole row.
     pub whole_row: bool,
-    /// Whether an [extended function](crate::extended_functions) is used.
-    pub extended: bool,
-    /// Whether the editions before 3 lack a form.
-    pub needs_edition_3: bool,
     /// Whether an array gets its element type from its elements, as `ARRAY[…]` without a cast does.
     pub inferred_array: bool,
     /// Whether the planner may infer another type for such an array, or for a value that is computed from it.
@@ -184,7 +180,7 @@ pub fn compile(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> 
 
 /// Works like [`compile`] for a value that other expressions read, so an interval stays one.
 pub fn compile_operand(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
-    let mut expr = compile::compile_root(ast, scope, Edition::NEWEST, &[])?;
+    let mut expr = compile::compile_root(ast, scope, &[])?;
     if let (Ty::Unknown, ColumnScope::Resolved(operands)) = (expr.root.ty, scope)
         && let Some(expected) = choices::expected_type(ast, operands)
     {
@@ -193,13 +189,9 @@ pub fn compile_operand(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr,
     Ok(expr)
 }
 
-/// Compiles an expression that the catalog stores, with the meaning that it has in its edition.
-pub fn compile_stored(
-    ast: &ast::Expr,
-    scope: &ColumnScope<'_>,
-    edition: Edition,
-) -> Result<Expr, Error> {
-    let compiled = compile::compile_root(ast, scope, edition, &[])?;
+/// Compiles an expression that the catalog stores.
+pub fn compile_stored(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
+    let compiled = compile::compile_root(ast, scope, &[])?;
     if compiled.uses.unstorable {
         return Err(compile::needs_planner(ast));
     }
@@ -343,16 +335,6 @@ impl Expr {
     #[must_use]
     pub const fn reads_user(&self) -> bool {
         self.uses.user
-    }
-
-    /// Returns whether the expression uses a function, operator or cast that servers below cluster level 3 lack.
-    #[must_use]
-    pub const fn is_extended(&self) -> bool {
-        self.uses.extended
-    }
-
-    pub(crate) const fn needs_edition_3(&self) -> bool {
-        self.uses.needs_edition_3
     }
 
     /// Returns whether the expression has an array without a declared type.
@@ -501,7 +483,7 @@ pub enum Node {
         input: Box<TypedNode>,
         target: DataType,
         on_failure: OnFailure,
-        /// Whether a fraction of a microsecond in a string is rounded. The editions before 4 truncate it.
+        /// Whether a fraction of a microsecond in a string is rounded, as in an explicit cast.
         rounds_time: bool,
     },
     /// A date or timestamp plus an interval.
@@ -513,8 +495,6 @@ pub enum Node {
     Arithmetic {
         operator: Arithmetic,
         operands: Box<[TypedNode; 2]>,
-        /// Whether it is an error if a float overflows or is divided by zero.
-        checks_floats: bool,
     },
     Concat(Box<[TypedNode; 2]>),
     Compare {

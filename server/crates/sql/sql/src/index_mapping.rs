@@ -9,8 +9,8 @@ use std::ops::ControlFlow;
 use kalam_functions::compare::compare;
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_model::{
-    ColumnDef, ColumnId, DataType, DeclaredIndex, DeclaredKey, DefinitionKind, Edition,
-    IndexCondition, IndexDef, IndexMethod, TableDef, Value,
+    ColumnDef, ColumnId, DataType, DeclaredIndex, DeclaredKey, IndexCondition, IndexDef,
+    IndexMethod, SqlVersion, TableDef, Value,
 };
 use kalam_search::Analyzer;
 use sqlparser::ast;
@@ -33,18 +33,12 @@ const EXACT_CLASSES: &str = "bool bytea date enum float4 float8 int2 int4 int8 n
                              timestamptz uuid varchar varchar_pattern";
 
 /// Returns the statement with the method and the columns to store. It keeps `declared` only if those do not express it.
-/// `edition` applies to the predicate of a unique index.
-pub fn map_index(
-    statement: &CreateIndex,
-    table: &TableDef,
-    edition: Edition,
-) -> Result<CreateIndex, Error> {
+pub fn map_index(statement: &CreateIndex, table: &TableDef) -> Result<CreateIndex, Error> {
     let mut index = statement.clone();
     let Some(mut declared) = index.declared.take() else {
         return Ok(index);
     };
     resolve_columns(&mut declared, table)?;
-    declared.edition = edition;
     (index.method, index.columns) = if index.is_unique {
         unique(&mut declared, table)?
     } else {
@@ -89,8 +83,8 @@ pub fn declared_index(index: &IndexDef, table: &TableDef) -> Option<DeclaredInde
 pub struct ConflictTarget {
     /// The columns, each with whether it is compared in lower case.
     keys: BTreeSet<(ColumnId, bool)>,
-    /// The parts of the predicate that an index can have, in each edition that an index can have.
-    conditions: Vec<(Edition, IndexCondition)>,
+    /// The parts of the predicate that an index can have.
+    conditions: Vec<IndexCondition>,
 }
 
 impl ConflictTarget {
@@ -100,14 +94,11 @@ impl ConflictTarget {
         table: &TableDef,
         alias: Option<&str>,
     ) -> Result<Option<Self>, Error> {
-        let compiled = |ast: &ast::Expr, edition| match compile_stored(
-            ast,
-            &ColumnScope::Table { table, alias },
-            edition,
-        ) {
-            Err(Error::NeedsPlanner(_)) => Ok(None),
-            other => other.map(|expr| Some(expr.root)),
-        };
+        let compiled =
+            |ast: &ast::Expr| match compile_stored(ast, &ColumnScope::Table { table, alias }) {
+                Err(Error::NeedsPlanner(_)) => Ok(None),
+                other => other.map(|expr| Some(expr.root)),
+            };
         let column = |name: &String| {
             table
                 .column_index(name)
@@ -115,16 +106,13 @@ impl ConflictTarget {
         };
         let mut keys = Vec::from_iter(conflict.target.iter().map(column));
         for key in &conflict.expressions {
-            let column =
-                compiled(key, Edition::NEWEST)?.and_then(|call| lowered_column(&call, table));
+            let column = compiled(key)?.and_then(|call| lowered_column(&call, table));
             keys.push(column.map(|column| (column.id, true)));
         }
         let mut found = Vec::new();
         for part in conflict.predicate.iter().flat_map(conjuncts) {
-            for &edition in DefinitionKind::IndexPredicate.editions() {
-                let own = compiled(part, edition)?.and_then(|part| conditions(&part, false, table));
-                found.extend(own.into_iter().flatten().map(|own| (edition, own)));
-            }
+            let own = compiled(part)?.and_then(|part| conditions(&part, false, table));
+            found.extend(own.into_iter().flatten());
         }
         let keys: Option<BTreeSet<_>> = keys.into_iter().collect();
         Ok(keys.map(|keys| Self {
@@ -142,26 +130,20 @@ impl ConflictTarget {
     /// Returns whether a unique index has the keys, and a predicate that the target's predicate implies.
     #[must_use]
     pub fn matches(&self, index: &IndexDef, table: &TableDef) -> bool {
-        let (lowered, required, edition) = match &index.declared {
-            Some(declared) => (
-                &declared.lowered[..],
-                &declared.conditions[..],
-                declared.edition,
-            ),
-            None => (&[][..], &[][..], Edition::NEWEST),
+        let (lowered, required) = match &index.declared {
+            Some(declared) => (&declared.lowered[..], &declared.conditions[..]),
+            None => (&[][..], &[][..]),
         };
         let keys = index
             .columns
             .iter()
             .map(|own| (own.id, lowered.contains(&own.id)));
         self.keys == keys.collect::<BTreeSet<_>>()
-            && required
-                .iter()
-                .all(|wanted| self.implies(wanted, edition, table))
+            && required.iter().all(|wanted| self.implies(wanted, table))
     }
 
     /// Returns whether every value that the predicate allows satisfies `wanted`.
-    fn implies(&self, wanted: &IndexCondition, edition: Edition, table: &TableDef) -> bool {
+    fn implies(&self, wanted: &IndexCondition, table: &TableDef) -> bool {
         let holds = |condition: &IndexCondition, value: &Value| {
             // An index keeps its constants when a column is widened, so their types can differ.
             let is_same =
@@ -171,8 +153,7 @@ impl ConflictTarget {
         let given = || {
             self.conditions
                 .iter()
-                .filter(|(of, own)| *of == edition && own.column == wanted.column)
-                .map(|(_, own)| own)
+                .filter(|own| own.column == wanted.column)
         };
         let is_covered =
             |value: &Value| holds(wanted, value) || given().any(|own| !holds(own, value));
@@ -313,15 +294,6 @@ fn unique(
     if declared.method != "btree" {
         return Err(unsupported(&declared.method, "use USING btree"));
     }
-    let edition = declared.edition;
-    let compiled = |sql: &str| {
-        let scope = ColumnScope::Table { table, alias: None };
-        Some(
-            compile_stored(&parse_expr(sql).ok()?, &scope, edition)
-                .ok()?
-                .root,
-        )
-    };
     let mut columns = Vec::new();
     for key in &declared.keys {
         if let Some(class) = &key.operator_class
@@ -334,7 +306,7 @@ fn unique(
         let mut name = &key.name;
         if let Some(sql) = &key.expression {
             let hint = "use a column or lower(column), or store the value in a column of its own";
-            let column = compiled(sql).and_then(|call| lowered_column(&call, table));
+            let column = compiled(sql, table).and_then(|call| lowered_column(&call, table));
             let column = column.ok_or_else(|| unsupported(sql, hint))?;
             declared.lowered.push(column.id);
             name = &column.name;
@@ -346,10 +318,9 @@ fn unique(
     }
     if let Some(sql) = &declared.predicate {
         let hint = "test columns with IS [NOT] NULL, or against constants with =, <> and [NOT] IN, and combine the tests with AND";
-        let predicate = compiled(sql)
-            .filter(|_| CheckCondition::compile(sql, table, edition.max(Edition::V3)).is_ok());
-        let found = predicate.and_then(|predicate| conditions(&predicate, false, table));
-        declared.conditions = found.ok_or_else(|| unsupported(sql, hint))?;
+        declared.conditions =
+            predicate_conditions(sql, table).ok_or_else(|| unsupported(sql, hint))?;
+        declared.sql_version = SqlVersion::CURRENT;
     }
     let is_btree = declared.lowered.is_empty() && declared.conditions.is_empty();
     Ok((
@@ -360,6 +331,18 @@ fn unique(
         },
         columns,
     ))
+}
+
+/// Returns the tests that the predicate of a unique index stands for, or `None` if an index cannot enforce it.
+#[must_use]
+pub fn predicate_conditions(sql: &str, table: &TableDef) -> Option<Vec<IndexCondition>> {
+    CheckCondition::compile(sql, table).ok()?;
+    conditions(&compiled(sql, table)?, false, table)
+}
+
+fn compiled(sql: &str, table: &TableDef) -> Option<TypedNode> {
+    let scope = ColumnScope::Table { table, alias: None };
+    Some(compile_stored(&parse_expr(sql).ok()?, &scope).ok()?.root)
 }
 
 fn lowered_column<'t>(call: &TypedNode, table: &'t TableDef) -> Option<&'t ColumnDef> {

@@ -4,6 +4,7 @@
 //! its tokens. The crate never accesses storage, and receives the current time and all randomness as arguments.
 
 mod array_params;
+pub mod changed_constructs;
 mod check_constraint;
 mod column_defaults;
 pub mod column_names;
@@ -33,7 +34,6 @@ mod scalar_functions;
 pub mod set_function;
 pub mod sql_text;
 pub mod statement;
-mod stored_features;
 mod subscribe;
 #[cfg(test)]
 mod testing;
@@ -46,18 +46,15 @@ pub mod walk;
 
 pub use array_params::{ExpandedSql, code_pieces, expand_array_params};
 pub use check_constraint::CheckCondition;
-pub use column_defaults::{
-    compile_default, compile_generated, default_calls, default_depends_on_edition, generation_text,
-};
+pub use column_defaults::{compile_default, compile_generated, default_calls, generation_text};
 pub use decimal_arithmetic::unconstrained_decimal;
 pub use error::{Error, local_time_hint};
 pub use expr::conversion::compile_conversion;
 pub use expr::inputs::{InputType, compile_with_inputs, row_to_json};
 pub use expr::literal::{DecimalRecovery, recover_decimal};
 pub use expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
-pub use stored_features::condition_is_extended;
 
-pub use index_mapping::{ConflictTarget, declared_index, map_index};
+pub use index_mapping::{ConflictTarget, declared_index, map_index, predicate_conditions};
 pub use kalam_functions::array_literal::parse_array_literal;
 pub use kalam_functions::cast::timestamp_in_text;
 pub use kalam_functions::coerce::assignment_cast::{

@@ -36,7 +36,7 @@ use std::sync::Arc;
 use kalam_link_core::statements::{line_and_column, split};
 use kalam_model::connector::Direction;
 use kalam_model::routine::RoutineKind;
-use kalam_model::{Edition, TableId, TableKind};
+use kalam_model::{TableId, TableKind};
 use serde_json::Value as Json;
 use sqlparser::ast::{self, Expr, Query, UnaryOperator, Value, VisitorMut};
 use sqlparser::parser::Parser;
@@ -45,7 +45,7 @@ use sqlparser::tokenizer::Token;
 use crate::error::Error;
 use crate::expr::literal;
 use crate::namespace_alias::PublicSchema;
-use crate::parser_dialect::KalamDialect;
+use crate::parser_dialect::{KalamDialect, Precedence};
 use crate::query_allowlist::check_query;
 use crate::statement::{ImpersonatedUser, RunId, Statement, TableRef, UndoMode};
 use crate::subscribe;
@@ -192,12 +192,12 @@ fn parse_piece(
 
 /// Parses an expression, such as a stored default.
 pub fn parse_expr(text: &str) -> Result<Expr, Error> {
-    parse_expr_with(text, Edition::NEWEST)
+    parse_expr_with(text, Precedence::Current)
 }
 
-/// Like [`parse_expr`], with the operator precedence of an edition.
-pub(crate) fn parse_expr_with(text: &str, edition: Edition) -> Result<Expr, Error> {
-    let dialect = KalamDialect::new(edition);
+/// Like [`parse_expr`], with a choice of operator precedence.
+pub(crate) fn parse_expr_with(text: &str, precedence: Precedence) -> Result<Expr, Error> {
+    let dialect = KalamDialect::new(precedence);
     let mut input = TokenReader::new(&dialect, Tokens::read(&dialect, text)?.list);
     let mut expr = input.expr()?;
     input.expect_end()?;

@@ -3,7 +3,8 @@
 mod between_symmetric;
 mod precedence;
 
-use kalam_model::Edition;
+pub(crate) use precedence::Precedence;
+
 use std::cell::Cell;
 
 use sqlparser::ast::{
@@ -28,7 +29,7 @@ pub(crate) const LEFT_DEEP_MAX: usize = 8;
 /// that time.
 #[derive(Debug)]
 pub(crate) struct KalamDialect {
-    edition: Edition,
+    precedence: Precedence,
     steps_left: Cell<usize>,
     /// Whether `OPTIONS (` after a table name starts a clause instead of being a table alias.
     options_follow: Cell<bool>,
@@ -38,14 +39,14 @@ pub(crate) struct KalamDialect {
 
 impl Default for KalamDialect {
     fn default() -> Self {
-        Self::new(Edition::NEWEST)
+        Self::new(Precedence::Current)
     }
 }
 
 impl KalamDialect {
-    pub fn new(edition: Edition) -> Self {
+    pub fn new(precedence: Precedence) -> Self {
         Self {
-            edition,
+            precedence,
             steps_left: Cell::default(),
             options_follow: Cell::default(),
             has_insert_alias: Cell::default(),
@@ -199,7 +200,7 @@ impl Dialect for KalamDialect {
 
     fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
         let next = &parser.peek_nth_token_ref(0).token;
-        if let Some(own) = precedence::of_operator(next, self.edition) {
+        if let Some(own) = precedence::of_operator(next, self.precedence) {
             return Some(Ok(own));
         }
         // `x NOT NULL` is not an operator: after a DEFAULT expression, it starts the next column clause.
@@ -212,7 +213,7 @@ impl Dialect for KalamDialect {
         if let Err(error) = self.step() {
             return Some(Err(error));
         }
-        if let Some(own) = precedence::of_prefix(&parser.peek_token_ref().token, self.edition) {
+        if let Some(own) = precedence::of_prefix(&parser.peek_token_ref().token, self.precedence) {
             let op = match parser.next_token().token {
                 Token::Minus => UnaryOperator::Minus,
                 _ => UnaryOperator::BitwiseNot,
@@ -223,7 +224,7 @@ impl Dialect for KalamDialect {
                 expr: Box::new(operand),
             }));
         }
-        if let Some(root) = parse_root(parser, precedence::of_root(self.edition)) {
+        if let Some(root) = parse_root(parser, precedence::of_root(self.precedence)) {
             return Some(root);
         }
         // sqlparser first tries to read each operand as a type, and formats an error when that fails.
@@ -409,7 +410,7 @@ pub(crate) fn null_test(token: &Token) -> Option<fn(Box<Expr>) -> Expr> {
 }
 
 /// Parses a JSON operator whose key is a single token, whatever the precedence of the next operator. `json -> 'a' - 'b'`
-/// would otherwise subtract strings, and edition 1 would concatenate the key in `json - 'a' || more`.
+/// would otherwise subtract strings, and the original precedence would concatenate the key in `json - 'a' || more`.
 fn parse_json_key(parser: &mut Parser<'_>, left: &Expr) -> Option<Result<Expr, ParserError>> {
     use Token::{Number, Placeholder, SingleQuotedString as Text};
     let op = match [0, 1, 2, 3].map(|position| &parser.peek_nth_token_ref(position).token) {

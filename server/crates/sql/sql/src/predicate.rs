@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 use kalam_functions::compare::compare;
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{SeqId, UserId, Value};
-use kalam_model::{AllowedValues, Edition, Restriction, TableDef, Timestamp};
+use kalam_model::{AllowedValues, Restriction, TableDef, Timestamp};
 use serde_json::Value as Json;
 use sqlparser::ast;
 
@@ -23,7 +23,6 @@ use crate::expr::{
 };
 use crate::primary_key_filter::{KeyPart, equal_key};
 use crate::scalar_functions::Function;
-use crate::stored_features::check_forms;
 
 /// A row filter whose parameters and CURRENT_USER() are bound.
 #[derive(Clone, Debug)]
@@ -37,7 +36,7 @@ enum Filter {
         column: usize,
         constant: Value,
     },
-    Any(Box<TypedNode>, Edition),
+    Any(Box<TypedNode>),
 }
 
 impl Predicate {
@@ -56,7 +55,7 @@ impl Predicate {
             now: None,
             ast: filter,
         };
-        Self::bind_compiled(compiled, binder, Edition::NEWEST)
+        Self::bind_compiled(compiled, binder)
     }
 
     /// Like [`bind`](Self::bind), for the filter of a policy. It may also use the time if `now` is given.
@@ -66,10 +65,8 @@ impl Predicate {
         alias: Option<&str>,
         user: &UserId,
         now: Option<Timestamp>,
-        edition: Edition,
     ) -> Result<Self, Error> {
-        let compiled = compile_stored(filter, &ColumnScope::Table { table, alias }, edition)?;
-        check_forms(&compiled, filter, edition)?;
+        let compiled = compile_stored(filter, &ColumnScope::Table { table, alias })?;
         Self::bind_compiled(
             compiled,
             Binder {
@@ -78,11 +75,10 @@ impl Predicate {
                 now,
                 ast: filter,
             },
-            edition,
         )
     }
 
-    fn bind_compiled(compiled: Expr, binder: Binder<'_>, edition: Edition) -> Result<Self, Error> {
+    fn bind_compiled(compiled: Expr, binder: Binder<'_>) -> Result<Self, Error> {
         // Policies and constraints find the columns that they depend on by name.
         if compiled.reads_whole_row() {
             return Err(Error::NeedsPlanner("a whole row".to_owned()));
@@ -94,19 +90,15 @@ impl Predicate {
                 column,
                 constant: constant.clone(),
             },
-            None => Filter::Any(Box::new(root), edition),
+            None => Filter::Any(Box::new(root)),
         }))
     }
 
     /// Like [`bind`](Self::bind), for a stored filter that applies to all users. It cannot use parameters or
     /// CURRENT_USER().
-    pub(crate) fn bind_stored(
-        filter: &ast::Expr,
-        table: &TableDef,
-        edition: Edition,
-    ) -> Result<Self, Error> {
+    pub(crate) fn bind_stored(filter: &ast::Expr, table: &TableDef) -> Result<Self, Error> {
         let scope = ColumnScope::Table { table, alias: None };
-        let compiled = compile_stored(filter, &scope, edition)?;
+        let compiled = compile_stored(filter, &scope)?;
         let mut depends_on_statement = false;
         compiled.root.visit(&mut |node| {
             depends_on_statement |= matches!(
@@ -133,7 +125,6 @@ impl Predicate {
                 now: None,
                 ast: filter,
             },
-            edition,
         )
     }
 
@@ -150,7 +141,7 @@ impl Predicate {
     pub fn columns(&self) -> Vec<usize> {
         match &self.0 {
             Filter::Equal { column, .. } => vec![*column],
-            Filter::Any(root, _) => root.positions(),
+            Filter::Any(root) => root.positions(),
         }
     }
 
@@ -167,8 +158,8 @@ impl Predicate {
                 let value = row.get(*column).unwrap_or(&Value::Null);
                 Ok(compare(value, constant)?.map(Ordering::is_eq))
             }
-            Filter::Any(root, edition) => {
-                let budget = ScanBudget::with_edition(ScanBudget::SMALL, *edition);
+            Filter::Any(root) => {
+                let budget = ScanBudget::new(ScanBudget::SMALL);
                 let context = Context::without_statement(&budget);
                 root.truth(&RowValues::new(row, seq), context)
             }
@@ -185,7 +176,7 @@ impl Predicate {
                     allowed: AllowedValues::only(value),
                 }))
             }
-            Filter::Any(root, _) => restrictions(root, table),
+            Filter::Any(root) => restrictions(root, table),
         }
     }
 
@@ -202,7 +193,7 @@ impl Predicate {
         };
         match &self.0 {
             Filter::Equal { column, constant } => value_of((*column, constant)),
-            Filter::Any(root, _) => match &root.node {
+            Filter::Any(root) => match &root.node {
                 Node::And(operands) => operands
                     .iter()
                     .filter_map(column_equality)

@@ -126,7 +126,7 @@ impl Function {
         })
     }
 
-    /// Looks up a name that is [extended](crate::extended_functions).
+    /// Looks up the names that [`find`](Self::find) lacks.
     pub(crate) fn find_extended(name: &str, argument_count: usize) -> Option<Self> {
         match name {
             "gen_random_uuid" => Some(Self::RandomUuid),
@@ -367,7 +367,7 @@ fn json_get(
     let Some(document) = text_of(document.eval(rows, context)?)? else {
         return Ok(Value::Null);
     };
-    let document = context.budget.readable_json(&document);
+    let document = crate::replace_unpaired_surrogates(&document);
     match json_value(&document, key)? {
         Some(json) => convert(json),
         None => Ok(Value::Null),

@@ -251,7 +251,7 @@ impl Elements {
         let (Value::Json(json) | Value::Text(json)) = array else {
             return Ok(Vec::new());
         };
-        let json = budget.readable_json(json);
+        let json = crate::replace_unpaired_surrogates(json);
         let no_array = |_| Error::argument("cannot get the elements of JSON that is not an array");
         let counted: Vec<IgnoredAny> = serde_json::from_str(&json).map_err(no_array)?;
         budget.spend(json.len() + counted.len() * ELEMENT_COST)?;

@@ -7,8 +7,8 @@ mod properties;
 use kalam_link_core::{DataType, Role};
 use kalam_model::OwnerCheck;
 use kalam_model::{
-    AccessLevel, ColumnType, DeclaredType, Edition, FlushPolicy, Identity, Impersonation, OnPurge,
-    Quota, TableKind, WriteLevel,
+    AccessLevel, ColumnType, DeclaredType, FlushPolicy, Identity, Impersonation, OnPurge, Quota,
+    TableKind, WriteLevel,
 };
 use sqlparser::ast;
 
@@ -416,8 +416,6 @@ pub struct NewColumn {
     pub default: Option<ast::Expr>,
     /// The expression of a generated column.
     pub generation: Option<Box<ast::Expr>>,
-    /// The EDITION clause of the default or the generation.
-    pub edition: Option<Edition>,
     /// Whether IDENTITY has become `SNOWFLAKE_ID()`, although it counts from 1 in other databases.
     pub is_snowflake_identity: bool,
     /// An IDENTITY clause with options.
@@ -495,7 +493,6 @@ pub enum AlterTable {
     SetDefault {
         name: String,
         default: Option<ast::Expr>,
-        edition: Option<Edition>,
     },
     SetOptions(NewOptions),
     /// Makes a serial column continue above `used`, unless it already does.

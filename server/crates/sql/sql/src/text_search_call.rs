@@ -110,7 +110,7 @@ pub fn with_score_column(table: &TableDef) -> TableDef {
         default: None,
         max_chars: None,
         declared: None,
-        edition: kalam_model::Edition::V3,
+        sql_version: kalam_model::SqlVersion::V3,
         initial: Value::Null,
         comment: None,
     });

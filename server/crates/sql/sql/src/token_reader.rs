@@ -4,7 +4,7 @@
 use kalam_link_core::UserId;
 use kalam_link_core::quote;
 use kalam_model::object_name::{IDENTIFIER_BYTES_MAX, check_name, check_new_identifier};
-use kalam_model::{Edition, NameError, Namespace, check_identifier};
+use kalam_model::{NameError, Namespace, SqlVersion, check_identifier};
 use sqlparser::ast::{DataType, Expr, Ident, Query};
 use sqlparser::keywords::{ALL_KEYWORDS, Keyword};
 use sqlparser::parser::{Parser, ParserError};
@@ -454,16 +454,19 @@ impl<'a> TokenReader<'a> {
         Ok(table)
     }
 
-    /// Parses `EDITION n`, if it comes next.
-    pub fn edition(&mut self) -> Result<Option<Edition>, Error> {
-        self.after("EDITION", |input| {
-            let is_next = |own: &Edition| *input.token() == Token::Number(own.to_string(), false);
-            let Some(edition) = Edition::ALL.into_iter().find(is_next) else {
-                return Err(input.expected(&format!("an edition from 1 to {}", Edition::NEWEST)));
-            };
-            input.parser.advance_token();
-            Ok(edition)
-        })
+    /// Parses the clause `EDITION n` of an old dump, and returns the version that the expression before it was written for.
+    pub fn sql_version(&mut self) -> Result<SqlVersion, Error> {
+        use SqlVersion::{V1, V2, V3, V4, V5};
+        if !self.eat("EDITION") {
+            return Ok(SqlVersion::CURRENT);
+        }
+        let is_next =
+            |own: &SqlVersion| *self.token() == Token::Number((*own as u8).to_string(), false);
+        let Some(version) = [V1, V2, V3, V4, V5].into_iter().find(is_next) else {
+            return Err(self.expected("a number from 1 to 5"));
+        };
+        self.parser.advance_token();
+        Ok(version)
     }
 
     pub fn if_exists(&mut self) -> IfExists {

@@ -156,10 +156,10 @@ async fn i11_full_text_indexes_of_analyzer_version_1_are_rebuilt() {
             (states == json!([["ready"]])).then_some(())
         })
         .await;
-        // A topic source keeps its version (I2).
+        // The source of a topic has the current analyzer too.
         node.sql_ok("INSERT INTO posts VALUES (4, 'notificación'), (5, 'notificaciones')")
             .await;
         let consumed = node.sql_ok("CONSUME FROM news FROM 0").await;
-        assert_eq!(consumed["results"][0]["row_count"], 1, "{consumed}");
+        assert_eq!(consumed["results"][0]["row_count"], 2, "{consumed}");
     }
 }

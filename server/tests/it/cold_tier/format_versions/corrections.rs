@@ -9,10 +9,13 @@ async fn i11_definitions_of_format_21_keep_their_routines_and_their_words() {
     let open = |data: &Path| unpack("21-corrections", data);
     let node = TestNode::start().await.restart_after(open).await;
     let insert = "INSERT INTO notes (id, body) SELECT id + 2, body FROM notes";
-    let defaults = "SELECT DISTINCT n.hash, code, h.hash FROM notes n JOIN hashes h ON h.id = n.id";
+    let defaults = "SELECT DISTINCT n.hash, code, h.hash FROM notes n JOIN hashes h ON h.id = n.id ORDER BY code";
     assert_eq!(
         run(&node, &[insert, defaults]).await,
-        json!([["own a", "YQ", "own bytes 4"]])
+        json!([
+            ["own a", "YQ", "own bytes 4"],
+            ["own a", "YQ==", "own bytes 4"]
+        ])
     );
     for (words, ids) in [("हिन्दी", [1, 3]), ("orders.total_price", [2, 4])] {
         let search =

@@ -8,7 +8,6 @@ pub(crate) mod constraints;
 pub(crate) mod create_table_from;
 mod definition_change;
 pub(crate) mod drop_relations;
-pub(crate) mod editions;
 pub(crate) mod enum_types;
 pub(crate) mod extensions;
 pub(crate) mod indexes;

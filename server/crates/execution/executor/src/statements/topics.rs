@@ -8,7 +8,7 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::topic::{
     Incarnation, Operation, Resolution, TopicDef, TopicNumber, TopicRejection, TopicSource,
 };
-use kalam_model::{Action, ColumnId, DefinitionKind, Edition, TableDef, TableKind, Timestamp};
+use kalam_model::{Action, ColumnId, SqlVersion, TableDef, TableKind, Timestamp};
 use kalam_query::request::impersonation_audit::PendingAudit;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -156,24 +156,9 @@ async fn try_to_alter(
             table,
             operation,
             condition,
-            edition,
             options,
         } => {
             let table = &tables::target_table(env, table)?.def;
-            let edition = match condition {
-                Some(sql) => {
-                    let name = format!("source {}", source_name(table, *operation));
-                    let bind = |edition| Ok(bind_condition(sql, table, edition).map(drop)?);
-                    super::ddl::editions::choose(
-                        env,
-                        DefinitionKind::TopicSource,
-                        *edition,
-                        &name,
-                        bind,
-                    )?
-                }
-                None => Edition::V1,
-            };
             let source = TopicSource {
                 table: table.number,
                 operation: *operation,
@@ -184,7 +169,7 @@ async fn try_to_alter(
                     .transpose()?,
                 // The sources of a topic share queues, so they must follow the same rule.
                 normalizes_key: options.ordering_key.is_some() && def.normalizes_keys(),
-                edition,
+                sql_version: SqlVersion::CURRENT,
             };
             check_new_source(def, table, &source)?;
             next.sources.push(source);
@@ -260,7 +245,7 @@ fn check_new_source(def: &TopicDef, table: &TableDef, source: &TopicSource) -> R
         return Err(Error::definition(&def.id, reason));
     }
     if let Some(condition) = &source.condition {
-        bind_condition(condition, table, source.edition)?;
+        bind_condition(condition, table)?;
     }
     Ok(())
 }

@@ -57,7 +57,7 @@ fn keyed(data_type: DataType) -> TableDef {
         default: None,
         max_chars: None,
         declared: None,
-        edition: kalam_model::Edition::V3,
+        sql_version: kalam_model::SqlVersion::V3,
         initial: Value::Null,
         comment: None,
     });

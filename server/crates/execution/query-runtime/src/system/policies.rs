@@ -26,7 +26,7 @@ pub(super) const TABLE: SystemTable = SystemTable {
     rows: Rows::All(|context| Ok(all_rows(&context.catalog))),
 };
 
-pub fn all_rows(catalog: &Catalog) -> Vec<Vec<Value>> {
+fn all_rows(catalog: &Catalog) -> Vec<Vec<Value>> {
     catalog
         .tables()
         .flat_map(|table| rows_of(&table.def))

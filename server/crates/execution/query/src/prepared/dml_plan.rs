@@ -44,7 +44,7 @@ pub struct Insert {
     /// For each position in the source rows, the index of the table column.
     pub targets: Vec<usize>,
     /// The default of each table column.
-    pub defaults: Vec<Option<Expr>>,
+    pub defaults: Vec<CompiledDefault>,
     /// The rows of VALUES. Empty for INSERT … SELECT.
     pub rows: Vec<Vec<ValueSource>>,
     pub conflict: Option<Conflict>,
@@ -75,7 +75,7 @@ pub struct Update {
     pub assignments: Vec<(usize, ValueSource)>,
     /// Whether an assignment reads `_seq`.
     pub uses_seq: bool,
-    pub defaults: Vec<Option<Expr>>,
+    pub defaults: Vec<CompiledDefault>,
     /// The primary key filter, or `None` if a scan must find the rows.
     pub key: Option<KeyFilter>,
     pub target: TargetCache,
@@ -141,7 +141,7 @@ pub fn insert(statement: &statement::Insert, table: &Arc<Table>) -> Result<Table
     let kind = PlanKind::Insert(Insert {
         positions,
         targets,
-        defaults: defaults(table)?,
+        defaults: defaults(table),
         rows,
         conflict,
         arbiters: statement
@@ -252,10 +252,16 @@ fn joined_source(cell: &Cell) -> Result<ValueSource, Error> {
     }
 }
 
-/// Compiles the default of each column.
-pub fn defaults(table: &Table) -> Result<Vec<Option<Expr>>, Error> {
-    let compile = |column| Ok(kalam_sql::compile_default(column)?);
-    table.def.columns.iter().map(compile).collect()
+/// The default of a column. One that no longer compiles fails only the writes that need it.
+pub type CompiledDefault = Result<Option<Expr>, kalam_sql::Error>;
+
+fn defaults(table: &Table) -> Vec<CompiledDefault> {
+    let columns = table.def.columns.iter();
+    Vec::from_iter(columns.map(|column| {
+        kalam_sql::compile_default(column).map_err(|error| {
+            kalam_sql::Error::outdated(&format!("the default of column '{}'", column.name), &error)
+        })
+    }))
 }
 
 fn on_conflict(
@@ -405,7 +411,7 @@ pub fn update(statement: &statement::Update, table: &Arc<Table>) -> Result<Table
         target: TargetCache::default(),
         assignments,
         uses_seq: values_use_seq(&statement.assignments),
-        defaults: defaults(table)?,
+        defaults: defaults(table),
         key,
         returning: single_table_returning(&statement.returning, table, alias, &statement.sources)?,
     });

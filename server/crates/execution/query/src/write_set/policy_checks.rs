@@ -102,6 +102,9 @@ impl RequiredPolicies {
             Some(name) => format!(
                 "the restrictive {command} policy '{name}' of `{table}` rejects the {row_name}"
             ),
+            None if let Some(name) = filter.closed_policy() => format!(
+                "no {command} policy of `{table}` allows the {row_name}, and policy '{name}' allows nothing until an administrator runs ALTER POLICY"
+            ),
             None => format!("no {command} policy of `{table}` allows the {row_name}"),
         };
         Err(Error::PolicyViolation {

@@ -6,8 +6,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::stored_condition::StoredCondition;
-use crate::edition::Edition;
 use crate::object_name::TableId;
+use crate::sql_version::SqlVersion;
 use crate::table::{ColumnId, TableDef, TableNumber};
 
 /// The expression of a USING or WITH CHECK clause.
@@ -19,7 +19,10 @@ pub struct Condition {
     pub root: Conjunction,
     /// Whether a server without storage format 9 cannot enforce the condition.
     pub needs_format_9: bool,
-    pub edition: Edition,
+    /// The version that the text and its functions were written for.
+    pub sql_version: SqlVersion,
+    /// A table whose closed SELECT policy applies to a subquery, which closes this condition too.
+    pub closed_table: Option<TableId>,
 }
 
 /// A condition on the rows of one table. A row must satisfy all of its parts.
@@ -43,9 +46,13 @@ pub struct RowFilter {
     /// Whether the expression calls `auth.email()`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub uses_email: bool,
-    /// The edition of the condition that has the expression, which can be that of another table's policy.
-    #[serde(default, skip_serializing_if = "Edition::is_default")]
-    pub edition: Edition,
+    /// The version of the condition that has the expression, which can be that of another table's policy.
+    #[serde(
+        rename = "edition",
+        default,
+        skip_serializing_if = "SqlVersion::is_default"
+    )]
+    pub sql_version: SqlVersion,
 }
 
 /// A membership check, which compares some columns of a row with the columns that a subquery selects. A correlated
@@ -96,6 +103,29 @@ pub enum MemberLookup {
 }
 
 impl Condition {
+    /// Creates a condition from a text that only an earlier version could compile. Its filter fails, so it allows no row.
+    #[must_use]
+    pub fn uncompiled(sql: String, version: SqlVersion) -> Self {
+        let filter = RowFilter {
+            // No function has this name.
+            sql: "_uncompiled()".to_owned(),
+            columns: Vec::new(),
+            uses_time: false,
+            uses_email: false,
+            sql_version: version,
+        };
+        Self {
+            sql,
+            root: Conjunction {
+                filter: Some(filter),
+                ..Conjunction::default()
+            },
+            needs_format_9: true,
+            sql_version: version,
+            closed_table: None,
+        }
+    }
+
     /// Returns the columns of the policy's own table that the condition reads.
     pub fn columns(&self) -> impl Iterator<Item = ColumnId> {
         self.root.columns().into_iter()
@@ -155,6 +185,14 @@ impl Conjunction {
 
     fn uses_time(&self) -> bool {
         self.any_filter(&|filter| filter.uses_time)
+    }
+
+    /// Returns the row filters on its own table. Those within its subqueries are left out.
+    #[must_use]
+    pub fn filters(&self) -> Vec<&RowFilter> {
+        let mut filters = Vec::new();
+        self.visit(&mut |part| filters.extend(&part.filter));
+        filters
     }
 
     /// Tests all row filters, including those of subqueries.

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use super::condition::{
     Condition, Conjunction, MemberLookup, MemberOperator, MemberQuery, Membership, RowFilter,
 };
-use crate::edition::Edition;
 use crate::object_name::TableId;
+use crate::sql_version::SqlVersion;
 use crate::table::{ColumnId, TableNumber};
 
 /// A stored condition. If it has a `tree`, its `filter` is `false`, so that an older server that recovers the table
@@ -19,8 +19,14 @@ pub(super) struct StoredCondition {
     memberships: Vec<BasicMembership>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tree: Option<Conjunction>,
-    #[serde(default, skip_serializing_if = "Edition::is_default")]
-    edition: Edition,
+    #[serde(
+        rename = "edition",
+        default,
+        skip_serializing_if = "SqlVersion::is_default"
+    )]
+    sql_version: SqlVersion,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    closed_table: Option<TableId>,
 }
 
 /// A check of the form `column IN (query)`.
@@ -54,7 +60,8 @@ impl From<Condition> for StoredCondition {
             sql,
             root,
             needs_format_9,
-            edition,
+            sql_version,
+            closed_table,
         } = condition;
         match basic_memberships(&root).filter(|_| !needs_format_9) {
             Some(memberships) => Self {
@@ -62,7 +69,8 @@ impl From<Condition> for StoredCondition {
                 filter: root.filter,
                 memberships,
                 tree: None,
-                edition,
+                sql_version,
+                closed_table,
             },
             None => Self {
                 sql,
@@ -71,11 +79,12 @@ impl From<Condition> for StoredCondition {
                     columns: Vec::new(),
                     uses_time: false,
                     uses_email: false,
-                    edition: Edition::default(),
+                    sql_version: SqlVersion::default(),
                 }),
                 memberships: Vec::new(),
                 tree: Some(root),
-                edition,
+                sql_version,
+                closed_table,
             },
         }
     }
@@ -90,7 +99,8 @@ impl From<StoredCondition> for Condition {
         };
         Self {
             sql: stored.sql,
-            edition: stored.edition,
+            sql_version: stored.sql_version,
+            closed_table: stored.closed_table,
             needs_format_9: stored.tree.is_some(),
             root: stored.tree.unwrap_or(basic),
         }

@@ -18,11 +18,6 @@ const QUOTES: [char; 9] = ['"', '“', '”', '„', '«', '»', '「', '」', '
 const APOSTROPHES: [char; 2] = ['\'', '’'];
 
 impl TextQuery {
-    /// Parses a query. Fails only if it has too many words.
-    pub fn parse(input: &str, analyzer: Analyzer) -> Result<Self, Error> {
-        Self::parse_with_version(input, analyzer, AnalyzerVersion::CURRENT)
-    }
-
     /// Like [`parse`](Self::parse), for the query of `text_search`.
     pub fn parse_in_mode(input: &str, analyzer: Analyzer, mode: QueryMode) -> Result<Self, Error> {
         match mode {
@@ -31,15 +26,11 @@ impl TextQuery {
         }
     }
 
-    /// Like [`parse`](Self::parse), for the condition of a topic source.
-    pub fn parse_with_version(
-        mut input: &str,
-        analyzer: Analyzer,
-        version: AnalyzerVersion,
-    ) -> Result<Self, Error> {
+    /// Parses a query. Fails only if it has too many words.
+    pub fn parse(mut input: &str, analyzer: Analyzer) -> Result<Self, Error> {
         let mut query = Self {
             analyzer,
-            version,
+            version: AnalyzerVersion::CURRENT,
             ..Self::default()
         };
         let (mut words, mut follows_or) = (0, false);
@@ -152,7 +143,6 @@ impl TextQuery {
             is_one_of(first, clitics).then_some(rest)
         };
         let rest = match self.analyzer {
-            _ if self.version == AnalyzerVersion::V1 => None,
             Analyzer::English => item
                 .rsplit_once(APOSTROPHES)
                 .and_then(|(rest, last)| is_one_of(last, "s").then_some(rest)),
@@ -171,14 +161,12 @@ impl TextQuery {
             is_prefix,
         };
         let mut terms = Vec::from_iter(is_prefix.then(|| term(&token.text, true)));
-        if !is_prefix || self.version != AnalyzerVersion::V1 {
-            let stems = self
-                .analyzer
-                .stems(&token.text, token.original, self.version);
-            for stem in stems.iter().flatten() {
-                if !terms.iter().any(|known| known.matches(stem)) {
-                    terms.push(term(stem, false));
-                }
+        let stems = self
+            .analyzer
+            .stems(&token.text, token.original, self.version);
+        for stem in stems.iter().flatten() {
+            if !terms.iter().any(|known| known.matches(stem)) {
+                terms.push(term(stem, false));
             }
         }
         terms.sort_unstable();

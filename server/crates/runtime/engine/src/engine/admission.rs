@@ -209,6 +209,7 @@ impl Engine {
         bytes: usize,
         response_bytes: usize,
     ) -> Result<Admission<'_>, Error> {
+        self.catalog().check_sources(command)?;
         match self.reserve_space(command, bytes, response_bytes).await {
             // The retry of a request that was applied writes nothing, and must get its stored response.
             Err(_) if self.is_retry(command)? => Ok(Admission::default()),

@@ -88,7 +88,7 @@ fn writes_to_a_topic() -> (Fixture, [WriteCommand; 2]) {
         operation: Operation::Insert,
         condition: None,
         payload: Payload::Full,
-        edition: kalam_model::Edition::V1,
+        sql_version: kalam_model::SqlVersion::V1,
         ordering_column: Some(table.def.columns[1].id),
         normalizes_key: false,
     };

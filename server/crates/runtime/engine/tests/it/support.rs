@@ -47,7 +47,7 @@ pub fn table_def(name: &str, kind: TableKind) -> TableDef {
         default: None,
         max_chars: None,
         declared: None,
-        edition: kalam_model::Edition::V3,
+        sql_version: kalam_model::SqlVersion::V3,
         initial: Value::Null,
         comment: None,
     };
@@ -89,7 +89,7 @@ pub fn altered(def: &TableDef, column: &str) -> TableDef {
         default: None,
         max_chars: None,
         declared: None,
-        edition: kalam_model::Edition::V3,
+        sql_version: kalam_model::SqlVersion::V3,
         initial: Value::Int(5),
         comment: None,
     });

@@ -13,7 +13,7 @@ impl Fixture {
     fn add_read_policy(&mut self, condition: &str) {
         let context: ConditionContext<'_, kalam_sql::Error> = ConditionContext {
             table: &self.table,
-            edition: kalam_model::Edition::NEWEST,
+            sql_version: kalam_model::SqlVersion::CURRENT,
             user: &UserId::new("nobody").unwrap(),
             now: START,
             find_table: &|_| unreachable!("the condition has no subquery"),

@@ -18,7 +18,7 @@ impl Catalog {
     pub fn check_dropped_columns(&self, table: &Table, new: &TableDef) -> Result<(), Rejection> {
         policy_dependencies::check_alter(self, &table.def, new)?;
         for topic in self.topics().of_table(new.number) {
-            check_sources_fit(topic, new).map_err(Rejection::Topic)?;
+            check_sources_fit(self, topic, new).map_err(Rejection::Topic)?;
         }
         let mut rest = table.clone();
         for index in table.indexes.iter().filter(|index| !index.fits(new)) {

@@ -13,6 +13,7 @@ use kalam_store::{Batch, hot_tier, system_records, topic};
 
 use super::ddl::missing;
 use super::{Applier, ApplyError, purge_result};
+use crate::catalog::Catalog;
 
 impl From<TopicRejection> for ApplyError {
     fn from(rejection: TopicRejection) -> Self {
@@ -72,7 +73,7 @@ impl Applier {
             if sources.count() > TopicDef::SOURCES_OF_TABLE_MAX {
                 return Err(TopicRejection::TooManySources.into());
             }
-            check_sources_fit(def, &table.def)?;
+            check_sources_fit(&self.catalog, def, &table.def)?;
         }
         Ok(())
     }
@@ -80,7 +81,7 @@ impl Applier {
     /// Checks that the sources of all topics are valid for a new version of the table.
     pub(super) fn check_topics_fit(&self, table: &TableDef) -> Result<(), ApplyError> {
         let mut topics = self.catalog.topics().of_table(table.number);
-        Ok(topics.try_for_each(|def| check_sources_fit(def, table))?)
+        Ok(topics.try_for_each(|def| check_sources_fit(&self.catalog, def, table))?)
     }
 
     /// Removes a dropped table from the sources of all topics. The data group does the same to its copies when it drops
@@ -114,7 +115,11 @@ impl Applier {
     }
 }
 
-pub(super) fn check_sources_fit(def: &TopicDef, table: &TableDef) -> Result<(), TopicRejection> {
+pub(super) fn check_sources_fit(
+    catalog: &Catalog,
+    def: &TopicDef,
+    table: &TableDef,
+) -> Result<(), TopicRejection> {
     let sources = def.sources.iter();
     let of_table = sources.filter(|source| source.table == table.number);
     for source in of_table {
@@ -122,14 +127,14 @@ pub(super) fn check_sources_fit(def: &TopicDef, table: &TableDef) -> Result<(), 
             let topic = def.id.to_string();
             return Err(TopicRejection::OrderingColumnDropped { topic });
         }
-        let Some(condition) = &source.condition else {
+        // A source that an upgrade has broken must not block other changes, which may be in the log already.
+        let Some(condition) = (source.condition.as_ref()).filter(|_| !catalog.is_broken(source))
+        else {
             continue;
         };
-        bind_condition(condition, table, source.edition).map_err(|error| {
-            TopicRejection::UnfitCondition {
-                topic: def.id.to_string(),
-                reason: error.to_string(),
-            }
+        bind_condition(condition, table).map_err(|error| TopicRejection::UnfitCondition {
+            topic: def.id.to_string(),
+            reason: error.to_string(),
         })?;
     }
     Ok(())

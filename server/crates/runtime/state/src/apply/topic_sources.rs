@@ -17,6 +17,7 @@ use kalam_sql::parse::topic::bind_condition;
 use kalam_store::{Batch, Layouts, topic};
 
 use super::ApplyError;
+use crate::catalog::outdated::upgraded_topic;
 
 type Schemas = BTreeMap<TableNumber, Arc<Layouts>>;
 
@@ -65,7 +66,7 @@ impl TopicSources {
     }
 
     pub(super) fn define(&mut self, def: TopicDef, schemas: &Schemas) {
-        let def = Arc::new(def);
+        let def = Arc::new(upgraded_topic(def));
         let before = self.topics.insert(def.number, Arc::clone(&def));
         for def in before.iter().chain([&def]) {
             self.rebind_topic(def, schemas);
@@ -101,12 +102,11 @@ impl TopicSources {
 
 impl BoundTopicSource {
     fn new(topic: &Arc<TopicDef>, source: &TopicSource, table: &TableDef) -> Self {
-        // The meta group rejects a condition that is invalid for its table, but the server version that accepted this
-        // one may have had different rules.
+        // Only an earlier release can have accepted an invalid condition, and only its writes reach such a source.
         let bind = |condition: &str| {
-            bind_condition(condition, table, source.edition)
+            bind_condition(condition, table)
                 .inspect_err(|error| {
-                    tracing::error!(%error, topic = %topic.id, "the WHERE clause of a topic source is invalid for its table, so every change is published");
+                    tracing::error!(%error, topic = %topic.id, "the WHERE clause of a topic source no longer compiles");
                 })
                 .ok()
         };

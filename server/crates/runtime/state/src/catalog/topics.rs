@@ -7,6 +7,7 @@ use kalam_model::topic::{Operation, TopicDef};
 use kalam_model::{Namespace, TableId, TableNumber};
 
 use super::in_namespace;
+use super::outdated::upgraded_topic;
 
 /// An immutable snapshot of all topic definitions.
 #[derive(Clone, Debug, Default)]
@@ -63,6 +64,7 @@ impl TopicCatalog {
 
     /// Adds a topic, or replaces it with a new revision.
     pub(crate) fn put(&mut self, def: TopicDef) {
+        let def = upgraded_topic(def);
         self.remove(&def.id);
         for source in &def.sources {
             let topics = self.by_table.entry(source.table).or_default();

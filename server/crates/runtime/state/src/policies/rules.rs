@@ -21,6 +21,8 @@ pub(super) struct RuleBuilder<'a> {
     /// The time of the statement, or `None` for reads, whose policies cannot use it.
     pub now: Option<Timestamp>,
     pub snapshot: &'a Snapshot,
+    /// The names of the policies that allow no row, because an upgrade has changed their meaning.
+    pub closed: &'a [String],
     /// The results of the subqueries that have run.
     pub results: Vec<(&'a Membership, Arc<Members>)>,
 }
@@ -77,7 +79,10 @@ impl RuleBuilder<'_> {
             let Some(condition) = policy.condition(purpose) else {
                 continue;
             };
-            let rules = self.conjunction(target, &condition.root);
+            let rules = match self.closed.contains(&policy.name) {
+                true => Vec::new(),
+                false => self.conjunction(target, &condition.root),
+            };
             if policy.is_restrictive {
                 restrictive.push((policy.name.clone(), rules));
             } else {
@@ -100,6 +105,7 @@ impl RuleBuilder<'_> {
         let unlisted = unlisted.map(|(_, members)| members.tuples.memory_bytes());
         PolicyFilter::new(rules, columns)
             .with_restrictive(restrictive)
+            .with_closed_policy(self.closed.first().cloned())
             .with_lookups(lookups.copied().collect())
             .with_unlisted_memberships(unlisted.reduce(usize::saturating_add))
     }
@@ -194,9 +200,7 @@ impl RuleBuilder<'_> {
                     expr
                 }
             })
-            .and_then(|expr| {
-                Predicate::bind_policy(&expr, table, None, self.user, self.now, filter.edition)
-            });
+            .and_then(|expr| Predicate::bind_policy(&expr, table, None, self.user, self.now));
         let Ok(predicate) = bound else {
             return on_error.then_some(rule);
         };

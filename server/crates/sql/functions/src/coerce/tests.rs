@@ -17,7 +17,7 @@ fn column(name: &str, data_type: DataType) -> ColumnDef {
         default: None,
         max_chars: None,
         declared: None,
-        edition: kalam_model::Edition::V3,
+        sql_version: kalam_model::SqlVersion::V3,
         initial: Value::Null,
         comment: None,
     }

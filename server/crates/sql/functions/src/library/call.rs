@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 
 use kalam_link_core::{DataType, Decimal};
-use kalam_model::Edition;
 
 use super::regexp::search::{RegexCache, SearchTimer};
 use super::text_search::QueryCache;
@@ -14,6 +13,7 @@ use crate::coerce::check_json;
 use crate::coerce::time::{DAY_MICROS, parse_date_time};
 use crate::decimal_arithmetic::to_double;
 use crate::error::Error;
+use crate::json_operators::replace_unpaired_surrogates;
 use crate::scan_budget::ScanBudget;
 
 /// The state that the caller of a function provides.
@@ -21,19 +21,13 @@ use crate::scan_budget::ScanBudget;
 pub struct Resources<'a> {
     pub budget: &'a ScanBudget,
     pub patterns: &'a PatternCache,
-    /// A body may distinguish edition 1 only in the calls for which the expression compiler passes it on.
-    pub edition: Edition,
 }
 
 impl<'a> Resources<'a> {
     /// Returns the resources of a call in a statement.
     #[must_use]
     pub const fn new(budget: &'a ScanBudget, patterns: &'a PatternCache) -> Self {
-        Self {
-            budget,
-            patterns,
-            edition: Edition::NEWEST,
-        }
+        Self { budget, patterns }
     }
 }
 
@@ -68,10 +62,6 @@ pub(super) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    pub const fn edition(&self) -> Edition {
-        self.resources.edition
-    }
-
     /// Reads an optional argument with one of the other accessors.
     pub fn optional<T>(
         &self,
@@ -160,7 +150,7 @@ impl<'a> Call<'a> {
         match &self.arguments[index] {
             Datum::Text(text) | Datum::Json(text) => {
                 check_json(text)?;
-                Ok(self.resources.budget.readable_json(text.trim_ascii()))
+                Ok(replace_unpaired_surrogates(text.trim_ascii()))
             }
             other => {
                 let mut json = String::new();

@@ -3,13 +3,12 @@
 use std::borrow::Cow;
 
 use kalam_link_core::{DataType, Decimal, Value};
-use kalam_model::Edition;
 
 use super::Kind::{Any, Bytes, Integer, Text, Timestamp};
-use super::signature::{BYTES, DATE, INTERVAL, LIKE_FIRST, Returns, TEXT};
-use super::{Argument, Call, Datum, Function, Interval, Type};
+use super::signature::{BYTES, DATE, LIKE_FIRST, Returns, TEXT};
+use super::{Argument, Call, Datum, Function, Type};
 use crate::bytea;
-use crate::cast::{OnFailure, cast, invalid, to_text, to_text_with_point};
+use crate::cast::{OnFailure, cast, invalid, to_text};
 use crate::coerce::round_timestamp;
 use crate::coerce::time::{DAY_MICROS, parse_date_time};
 use crate::decimal_arithmetic::{
@@ -19,8 +18,8 @@ use crate::decimal_arithmetic::{
 use crate::error::Error;
 
 pub(super) const FUNCTIONS: &[Function] = &[
-    Function::new("bytea", &[Bytes], BYTES, to_bytea).since(Edition::V2),
-    Function::new("date", &[Timestamp], DATE, to_date).since(Edition::V2),
+    Function::new("bytea", &[Bytes], BYTES, to_bytea),
+    Function::new("date", &[Timestamp], DATE, to_date),
     Function::new(
         "round_timestamp",
         &[Timestamp, Integer],
@@ -37,25 +36,10 @@ pub static TO_DECIMAL: Function = Function::new(
     to_decimal,
 );
 
-/// A cast of a string to INTERVAL under the original expression rules.
-pub static BASIC_INTERVAL: Function = Function::new("basic_interval", &[Text], INTERVAL, |call| {
-    let interval = Interval::parse_basic(call.text(0)?);
-    interval
-        .map(Datum::Interval)
-        .ok_or_else(|| call.unsupported())
-});
-
-/// The conversion of a float to a string in a stored expression, which writes 1 as `1.0`.
-pub static FLOAT_WITH_POINT: Function = Function::new("float_with_point", &[Any], TEXT, |call| {
-    let number = call.arguments[0].clone().into_value(Type::Unknown)?;
-    to_text_with_point(&number).map(Datum::text)
-});
-
 /// The conversion of an interval to a string.
 pub static INTERVAL_TO_TEXT: Function = Function::new("interval_to_text", &[Any], TEXT, |call| {
     Ok(Datum::text(call.interval(0)?.postgres_text()))
-})
-.since(Edition::V3);
+});
 
 /// The conversion of a NUMERIC without a precision to a string. Its trailing zeros come from the scale in which it is stored.
 pub static NUMERIC_TO_TEXT: Function = Function::new("numeric_to_text", &[Any], TEXT, |call| {

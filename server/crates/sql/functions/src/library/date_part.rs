@@ -2,7 +2,6 @@
 
 use chrono::Datelike as _;
 use kalam_link_core::{DataType, Decimal};
-use kalam_model::Edition;
 
 use super::Kind::{Any, Text};
 use super::calendar::to_date_time;
@@ -106,7 +105,7 @@ fn date_part<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     };
     let number = match (field, &call.arguments[1]) {
         (Field::Epoch, Datum::Interval(interval)) => {
-            return Ok(Datum::Double(seconds(*interval, call.edition())));
+            return Ok(Datum::Double(seconds(*interval)));
         }
         (Field::Epoch, Datum::Time(micros)) => return Ok(Datum::Double(*micros as f64 / 1e6)),
         (Field::Epoch, _) => return Ok(Datum::Double(call.timestamp(1)? as f64 / 1e6)),
@@ -118,7 +117,6 @@ fn date_part<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
         (Field::Minute, _) => Some(clock_micros / MINUTE_MICROS % 60),
         (Field::Hour, _) => Some(clock_micros / MINUTE_MICROS / 60),
         (_, Datum::Time(_)) => None,
-        (Field::Quarter, Datum::Interval(_)) if call.edition() < Edition::V3 => None,
         (_, Datum::Interval(interval)) => interval_field(field, *interval).map(i64::from),
         _ => date_field(field, call.timestamp(1)?)?.map(i64::from),
     };
@@ -129,13 +127,8 @@ fn date_part<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
 }
 
 /// Returns the length of an interval, in which a month has 30 days and a year has 365.25.
-fn seconds(interval: Interval, edition: Edition) -> f64 {
-    let year_days = if edition == Edition::V1 {
-        360.0
-    } else {
-        365.25
-    };
-    let days = f64::from(interval.months / 12) * year_days
+fn seconds(interval: Interval) -> f64 {
+    let days = f64::from(interval.months / 12) * 365.25
         + f64::from(interval.months % 12) * 30.0
         + f64::from(interval.days);
     days * 86_400.0 + interval.micros as f64 / 1e6

@@ -2,7 +2,6 @@
 
 use chrono::{Datelike as _, NaiveDate, NaiveTime};
 use kalam_link_core::{DataType, SeqId};
-use kalam_model::Edition;
 
 use super::Kind::{Any, Integer, Interval, Number, Text, Timestamp};
 use super::calendar::{Bins, out_of_range};
@@ -31,8 +30,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         DATETIME,
         date_trunc_in_zone,
     )
-    .platform_dependent()
-    .since(Edition::V2),
+    .platform_dependent(),
     Function::new(
         "date_bin",
         &[Interval, Timestamp, Timestamp],

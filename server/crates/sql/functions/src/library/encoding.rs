@@ -1,6 +1,5 @@
 //! Hashes, and conversions between bytes and strings.
 
-use kalam_model::Edition;
 use std::borrow::Cow;
 
 use base64::Engine as _;
@@ -29,7 +28,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("sha256", &[Bytes], BYTES, sha::<sha2::Sha256>),
     Function::new("sha384", &[Bytes], BYTES, sha::<sha2::Sha384>),
     Function::new("sha512", &[Bytes], BYTES, sha::<sha2::Sha512>),
-    Function::new("digest", &[Bytes, Text], BYTES, digest).since(Edition::V3),
+    Function::new("digest", &[Bytes, Text], BYTES, digest),
     Function::new("encode", &[Bytes, Text], TEXT, encode),
     Function::new("decode", &[Bytes, Text], BYTES, decode),
     Function::new("convert_to", &[Text, Text], BYTES, |call| {
@@ -86,17 +85,14 @@ fn encode<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     call.check_size(match encoding {
         "hex" => bytes.len() * 2,
         "escape" => bytes.len() * 4,
-        "base64" if call.edition() >= Edition::V5 => {
-            bytes.len().div_ceil(3) * 4 + bytes.len() / LINE_BYTES
-        }
+        "base64" => bytes.len().div_ceil(3) * 4 + bytes.len() / LINE_BYTES,
         _ => bytes.len().div_ceil(3) * 4,
     })?;
     Ok(Datum::text(match encoding {
         "hex" => hex(bytes),
-        "base64" if call.edition() >= Edition::V5 => base64_lines(bytes),
-        "base64" => STANDARD_NO_PAD.encode(bytes),
+        "base64" => base64_lines(bytes),
         "base64pad" => STANDARD.encode(bytes),
-        "escape" if call.edition() >= Edition::V3 => bytes.iter().copied().map(escaped).collect(),
+        "escape" => bytes.iter().copied().map(escaped).collect(),
         other => return Err(unknown_encoding(other)),
     }))
 }
@@ -121,13 +117,12 @@ fn escaped(byte: u8) -> String {
 
 fn decode<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     let (mut text, encoding) = (Cow::Borrowed(call.bytes(0)?), call.text(1)?);
-    let is_current = call.edition() >= Edition::V3;
-    if is_current && text.iter().any(u8::is_ascii_whitespace) {
+    if text.iter().any(u8::is_ascii_whitespace) {
         text.to_mut().retain(|byte| !byte.is_ascii_whitespace());
     }
     let bytes = match encoding {
         "hex" => from_hex(&text),
-        "escape" if is_current => bytea::parse(call.text(0)?).filter(|_| !text.starts_with(br"\x")),
+        "escape" => bytea::parse(call.text(0)?).filter(|_| !text.starts_with(br"\x")),
         "base64" | "base64pad" => {
             let padding = text.iter().rev().take(2).take_while(|byte| **byte == b'=');
             let unpadded = &text[..text.len() - padding.count()];

@@ -1,6 +1,5 @@
 //! Intervals, and the functions that return one.
 
-use kalam_model::Edition;
 use std::fmt;
 
 use chrono::{Datelike as _, NaiveDateTime};
@@ -52,20 +51,17 @@ pub static INTERVAL_CHOICES: [Function; 3] = [
             })
         },
     )
-    .accepting_nulls()
-    .since(Edition::V3),
+    .accepting_nulls(),
     Function::new("greatest", &[Kind::Interval], INTERVAL, |call| {
         Ok(first_by(call, |length| -length))
     })
     .variadic()
-    .accepting_nulls()
-    .since(Edition::V3),
+    .accepting_nulls(),
     Function::new("least", &[Kind::Interval], INTERVAL, |call| {
         Ok(first_by(call, |length| length))
     })
     .variadic()
-    .accepting_nulls()
-    .since(Edition::V3),
+    .accepting_nulls(),
 ];
 
 /// A calendar interval. Its components may be negative.
@@ -77,7 +73,7 @@ pub struct Interval {
 }
 
 impl Interval {
-    /// Parses integers with units, such as `1 day 2 hours`. The original expression rules accept only this format.
+    /// Parses integers with units, such as `1 day 2 hours`.
     pub fn parse_basic(text: &str) -> Option<Self> {
         let mut words = text.split_ascii_whitespace().peekable();
         words.peek()?;

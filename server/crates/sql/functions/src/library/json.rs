@@ -12,7 +12,6 @@ pub(crate) mod order;
 mod path_match;
 
 use kalam_link_core::DataType;
-use kalam_model::Edition;
 
 use super::Kind::{Any, Boolean, Json, Path, Text};
 use super::signature::{BOOLEAN, INT, JSON, Returns, TEXT};
@@ -99,7 +98,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     // The rows of `json_object_keys`.
     Function::new("json_keys_to_json", &[Json], JSON, access::keys),
     // The column `value` of `json_each`.
-    Function::new("json_values_to_json", &[Json], JSON, access::values).since(Edition::V2),
+    Function::new("json_values_to_json", &[Json], JSON, access::values),
     // Containment.
     Function::new("jsonb_contains", &[Json, Json], BOOLEAN, |call| {
         containment::contains(call, &call.json(0)?, &call.json(1)?)
@@ -127,8 +126,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
         BOOLEAN,
         path_match::path_match,
     )
-    .optional(1)
-    .since(Edition::V2),
+    .optional(1),
     // Modification.
     Function::new("jsonb_set", &[Json, Path, Json, Boolean], JSON, modify::set).optional(1),
     Function::new(

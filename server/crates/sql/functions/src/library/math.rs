@@ -1,10 +1,8 @@
 //! Mathematical functions. Those that round are in `rounding`.
 //!
-//! They compute with DOUBLE, and fail if the result is undefined or overflows. A stored expression instead computes a FLOAT
-//! with 32 bits, and returns NaN or infinity.
+//! They compute with DOUBLE, and fail if the result is undefined or overflows.
 
 use kalam_link_core::{DataType, Decimal};
-use kalam_model::Edition;
 
 use super::Kind::{Integer, Number};
 use super::signature::{BIGINT, BOOLEAN, DOUBLE, INT, Returns};
@@ -15,17 +13,10 @@ use crate::error::Error;
 /// The result type that is FLOAT if all arguments are, and DOUBLE otherwise.
 const FLOATING: Returns = Returns::Computed(floating_type);
 
-const WIDENED: Returns = Returns::Widened(floating_type);
-
-/// Defines a function of one number from an expression that is valid for both `f32` and `f64`. `check` validates the result.
+/// Defines a function of one number from an expression. `check` validates the result.
 macro_rules! float_function {
     ($name:literal, $check:expr, |$number:ident| $result:expr) => {
-        Function::new($name, &[Number], WIDENED, |call| {
-            if let (Datum::Float($number), Type::Of(DataType::Float)) =
-                (call.arguments[0].clone(), call.result)
-            {
-                return Ok(Datum::Float($result));
-            }
+        Function::new($name, &[Number], DOUBLE, |call| {
             let $number = call.double(0)?;
             $check(call, $result)
         })
@@ -56,23 +47,18 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("signum", &[Number], FLOATING, |call| {
         call.double(0).map(signum)
     }),
-    Function::new("sqrt", &[Number], WIDENED, |call| match call.double(0)? {
+    Function::new("sqrt", &[Number], DOUBLE, |call| match call.double(0)? {
         number if number < 0.0 => Err(Error::argument(
             "cannot take square root of a negative number",
         )),
         number => Ok(Datum::Double(number.sqrt())),
     }),
     Function::new("power pow", &[Number, Number], DOUBLE, power).platform_dependent(),
-    Function::new("log", &[Number, Number], Returns::Widened(log_type), log)
+    Function::new("log", &[Number, Number], DOUBLE, log)
         .optional(1)
         .platform_dependent(),
-    Function::new("atan2", &[Number, Number], WIDENED, |call| {
-        Ok(match (call.arguments, call.result) {
-            ([Datum::Float(y), Datum::Float(x)], Type::Of(DataType::Float)) => {
-                Datum::Float(y.atan2(*x))
-            }
-            _ => Datum::Double(call.double(0)?.atan2(call.double(1)?)),
-        })
+    Function::new("atan2", &[Number, Number], DOUBLE, |call| {
+        Ok(Datum::Double(call.double(0)?.atan2(call.double(1)?)))
     })
     .platform_dependent(),
     Function::new("pi", &[], DOUBLE, |_| {
@@ -129,15 +115,14 @@ fn floating_type(arguments: &[Argument<'_>]) -> Option<Type> {
     })
 }
 
-/// Returns whether the call reports errors, and all of its arguments satisfy `test`.
-fn is_checked(call: &Call<'_>, test: fn(f64) -> bool) -> bool {
-    call.edition() >= Edition::V4
-        && (0..call.arguments.len()).all(|index| call.double(index).is_ok_and(test))
+/// Returns whether all arguments satisfy `test`.
+fn all_satisfy(call: &Call<'_>, test: fn(f64) -> bool) -> bool {
+    (0..call.arguments.len()).all(|index| call.double(index).is_ok_and(test))
 }
 
 /// Rejects the result for arguments outside the function's domain.
 fn defined(call: &Call<'_>, result: f64) -> Result<Datum<'static>, Error> {
-    if result.is_nan() && is_checked(call, |number| !number.is_nan()) {
+    if result.is_nan() && all_satisfy(call, |number| !number.is_nan()) {
         let name = call.function.name();
         return Err(Error::argument(format!(
             "the input of {name}() is out of range"
@@ -148,7 +133,7 @@ fn defined(call: &Call<'_>, result: f64) -> Result<Datum<'static>, Error> {
 
 /// Works like [`defined`], and also rejects an overflow.
 fn finite(call: &Call<'_>, result: f64) -> Result<Datum<'static>, Error> {
-    if result.is_infinite() && is_checked(call, f64::is_finite) {
+    if result.is_infinite() && all_satisfy(call, f64::is_finite) {
         return Err(Error::out_of_range(DataType::Double));
     }
     defined(call, result)
@@ -156,10 +141,7 @@ fn finite(call: &Call<'_>, result: f64) -> Result<Datum<'static>, Error> {
 
 /// Rejects the result if the number or the base is not positive, or if the base is 1.
 fn logarithm(call: &Call<'_>, result: f64) -> Result<Datum<'static>, Error> {
-    if call.edition() < Edition::V4 {
-        return Ok(Datum::Double(result));
-    }
-    if !is_checked(call, |number| number > 0.0 || number.is_nan()) {
+    if !all_satisfy(call, |number| number > 0.0 || number.is_nan()) {
         return Err(Error::argument(
             "cannot take logarithm of zero or a negative number",
         ));
@@ -195,11 +177,6 @@ fn power<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
         ));
     }
     finite(call, base.powf(exponent))
-}
-
-/// Returns the type of `log([base,] number)`, which follows the number.
-fn log_type(arguments: &[Argument<'_>]) -> Option<Type> {
-    floating_type(&arguments[arguments.len() - 1..])
 }
 
 fn log<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
@@ -243,7 +220,7 @@ fn sign<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
         Datum::Integer(number) => Datum::Integer(number.signum()),
         Datum::Decimal(number) => Datum::Decimal(Decimal::from(number.unscaled().signum() as i64)),
         _ => match call.double(0)? {
-            number if number.is_nan() && call.edition() >= Edition::V4 => Datum::Double(0.0),
+            number if number.is_nan() => Datum::Double(0.0),
             number => signum(number),
         },
     })

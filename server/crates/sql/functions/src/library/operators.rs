@@ -1,7 +1,6 @@
 //! The operators that are evaluated as functions: those on JSON, intervals, regular expressions and bits.
 
 use kalam_link_core::{DataType, Decimal};
-use kalam_model::Edition;
 use sqlparser::ast::BinaryOperator;
 
 use super::Kind::{self, Any, Integer, Pattern, Text, Timestamp};
@@ -165,8 +164,7 @@ static SUBTRACT_TIMES: Function =
             }
             _ => Err(call.unsupported()),
         },
-    )
-    .since(Edition::V3);
+    );
 
 static ADD_TIME: Function = Function::new("add_time", &[Any, Any], TIMESTAMP, |call| {
     let micros = match *call.arguments {
@@ -175,23 +173,20 @@ static ADD_TIME: Function = Function::new("add_time", &[Any, Any], TIMESTAMP, |c
         _ => return Err(call.unsupported()),
     };
     micros.map(Datum::Timestamp).ok_or(Error::TimeOverflow)
-})
-.since(Edition::V3);
+});
 
 pub static NEGATE_INTERVAL: Function =
     Function::new("negate_interval", &[Kind::Interval], INTERVAL, |call| {
         let negated = call.interval(0)?.negated();
         negated.map(Datum::Interval).ok_or(Error::TimeOverflow)
-    })
-    .since(Edition::V3);
+    });
 
 static CONCAT_BYTES: Function =
     Function::new("concat_bytes", &[Kind::Bytes, Kind::Bytes], BYTES, |call| {
         let parts = [call.bytes(0)?, call.bytes(1)?];
         call.check_size(parts[0].len() + parts[1].len())?;
         Ok(Datum::Bytes(parts.concat().into()))
-    })
-    .since(Edition::V3);
+    });
 
 /// Defines a regular expression operator from its flags and its result for a match.
 macro_rules! match_operator {

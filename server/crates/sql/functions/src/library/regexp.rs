@@ -2,7 +2,6 @@
 
 pub(super) mod search;
 
-use kalam_model::Edition;
 use regex_automata::Span;
 
 use super::Kind::{Integer, MatchOption, Pattern, Text};
@@ -90,8 +89,7 @@ pub static REGEXP_MATCH: Function =
         let groups = matches.group_count().min(1)..=matches.group_count();
         json_strings(call, groups.map(|index| Some(&text[matches.group(index)?])))
     })
-    .optional(1)
-    .since(Edition::V3);
+    .optional(1);
 
 /// Returns whether the first argument contains a match of the second.
 pub(super) fn is_match(call: &Call<'_>, flags: &str) -> Result<bool, Error> {
@@ -213,10 +211,7 @@ fn template(call: &Call<'_>) -> Result<String, Error> {
         let (group, following) =
             digits.split_at(digits.bytes().take_while(u8::is_ascii_digit).count());
         let parts;
-        (parts, rest) = match after
-            .split_at_checked(1)
-            .filter(|_| call.edition() >= Edition::V4)
-        {
+        (parts, rest) = match after.split_at_checked(1) {
             _ if !group.is_empty() => (["${", group, "}"], following),
             Some(("&", following)) => (["${", "0", "}"], following),
             Some(("\\", following)) => (["\\", "", ""], following),

@@ -2,7 +2,6 @@
 //! [results](crate::routine_results) of a query.
 
 use kalam_link_core::Value;
-use kalam_model::Edition;
 
 use super::format::output_text;
 use super::signature::TEXT;
@@ -21,8 +20,7 @@ pub(super) const FUNCTIONS: &[Function] = &[Function::new(NAME, &[Kind::Any], TE
 })
 .optional(1)
 .variadic()
-.accepting_nulls()
-.since(Edition::V3)];
+.accepting_nulls()];
 
 /// Returns each argument as a string or NULL.
 pub fn unpack(packed: &str) -> Result<Vec<Value>, Error> {

@@ -101,8 +101,6 @@ pub(super) enum Returns {
     Fixed(Type),
     /// A rule that may also reject the arguments. Their number has already been checked.
     Computed(fn(&[Argument<'_>]) -> Option<Type>),
-    /// DOUBLE, with the rule by which a stored expression may get a FLOAT instead.
-    Widened(fn(&[Argument<'_>]) -> Option<Type>),
 }
 
 const fn fixed(data_type: DataType) -> Returns {

@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 
 use kalam_link_core::DataType;
-use kalam_model::Edition;
 
 use super::Kind::{Bytes, Integer, Text};
 use super::signature::{BOOLEAN, INT, JSON, Returns, TEXT, Type};
@@ -142,8 +141,7 @@ pub static STRING_TO_ARRAY: Function =
         json_strings(call, parts.map(|part| (Some(part) != null).then_some(part)))
     })
     .optional(1)
-    .accepting_nulls()
-    .since(Edition::V3);
+    .accepting_nulls();
 
 /// Returns the JSON array of strings and NULLs.
 pub(super) fn json_strings<'s>(
@@ -269,7 +267,6 @@ fn split_part<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     let part = match field {
         _ if delimiter.is_empty() => (skipped == 0).then_some(text),
         1.. => text.split(delimiter).nth(skipped),
-        _ if call.edition() == Edition::V1 => text.rsplit(delimiter).nth(skipped),
         // Delimiters can overlap, so they are searched from the left here too.
         _ => {
             let index = text.matches(delimiter).count().checked_sub(skipped);

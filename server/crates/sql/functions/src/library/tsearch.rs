@@ -16,7 +16,7 @@ use super::signature::{BOOLEAN, INT, Returns, TEXT, Type};
 use super::text_search::ANALYSIS_COST;
 use super::{Body, Datum, Function};
 use crate::error::Error;
-use kalam_model::{AllowedValues, Edition};
+use kalam_model::AllowedValues;
 use kalam_search::lexemes::{Configuration, Dictionary, POSITION_MAX};
 use kalam_search::{Analyzer, AnalyzerVersion, TextQuery};
 
@@ -39,8 +39,7 @@ const FLOAT: Returns = Returns::Fixed(Type::Of(kalam_link_core::DataType::Float)
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("tsvectorin", &[Text], TEXT, |call| {
         Ok(text(&vector(call, 0)?))
-    })
-    .since(Edition::V3),
+    }),
     with_configuration(TO_VECTOR, to_vector),
     with_configuration("to_tsquery", |call| {
         analyze(call, |configuration, text| {
@@ -64,41 +63,33 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
     Function::new("tsqueryin", &[Text], TEXT, |call| {
         Ok(text(&query(call, 0)?))
-    })
-    .since(Edition::V3),
+    }),
     Function::new("tsquery_and", &[Text, Text], TEXT, |call| {
         combine(call, Query::and)
-    })
-    .since(Edition::V3),
+    }),
     Function::new("tsquery_or", &[Text, Text], TEXT, |call| {
         combine(call, Query::or)
-    })
-    .since(Edition::V3),
+    }),
     Function::new("setweight", &[Text, Text], TEXT, |call| {
         Ok(text(&vector(call, 0)?.with_weight(call.text(1)?)?))
-    })
-    .since(Edition::V3),
+    }),
     Function::new(CONCAT, &[Text, Text], TEXT, |call| {
         Ok(text(&vector(call, 0)?.followed_by(vector(call, 1)?)))
-    })
-    .since(Edition::V3),
+    }),
     Function::new(MATCH, &[Text, Text], BOOLEAN, |call| {
         let (vector, query) = operands(call)?;
         let spend = |work: usize| call.spend(work);
         let passage = Passage::whole(&vector, &spend);
         query.matches(&passage).map(Datum::Boolean)
-    })
-    .since(Edition::V3),
+    }),
     Function::new("ts_rank", &[Text, Text, Integer], FLOAT, |call| {
         score(call, rank::by_frequency)
     })
-    .optional(1)
-    .since(Edition::V3),
+    .optional(1),
     Function::new("ts_rank_cd", &[Text, Text, Integer], FLOAT, |call| {
         score(call, rank::by_cover_density)
     })
-    .optional(1)
-    .since(Edition::V3),
+    .optional(1),
 ];
 
 /// A ranking function. Its last argument charges for work.
@@ -152,9 +143,7 @@ fn parse_vector(text: &str) -> Result<Vector, Error> {
 }
 
 const fn with_configuration(name: &'static str, body: Body) -> Function {
-    Function::new(name, &[Text, Text], TEXT, body)
-        .optional(1)
-        .since(Edition::V3)
+    Function::new(name, &[Text, Text], TEXT, body).optional(1)
 }
 
 /// Reads the arguments `([configuration,] text)`.
@@ -164,14 +153,10 @@ fn configured_text<'a>(call: &Call<'a>) -> Result<(Configuration, &'a str), Erro
         None => (Dictionary::default(), call.text(0)?),
     };
     call.spend(input.len().saturating_mul(ANALYSIS_COST))?;
-    let version = match call.edition() >= Edition::V5 {
-        true => AnalyzerVersion::V3,
-        false => AnalyzerVersion::V2,
-    };
     Ok((
         Configuration {
             dictionary,
-            version,
+            version: AnalyzerVersion::V3,
         },
         input,
     ))
@@ -189,7 +174,7 @@ fn to_vector<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     let (configuration, input) = configured_text(call)?;
     let last = call.arguments.len() - 1;
     let mut vector = Vector::default();
-    if call.edition() >= Edition::V5 && matches!(call.arguments[last], Datum::Json(_)) {
+    if matches!(call.arguments[last], Datum::Json(_)) {
         let (mut offset, mut with_stop_words) = (0, configuration);
         with_stop_words.dictionary = Dictionary::Simple;
         for_each_string(call, &call.json(last)?, |string| {
@@ -221,10 +206,7 @@ fn score<'a>(call: &Call<'a>, ranking: Ranking) -> Result<Datum<'a>, Error> {
 
 fn operands(call: &Call<'_>) -> Result<(Vector, Query), Error> {
     let (vector, query) = (vector(call, 0)?, query(call, 1)?);
-    match call.edition() >= Edition::V5 {
-        true => older_lexemes::adapt(vector, query, &|work| call.spend(work)),
-        false => Ok((vector, query)),
-    }
+    older_lexemes::adapt(vector, query, &|work| call.spend(work))
 }
 
 fn query(call: &Call<'_>, index: usize) -> Result<Query, Error> {

@@ -1,6 +1,5 @@
 //! `unaccent()`, which removes accents and replaces ligatures and typographic punctuation.
 
-use kalam_model::Edition;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
@@ -39,5 +38,4 @@ pub(super) const FUNCTIONS: &[Function] =
                 .collect(),
         ))
     })
-    .optional(1)
-    .since(Edition::V3)];
+    .optional(1)];

@@ -5,7 +5,7 @@
 use kalam_functions::array;
 use kalam_functions::result_types::{fold_types, is_decimal, is_integer, is_numeric, union_type};
 use kalam_link_core::{DataType, Value};
-use kalam_model::{ColumnType, Edition};
+use kalam_model::ColumnType;
 use sqlparser::ast::{self, AccessExpr, BinaryOperator, Expr as E, Subscript};
 
 use super::compile::{Compiler, cast_to, constant, fold, needs_planner, require};
@@ -52,9 +52,7 @@ impl Compiler<'_> {
     /// Compiles `ast` if it takes or returns an array.
     pub(super) fn array_expr(&mut self, ast: &E) -> Option<Result<TypedNode, Error>> {
         Some(match ast {
-            E::Array(list) => self
-                .use_edition_3(ast)
-                .and_then(|()| self.list(&list.elem, ast)),
+            E::Array(list) => self.list(&list.elem, ast),
             E::IsNull(inner) | E::IsNotNull(inner) => {
                 self.elements_of(inner)?;
                 let test = self
@@ -76,15 +74,10 @@ impl Compiler<'_> {
                 let elements = self.common_elements([&**left, &**right])?;
                 self.array_equality([left, right], elements, ast)
             }
-            _ if let Some(printed) =
-                with_printed_numbers(ast).filter(|_| self.edition >= Edition::V4) =>
-            {
-                self.any_operand(&printed)
-            }
+            _ if let Some(printed) = with_printed_numbers(ast) => self.any_operand(&printed),
             _ if let Some((function, arguments)) = text_splitter(ast) => {
                 self.uses.inferred_array = true;
-                let json = (self.use_edition_3(ast))
-                    .and_then(|()| self.shared_call(function, &arguments, ast));
+                let json = self.shared_call(function, &arguments, ast);
                 json.map(|json| call(Op::Cast, DataType::Text, vec![json]))
             }
             _ => match self.array_call(ast) {
@@ -253,10 +246,7 @@ impl Compiler<'_> {
             },
             E::Function(function) => {
                 let (name, arguments) = simple_call(function)?;
-                match Op::of_function(&name, arguments.len())? {
-                    Op::Bounds if self.edition < Edition::V4 => (Op::Lengths, arguments),
-                    operation => (operation, arguments),
-                }
+                (Op::of_function(&name, arguments.len())?, arguments)
             }
             _ => return None,
         };
@@ -272,9 +262,6 @@ impl Compiler<'_> {
         written: &[&E],
         ast: &E,
     ) -> Result<TypedNode, Error> {
-        if operation.needs_edition_3() {
-            self.use_edition_3(ast)?;
-        }
         if operation.orders_elements() {
             require(
                 self.first_enum(written.iter().copied()).is_none(),
@@ -314,8 +301,6 @@ impl Compiler<'_> {
         elements: Elements,
         ast: &E,
     ) -> Result<(DataType, Vec<TypedNode>), Error> {
-        self.uses.extended = true;
-        require(self.edition >= Edition::V2, ast)?;
         let (mut operands, mut types) = (Vec::with_capacity(written.len()), Vec::new());
         for (position, operand) in written.iter().enumerate() {
             operands.push(match (role(position), without_parentheses(operand)) {
@@ -330,7 +315,6 @@ impl Compiler<'_> {
                     // An array of decimal literals has already become one of DOUBLEs.
                     self.uses.declared_decimals += usize::from(
                         elements == Elements::Inferred
-                            && self.edition >= Edition::V4
                             && array.ty.element().is_some_and(is_decimal),
                     );
                     Unconverted::Value(array)
@@ -347,7 +331,6 @@ impl Compiler<'_> {
         let element = match elements {
             Elements::Declared(element) => element,
             Elements::Inferred => {
-                self.use_edition_3(ast)?;
                 let is_citext =
                     |operand: &&E| self.element_enum(operand).is_some_and(|of| of.is_citext());
                 let has_citext = written.iter().any(is_citext);
@@ -420,7 +403,6 @@ impl Compiler<'_> {
             elements == Elements::Inferred && choices.iter().copied().any(is_parameter);
         let node = if let E::Case { conditions, .. } = ast {
             if arguments.len() == conditions.len() {
-                self.use_edition_3(ast)?;
                 arguments.push(constant(Value::Null));
             }
             let otherwise = Box::new(arguments.remove(conditions.len()));

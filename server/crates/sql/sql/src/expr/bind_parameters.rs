@@ -69,22 +69,11 @@ impl Binder<'_> {
                 let ty = input.ty;
                 (Node::Negate(Box::new(input)), ty)
             }
-            Node::Arithmetic {
-                operator,
-                operands,
-                checks_floats,
-            } => {
+            Node::Arithmetic { operator, operands } => {
                 let operands = self.pair(*operands)?;
                 let ty = arithmetic_type(operator, operands[0].ty, operands[1].ty)
                     .ok_or_else(|| needs_planner(self.ast))?;
-                (
-                    Node::Arithmetic {
-                        operator,
-                        operands,
-                        checks_floats,
-                    },
-                    ty,
-                )
+                (Node::Arithmetic { operator, operands }, ty)
             }
             Node::Concat(operands) => {
                 let [left, right] = *operands;

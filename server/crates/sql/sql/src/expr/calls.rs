@@ -3,7 +3,6 @@
 use kalam_functions::result_types::is_integer;
 use kalam_functions::routine_results;
 use kalam_link_core::{DataType, Decimal, Value};
-use kalam_model::Edition;
 use sqlparser::ast::{self, BinaryOperator};
 
 use super::arrays::array_as_json;
@@ -50,16 +49,14 @@ impl Compiler<'_> {
         {
             return self.shared_call(&functions::tsearch::LENGTH, &arguments, ast);
         }
-        let built_in = Function::find(&name);
-        self.uses.extended |= built_in.is_none();
         if let ("mod", &[left, right]) = (name.as_str(), &arguments[..]) {
             let operator = (Arithmetic::Remainder, &BinaryOperator::Modulo);
             return self.arithmetic(operator, [left, right], ast);
         }
-        if let Some(compiled) = self.edition_3_call(&name, &arguments, ast) {
-            return self.use_edition_3(ast).and(compiled);
+        if let Some(compiled) = self.aliased_call(&name, &arguments, ast) {
+            return compiled;
         }
-        match built_in.or_else(|| Function::find_extended(&name, arguments.len())) {
+        match Function::find(&name).or_else(|| Function::find_extended(&name, arguments.len())) {
             Some(function) if function.accepts_argument_count(arguments.len()) => {
                 self.call(function, &arguments, ast)
             }
@@ -68,17 +65,14 @@ impl Compiler<'_> {
                 given: arguments.len(),
             }),
             None => {
-                let function = functions::text_search::find_version_1(&name)
-                    .filter(|_| self.edition < Edition::V2)
-                    .or_else(|| functions::find(&name))
-                    .ok_or_else(|| needs_planner(ast))?;
+                let function = functions::find(&name).ok_or_else(|| needs_planner(ast))?;
                 self.shared_call(function, &arguments, ast)
             }
         }
     }
 
-    /// Compiles the calls that stand for a cast or for a function of the row evaluator since edition 3.
-    fn edition_3_call(
+    /// Compiles the calls that stand for a cast or for a function of the row evaluator.
+    fn aliased_call(
         &mut self,
         name: &str,
         arguments: &[&ast::Expr],
@@ -96,9 +90,7 @@ impl Compiler<'_> {
             ("clock_timestamp", []) => self.call(Function::Clock, &[], ast),
             ("gen_random_bytes", [_]) => self.call(Function::RandomBytes, arguments, ast),
             ("random", []) => self.call(Function::Random, &[], ast),
-            (routine_results::LOOKUP, [_, _]) if self.edition >= Edition::V4 => {
-                self.call(Function::RoutineResult, arguments, ast)
-            }
+            (routine_results::LOOKUP, [_, _]) => self.call(Function::RoutineResult, arguments, ast),
             _ => return None,
         })
     }
@@ -124,9 +116,8 @@ impl Compiler<'_> {
         };
         let (mut arguments, origins) = self.operands_with_origins(arguments, purpose)?;
         match function {
-            Function::Concat => self.keep_boolean_words(&mut arguments, ast)?,
-            Function::NullIf => self.widen_floats("nullif", &mut arguments, ast)?,
-            Function::Abs => self.type_null(&mut arguments[0], DataType::Double, ast)?,
+            Function::NullIf => widen_floats("nullif", &mut arguments, ast)?,
+            Function::Abs => arguments[0].type_null(DataType::Double),
             _ => {}
         }
         if arguments.iter().any(TypedNode::is_interval)
@@ -158,7 +149,6 @@ impl Compiler<'_> {
             && let Some(choice) =
                 simple_call(call).and_then(|(name, _)| functions::json_choice(&name))
             && types.iter().all(|ty| ty.may_be_text())
-            && self.edition >= Edition::V2
         {
             return SharedCall::new(choice).with_arguments(arguments, ast);
         }
@@ -182,21 +172,18 @@ impl Compiler<'_> {
         for (index, argument) in written.iter().enumerate() {
             let (mut value, origin) =
                 self.with_origin(|this| this.argument(function, index, argument))?;
-            if origin == Origin::Instant
-                && function.needs_time_zone()
-                && (self.edition >= Edition::V4 || !function.is_portable())
-            {
+            if origin == Origin::Instant && function.needs_time_zone() {
                 value = cast_to(value, DataType::DateTime, OnFailure::Error, ast)?;
             }
             if origin == Origin::Unconstrained && function.name() == routine_arguments::NAME {
                 value = self.shared(&functions::casts::NUMERIC_TO_TEXT, vec![value], ast)?;
             }
-            if index == 0 && self.edition >= Edition::V4 {
+            if index == 0 {
                 function = for_origin(function, (&value, argument), origin);
             }
             arguments.push(value);
         }
-        self.widen_floats(function.name(), &mut arguments, ast)?;
+        widen_floats(function.name(), &mut arguments, ast)?;
         if let ("round" | "trunc", [number, ..]) = (function.name(), written) {
             let is_exact = as_written_decimal(&mut arguments[0], number)
                 || !matches!(self.origin, Origin::Declared | Origin::Unconstrained);
@@ -209,34 +196,16 @@ impl Compiler<'_> {
         let call = self.shared(function, arguments, ast)?;
         if functions::is_fractional_in_postgres(function.name())
             && call.ty.known().is_some_and(is_integer)
-            && self.edition >= Edition::V2
         {
             self.origin = Origin::Extracted;
         }
         match function.name() {
             "to_timestamp" => self.origin = Origin::Instant,
-            "date_trunc" if has_date && self.edition >= Edition::V4 => {
-                self.origin = Origin::Instant
-            }
+            "date_trunc" if has_date => self.origin = Origin::Instant,
             "timezone" => self.origin = Origin::Plain,
             _ => {}
         }
         Ok(call)
-    }
-
-    fn widen_floats(
-        &self,
-        name: &str,
-        arguments: &mut [TypedNode],
-        ast: &ast::Expr,
-    ) -> Result<(), Error> {
-        let types = Vec::from_iter(arguments.iter().map(|argument| argument.ty.known()));
-        if self.edition >= Edition::V4 && functions::widens_floats(name, &types) {
-            for argument in arguments {
-                *argument = cast_to(argument.clone(), DataType::Double, OnFailure::Error, ast)?;
-            }
-        }
-        Ok(())
     }
 
     /// Builds the call of a shared function from compiled arguments.
@@ -246,48 +215,19 @@ impl Compiler<'_> {
         mut arguments: Vec<TypedNode>,
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
-        self.uses.extended = true;
-        let has_new_arguments = has_edition_3_arguments(function, &arguments);
-        if function.oldest_edition() >= Edition::V3 || has_new_arguments {
-            self.use_edition_3(ast)?;
-        }
-        if function.oldest_edition() >= Edition::V2 && self.edition < Edition::V2 {
-            return Err(needs_planner(ast));
-        }
-        for (index, argument) in arguments.iter_mut().enumerate() {
-            if function.parameter(index) == Some(Kind::Interval) {
-                self.restrict_interval_format(argument, ast)?;
-            }
-        }
         if matches!(function.name(), "concat" | "concat_ws") {
             for bytes in arguments
                 .iter_mut()
                 .filter(|own| own.ty == Ty::Known(DataType::Bytes))
             {
-                self.use_edition_3(ast)?;
                 *bytes = cast_to(bytes.clone(), DataType::Text, OnFailure::Error, ast)?;
             }
-            self.keep_decimal_points(&mut arguments, ast)?;
-            self.keep_boolean_words(&mut arguments, ast)?;
         }
         self.uses.unstorable |= !function.is_storable();
         if !function.is_portable() {
             self.uses.unportable = Some(function.name());
         }
-        let differs_in_edition_1 = match (function.name(), &arguments[..]) {
-            ("date_part", [_, value]) => value.is_interval(),
-            ("split_part" | "regexp_count" | "regexp_instr" | "regexp_substr", [_, _, _, ..]) => {
-                true
-            }
-            _ => false,
-        };
-        let mut call = SharedCall::new(function);
-        call.edition = match self.edition {
-            Edition::V1 if !differs_in_edition_1 => Edition::V2,
-            Edition::V2 if has_new_arguments => Edition::V3,
-            other => other,
-        };
-        call.with_arguments(arguments, ast)
+        SharedCall::new(function).with_arguments(arguments, ast)
     }
 
     /// Compiles the argument at `index`. A list or a whole row becomes JSON, where the function takes one.
@@ -311,34 +251,33 @@ impl Compiler<'_> {
                 self.any_operand(ast).map(array_as_json)
             }
             (Some(Kind::Printable), _) => self.printed(ast),
-            (Some(Kind::Any), _) if function.name() == "format" && self.edition >= Edition::V4 => {
-                self.printed(ast)
-            }
+            (Some(Kind::Any), _) if function.name() == "format" => self.printed(ast),
             (Some(Kind::Any), ast::Expr::Identifier(name)) if function.takes_rows() => {
                 match self.whole_row(name) {
-                    Some(columns) => {
-                        self.uses.extended = true;
-                        json_row(columns.into_iter(), ast)
-                    }
+                    Some(columns) => json_row(columns.into_iter(), ast),
                     None => self.operand(ast),
                 }
             }
-            (Some(Kind::Bytes), _)
-                if is_bytea_argument(function.name(), ast) && self.edition >= Edition::V2 =>
-            {
+            (Some(Kind::Bytes), _) if is_bytea_argument(function.name(), ast) => {
                 self.shared_call(named("bytea"), &[ast], ast)
             }
             (Some(Kind::Any), _) if function.name() != "date_trunc" => {
                 self.operand_keeping_json(ast)
             }
-            _ if function.name() == functions::tsearch::TO_VECTOR
-                && self.edition >= Edition::V5 =>
-            {
-                self.operand_keeping_json(ast)
-            }
+            _ if function.name() == functions::tsearch::TO_VECTOR => self.operand_keeping_json(ast),
             _ => self.operand(ast),
         }
     }
+}
+
+fn widen_floats(name: &str, arguments: &mut [TypedNode], ast: &ast::Expr) -> Result<(), Error> {
+    let types = Vec::from_iter(arguments.iter().map(|argument| argument.ty.known()));
+    if functions::widens_floats(name, &types) {
+        for argument in arguments {
+            *argument = cast_to(argument.clone(), DataType::Double, OnFailure::Error, ast)?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the variant of a function for the type that its first argument has in PostgreSQL.
@@ -370,33 +309,4 @@ fn as_written_decimal(number: &mut TypedNode, ast: &ast::Expr) -> bool {
         _ => return false,
     }
     true
-}
-
-/// Returns whether edition 2 has the function, but not for these arguments.
-fn has_edition_3_arguments(function: &functions::Function, arguments: &[TypedNode]) -> bool {
-    fn text(argument: &TypedNode) -> Option<&str> {
-        match &argument.node {
-            Node::Constant(Value::Text(text)) => Some(text),
-            _ => None,
-        }
-    }
-    match (function.name(), arguments) {
-        ("bit_length" | "substr", [value, ..]) => value.ty == Ty::Known(DataType::Bytes),
-        ("make_time", [_, _, seconds]) => !seconds.ty.known().is_none_or(is_integer),
-        ("date_trunc", [_, value]) => value.is_interval(),
-        ("date_part", [field, value]) => {
-            value.is_interval()
-                && text(field).is_some_and(|name| name.to_ascii_lowercase().contains("quarter"))
-        }
-        ("encode" | "decode", [_, format]) => text(format) == Some("escape"),
-        ("regexp_instr" | "regexp_substr", [_, _, _, _, option, more @ ..])
-            if !more.is_empty() || !option.ty.may_be_text() =>
-        {
-            true
-        }
-        (_, [_, pattern, ..]) if function.takes_pattern() => {
-            text(pattern).is_some_and(|text| text.replace(r"\\", "").contains(r"\y"))
-        }
-        _ => false,
-    }
 }

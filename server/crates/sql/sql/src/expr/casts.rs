@@ -5,8 +5,7 @@ use kalam_functions::cast::local_date;
 use kalam_functions::decimal_arithmetic::{unconstrained_decimal, with_exponent};
 use kalam_functions::result_types::{is_decimal, is_integer};
 use kalam_link_core::{DataType, Value};
-use kalam_model::Edition;
-use sqlparser::ast::{self, TimezoneInfo};
+use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
 use super::origin::Origin;
@@ -46,41 +45,25 @@ impl Compiler<'_> {
         if is_interval && is_strict {
             return self.shared_call(&TO_INTERVAL, &[inner], ast);
         }
-        if is_unsized_vector(data_type) && is_strict && self.edition >= Edition::V2 {
+        if is_unsized_vector(data_type) && is_strict {
             return match string_literal(inner) {
                 Some(text) => Ok(constant(Value::Embedding(parse_vector(text)?))),
                 // The column or the other operand supplies the dimension.
                 None => self.expr(inner),
             };
         }
-        // The older editions lack the casts to CHAR and TIMESTAMP(p).
-        let is_char = matches!(
-            data_type,
-            ast::DataType::Char(_) | ast::DataType::Character(_)
-        );
-        let is_rounded = matches!(
-            data_type,
-            ast::DataType::Timestamp(..) | ast::DataType::Datetime(_)
-        );
-        let is_newer =
-            (is_char && self.edition < Edition::V4) || (is_rounded && self.edition < Edition::V5);
-        if rewritten_call(ast).is_some() && !is_newer {
-            self.use_edition_3(ast)?;
+        if rewritten_call(ast).is_some() {
             return self.special_call(ast);
         }
-        let mut target = self.cast_target(data_type, ast)?;
+        let mut target = cast_target(data_type, ast)?;
         let mut input = match target {
             DataType::Text => self.printed(inner)?,
             _ => self.expr(inner)?,
         };
-        if *data_type == ast::DataType::Bytea
-            && is_strict
-            && may_have_escapes(&input)
-            && self.edition >= Edition::V2
-        {
+        if *data_type == ast::DataType::Bytea && is_strict && may_have_escapes(&input) {
             return self.shared(named("bytea"), vec![input], ast);
         }
-        if is_unconstrained_decimal(data_type) && self.edition >= Edition::V2 {
+        if is_unconstrained_decimal(data_type) {
             input = self.with_rounding_check(input, ast)?;
             let is_literal = string_literal(inner).is_some() || numeric_literal(inner).is_some();
             target = match &input.node {
@@ -100,26 +83,17 @@ impl Compiler<'_> {
         {
             input = self.shared(named("round"), vec![input, constant(Value::BigInt(0))], ast)?;
         }
-        if is_integer(target)
-            && input.ty == Ty::Known(DataType::Json)
-            && is_strict
-            && self.edition >= Edition::V3
-        {
+        if is_integer(target) && input.ty == Ty::Known(DataType::Json) && is_strict {
             input = SharedCall::new(&ROUND_JSON).with_arguments(vec![input], ast)?;
         }
         if let Some(number) = string_literal(inner).and_then(with_exponent)
             && is_decimal(target)
-            && self.edition >= Edition::V2
         {
             input = constant(Value::Decimal(number));
         }
-        if target == DataType::Text {
-            self.keep_decimal_points(std::slice::from_mut(&mut input), ast)?;
-        }
-        self.drop_time(&mut input, target);
+        drop_time(&mut input, target);
         let is_time = matches!(target, DataType::Timestamp | DataType::DateTime);
-        Ok(cast_to(input, target, on_failure, ast)?
-            .with_rounded_time(is_time && self.edition >= Edition::V4))
+        Ok(cast_to(input, target, on_failure, ast)?.with_rounded_time(is_time))
     }
 
     /// Adds the check that the input of an exact cast needs. Decimals and literals keep their scale without it.
@@ -149,37 +123,29 @@ impl Compiler<'_> {
             if target == DataType::Bytes
                 && let Some(text) = string_literal(ast)
                 && may_have_escapes(operand)
-                && self.edition >= Edition::V2
             {
                 *operand = constant(Value::Bytes(bytea::decode(text)?));
             }
-            self.drop_time(operand, target);
+            drop_time(operand, target);
         }
         Ok(())
     }
+}
 
-    /// Removes the time from a string constant, if `target` is DATE.
-    fn drop_time(&mut self, input: &mut TypedNode, target: DataType) {
-        if let Node::Constant(value) = &mut input.node
-            && let Some(date) = local_date(value, target)
-            && self.edition >= Edition::V2
-        {
-            *value = date;
-        }
+/// Removes the time from a string constant, if `target` is DATE.
+fn drop_time(input: &mut TypedNode, target: DataType) {
+    if let Node::Constant(value) = &mut input.node
+        && let Some(date) = local_date(value, target)
+    {
+        *value = date;
     }
+}
 
-    /// Returns the target type of a cast. A type with a length limit needs the planner.
-    fn cast_target(&mut self, written: &ast::DataType, ast: &ast::Expr) -> Result<DataType, Error> {
-        self.uses.extended |= match written {
-            ast::DataType::JSONB
-            | ast::DataType::Timestamp(_, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) => true,
-            ast::DataType::Custom(name, _) => !name.to_string().eq_ignore_ascii_case("EMBEDDING"),
-            _ => false,
-        };
-        match column_type(written) {
-            Ok(target) if target.max_chars.is_none() => Ok(target.data_type),
-            _ => Err(needs_planner(ast)),
-        }
+/// Returns the target type of a cast. A type with a length limit needs the planner.
+fn cast_target(written: &ast::DataType, ast: &ast::Expr) -> Result<DataType, Error> {
+    match column_type(written) {
+        Ok(target) if target.max_chars.is_none() => Ok(target.data_type),
+        _ => Err(needs_planner(ast)),
     }
 }
 

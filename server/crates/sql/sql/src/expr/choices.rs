@@ -1,10 +1,7 @@
 //! Compiles CASE, and finds the type of the expressions that return one of their operands.
 
-use kalam_functions::result_types::{
-    is_decimal, is_integer, is_text, rounds_decimals_to_float, union_type,
-};
+use kalam_functions::result_types::{is_decimal, is_integer, rounds_decimals_to_float, union_type};
 use kalam_link_core::{DataType, Value};
-use kalam_model::Edition;
 use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to, constant, needs_planner};
@@ -62,12 +59,6 @@ impl Compiler<'_> {
                 Some(Box::new(operand))
             }
         };
-        if results
-            .iter()
-            .any(|result| result.ty.known().is_some_and(is_text))
-        {
-            self.keep_decimal_points(&mut results, ast)?;
-        }
         let (mut results, ty) = self.unify_choices(results, &origins, union_type, ast)?;
         let otherwise = Box::new(results.pop().ok_or_else(|| needs_planner(ast))?);
         let branches = whens.into_iter().zip(results).collect();
@@ -89,32 +80,30 @@ impl Compiler<'_> {
         common: fn(DataType, DataType) -> Option<DataType>,
         ast: &ast::Expr,
     ) -> Result<(Vec<TypedNode>, Ty), Error> {
-        if choices.iter().any(|choice| choice.ty == UUID) && self.edition < Edition::V2 {
-            return Err(needs_planner(ast));
-        }
         self.last_choice = match origins.iter().flatten().copied().reduce(Origin::common) {
             _ if self.are_json(&choices, origins) => Origin::Json,
-            Some(origin @ (Origin::Uuid | Origin::Char)) if self.edition >= Edition::V4 => origin,
+            Some(origin @ (Origin::Uuid | Origin::Char)) => origin,
             _ => Origin::Plain,
         };
-        if self.edition >= Edition::V4 {
-            let name = call_parts(ast).map(|(name, _)| name).unwrap_or_default();
-            // DataFusion's `nvl` converts any value to a string if the other argument is one.
-            if self.last_choice.is_string() || !matches!(&*name, "nvl" | "ifnull") {
-                self.type_alternatives(&mut choices, origins, ast)?;
-            }
-            if name != "nullif" {
-                round_decimals(&mut choices, ast)?;
-            }
+        let name = call_parts(ast).map(|(name, _)| name).unwrap_or_default();
+        // DataFusion's `nvl` converts any value to a string if the other argument is one.
+        if self.last_choice.is_string() || !matches!(&*name, "nvl" | "ifnull") {
+            self.type_alternatives(&mut choices, origins, ast)?;
+        }
+        if name != "nullif" {
+            round_decimals(&mut choices, ast)?;
         }
         unify_branches(choices, common, ast)
     }
 
     /// Returns whether the choices are JSON values, apart from constants and parameters.
     fn are_json(&mut self, choices: &[TypedNode], origins: &[Option<Origin>]) -> bool {
-        let is_json = Vec::from_iter(choices.iter().zip(origins).map(|(choice, origin)| {
-            choice.ty == JSON || (*origin == Some(Origin::Json) && self.edition >= Edition::V2)
-        }));
+        let is_json = Vec::from_iter(
+            choices
+                .iter()
+                .zip(origins)
+                .map(|(choice, origin)| choice.ty == JSON || *origin == Some(Origin::Json)),
+        );
         let is_literal = |choice: &TypedNode| {
             matches!(
                 choice.node,

@@ -2,11 +2,9 @@
 //! modules add columns, casts, operators, conditions and calls.
 
 use kalam_functions::cast::{completed_time, is_castable, is_nonstandard_time};
-use kalam_functions::coerce::time::with_seconds;
 use kalam_functions::decimal_arithmetic;
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{DataType, Value};
-use kalam_model::Edition;
 use sqlparser::ast::{self, UnaryOperator};
 
 use super::enums::with_text_operand;
@@ -27,18 +25,15 @@ const DEPTH_MAX: usize = 96;
 pub(super) fn compile_root(
     ast: &ast::Expr,
     scope: &ColumnScope<'_>,
-    edition: Edition,
     exact_casts: &[ast::Expr],
 ) -> Result<Expr, Error> {
     let mut compiler = Compiler {
         scope,
-        edition,
         exact_casts,
         uses: Usage::default(),
         depth: 0,
         origin: Origin::Plain,
         last_choice: Origin::Plain,
-        times_without_seconds: 0,
     };
     let (root, exact) = match numeric_literal(ast) {
         Some((digits, sign)) => {
@@ -107,7 +102,6 @@ pub fn constant(value: Value) -> TypedNode {
 /// The state of compiling one expression.
 pub(super) struct Compiler<'a> {
     pub(super) scope: &'a ColumnScope<'a>,
-    pub(super) edition: Edition,
     /// The casts to NUMERIC that fail instead of rounding.
     pub(super) exact_casts: &'a [ast::Expr],
     pub(super) uses: Usage,
@@ -116,18 +110,9 @@ pub(super) struct Compiler<'a> {
     pub(super) origin: Origin,
     /// The kind of strings that the CASE or COALESCE that was compiled last returns.
     pub(super) last_choice: Origin,
-    /// The number of string literals such as `2026-01-31 18:30`.
-    times_without_seconds: usize,
 }
 
 impl<'a> Compiler<'a> {
-    /// Notes a form that edition 3 has added. Edition 1 rejects it. Edition 2 compiles it, so that a policy or a topic
-    /// source can report a more specific error.
-    pub(super) fn use_edition_3(&mut self, ast: &ast::Expr) -> Result<(), Error> {
-        self.uses.needs_edition_3 = true;
-        require(self.edition >= Edition::V2, ast)
-    }
-
     /// Returns the operand that the surrounding query has resolved for `ast`.
     pub(super) fn resolved(&self, ast: &ast::Expr) -> Option<&'a ResolvedOperand> {
         match *self.scope {
@@ -160,28 +145,14 @@ impl<'a> Compiler<'a> {
     }
 
     fn root(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
-        let allows_array =
-            self.edition >= Edition::V4 || !matches!(self.scope, ColumnScope::Table { .. });
-        if let ast::Expr::Array(list) = ast
-            && allows_array
-        {
+        if let ast::Expr::Array(list) = ast {
             return self.list(&list.elem, ast);
         }
-        let root = match self.any_operand(ast)? {
+        match self.any_operand(ast)? {
             // The planner returns a choice between UUIDs as TEXT.
-            root if root.is_uuid_choice() => cast_to(root, DataType::Text, OnFailure::Error, ast)?,
-            root if !root.is_interval() || matches!(ast, ast::Expr::Function(_)) => root,
-            root => self.use_edition_3(ast).map(|()| root)?,
-        };
-        if self.times_without_seconds > 0 {
-            // Casting such a literal to a timestamp is an extended function. Those that are still strings were not cast.
-            let mut kept = 0;
-            root.visit(&mut |node| {
-                kept += usize::from(matches!(node, Node::Constant(Value::Text(text)) if with_seconds(text).is_some()));
-            });
-            self.uses.extended |= kept < self.times_without_seconds;
+            root if root.is_uuid_choice() => cast_to(root, DataType::Text, OnFailure::Error, ast),
+            root => Ok(root),
         }
-        Ok(root)
     }
 
     /// Compiles an expression that is not an interval.
@@ -249,13 +220,12 @@ impl<'a> Compiler<'a> {
     fn expr_inside(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
         use ast::Expr as E;
         if row_comparison::is_comparison(ast) {
-            self.use_edition_3(ast)?;
             return self.expr(&row_comparison::expanded(ast)?);
         }
         if let E::AnyOp { left, .. } | E::AllOp { left, .. } = ast
             && self.is_citext(left)
         {
-            return match with_text_operand(ast).filter(|_| self.edition >= Edition::V4) {
+            return match with_text_operand(ast) {
                 Some(comparison) => self.keyword_condition(&comparison),
                 None => self.keyword_condition(ast),
             };
@@ -318,15 +288,8 @@ impl<'a> Compiler<'a> {
                     ty: Ty::Unknown,
                 })
             }
-            other => self.literal(other),
+            other => literal::other(other).map(constant),
         }
-    }
-
-    fn literal(&mut self, written: &ast::Value) -> Result<TypedNode, Error> {
-        let value = literal::other(written)?;
-        self.times_without_seconds +=
-            usize::from(matches!(&value, Value::Text(text) if with_seconds(text).is_some()));
-        Ok(constant(value))
     }
 }
 

@@ -3,7 +3,6 @@
 use kalam_functions::coerce::check_json;
 use kalam_functions::json_operators::is_json_container;
 use kalam_link_core::{DataType, Value};
-use kalam_model::Edition;
 use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to, has_text_form, needs_planner};
@@ -38,7 +37,7 @@ impl Compiler<'_> {
         let extends_column = self.is_json_column_with_default(left);
         holds_json[0] |= extends_column;
         for (side, other) in [(0, 1), (1, 0)] {
-            if holds_json[other] && is_json_scalar(&operands[side]) && self.edition >= Edition::V4 {
+            if holds_json[other] && is_json_scalar(&operands[side]) {
                 operands[side] = cast_to(
                     operands[side].clone(),
                     DataType::Json,
@@ -53,9 +52,7 @@ impl Compiler<'_> {
                 && operands[side].ty != JSON
                 && !matches!(operands[side].node, Node::Concat(_));
             if (side == 0 && extends_column && other_is_json)
-                || (is_choice
-                    && (other_is_json || holds_json[other])
-                    && self.edition >= Edition::V2)
+                || (is_choice && (other_is_json || holds_json[other]))
             {
                 operands[side] = cast_to(
                     operands[side].clone(),
@@ -64,10 +61,6 @@ impl Compiler<'_> {
                     ast,
                 )?;
             }
-        }
-        // Two numbers cannot be concatenated.
-        if operands.iter().any(|operand| operand.ty.may_be_text()) {
-            self.keep_decimal_points(&mut operands, ast)?;
         }
         concatenation(operands, ast)
     }
@@ -110,7 +103,7 @@ pub(super) fn concatenation(operands: [TypedNode; 2], ast: &ast::Expr) -> Result
 }
 
 /// Returns whether `operand` is a string constant with a JSON value other than an object or an array.
-pub(super) fn is_json_scalar(operand: &TypedNode) -> bool {
+pub(crate) fn is_json_scalar(operand: &TypedNode) -> bool {
     matches!(&operand.node, Node::Constant(Value::Text(text)) if check_json(text).is_ok() && !is_json_container(text))
 }
 

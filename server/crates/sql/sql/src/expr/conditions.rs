@@ -1,7 +1,6 @@
 //! Compiles comparisons, pattern matches and the boolean operators.
 
 use kalam_link_core::{DataType, Value};
-use kalam_model::Edition;
 use sqlparser::ast::{self, BinaryOperator};
 
 use super::compile::{Compiler, constant, fold, needs_planner, require};
@@ -65,8 +64,8 @@ impl Compiler<'_> {
             }
             _ => {
                 return match array_comparison_as_list(ast) {
-                    Some(list) if self.edition >= Edition::V2 => self.keyword_condition(&list),
-                    _ => self.is_test(ast),
+                    Some(list) => self.keyword_condition(&list),
+                    None => self.is_test(ast),
                 };
             }
         };
@@ -175,9 +174,6 @@ impl Compiler<'_> {
 
     fn is_null(&mut self, inner: &ast::Expr) -> Result<TypedNode, Error> {
         let input = self.operand(inner)?;
-        if input.is_interval() {
-            self.use_edition_3(inner)?;
-        }
         Ok(boolean(Node::IsNull(Box::new(input))))
     }
 

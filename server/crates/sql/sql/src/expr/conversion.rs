@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use kalam_functions::library::casts::{EXACT_DIGITS, INTERVAL_TO_TEXT, NUMERIC_TO_TEXT};
 use kalam_link_core::DataType;
-use kalam_model::{ColumnType, DeclaredType, Edition, TypeSynonym};
+use kalam_model::{ColumnType, DeclaredType, TypeSynonym};
 use sqlparser::ast;
 
 use super::arrays::{array_as_json, array_as_text};
@@ -30,7 +30,7 @@ pub fn compile_conversion(
     let operand = operand_of_rounding_cast(ast, target);
     let source = operand.unwrap_or(ast);
     let exact_casts = unrounded_casts(source);
-    let mut expr = compile_root(source, scope, Edition::NEWEST, &exact_casts)?;
+    let mut expr = compile_root(source, scope, &exact_casts)?;
     let value = expr.root.clone();
     let call = |function: &'static Function| {
         SharedCall::new(function).with_arguments(vec![expr.root.clone()], ast)

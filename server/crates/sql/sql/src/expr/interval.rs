@@ -1,14 +1,11 @@
 //! Compiles interval literals, and strings that stand for intervals.
 
 use kalam_link_core::{DataType, Value};
-use kalam_model::Edition;
 use sqlparser::ast::{self, BinaryOperator};
 
 use super::compile::{Compiler, cast_to, constant, needs_planner};
-use super::shared_call::SharedCall;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
-use crate::functions::casts::BASIC_INTERVAL;
 use crate::functions::operators::{self, TO_INTERVAL};
 use crate::functions::syntax::{interval_text, string_literal};
 use crate::functions::{Interval, Type};
@@ -33,28 +30,9 @@ impl Compiler<'_> {
         for (own, other) in [(0, 1), (1, 0)] {
             if let Some(text) = string_literal(written[own])
                 && operators::is_interval_operand(op, text, operands[other].argument_type())
-                && self.edition >= Edition::V2
             {
                 operands[own] =
                     self.shared(&TO_INTERVAL, vec![operands[own].clone()], written[own])?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Applies the original rule that a string is an interval only if it consists of integers with units.
-    pub(super) fn restrict_interval_format(
-        &mut self,
-        argument: &mut TypedNode,
-        ast: &ast::Expr,
-    ) -> Result<(), Error> {
-        match &argument.node {
-            Node::Constant(Value::Text(text)) if Interval::parse_basic(text).is_some() => {}
-            _ if argument.ty != Ty::Known(DataType::Text) || self.edition >= Edition::V2 => {}
-            Node::Constant(Value::Text(_)) => return Err(needs_planner(ast)),
-            _ => {
-                *argument =
-                    SharedCall::new(&BASIC_INTERVAL).with_arguments(vec![argument.clone()], ast)?
             }
         }
         Ok(())
@@ -87,10 +65,8 @@ impl Compiler<'_> {
             let operands = vec![input, self.interval_literal(written, ast)?];
             return self.shared(function, operands, ast).map(Some);
         }
-        let by = interval_text(written).and_then(|text| {
-            Interval::parse_basic(&text)
-                .or_else(|| Interval::parse(&text).filter(|_| self.edition >= Edition::V2))
-        });
+        let by = interval_text(written)
+            .and_then(|text| Interval::parse_basic(&text).or_else(|| Interval::parse(&text)));
         let by = match op {
             BinaryOperator::Minus => by.and_then(Interval::negated),
             _ => by,

@@ -3,7 +3,6 @@
 //! `coalesce(tags, '[]')` and similar expressions have the type TEXT, but count as JSON here.
 
 use kalam_link_core::DataType;
-use kalam_model::Edition;
 use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to};
@@ -13,7 +12,7 @@ use super::shared_call::SharedCall;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::functions::JSON_ORDER_KEY;
-use crate::scalar_functions::{Function, simple_call};
+use crate::scalar_functions::simple_call;
 
 pub(super) const JSON: Ty = Ty::Known(DataType::Json);
 
@@ -29,18 +28,7 @@ impl Compiler<'_> {
     /// Compiles an operand whose meaning depends on whether it is JSON.
     pub(super) fn operand_keeping_json(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
         let operand = self.operand(ast)?;
-        let is_original_choice = matches!(
-            operand.node,
-            Node::Case { .. }
-                | Node::Call {
-                    function: Function::Coalesce | Function::NullIf,
-                    ..
-                }
-        );
-        if self.last_choice == Origin::Json
-            && is_choice(ast)
-            && (is_original_choice || self.edition >= Edition::V2)
-        {
+        if self.last_choice == Origin::Json && is_choice(ast) {
             return cast_to(operand, DataType::Json, OnFailure::Error, ast);
         }
         Ok(operand)
@@ -55,12 +43,10 @@ impl Compiler<'_> {
     ) -> Result<(), Error> {
         if let Some(first) = origins.iter().position(|own| *own == Some(Origin::Json))
             && operands.iter().all(|operand| operand.ty.may_be_text())
-            && self.edition >= Edition::V2
         {
             let parameter_type = operands[first].ty.known();
             for (operand, ast) in operands.iter_mut().zip(written) {
                 let value = to_comparable(operand.clone(), parameter_type, ast)?;
-                // An older server accepts the comparison, so the call does not count as an extended function.
                 *operand = SharedCall::new(&JSON_ORDER_KEY).with_arguments(vec![value], ast)?;
             }
         }

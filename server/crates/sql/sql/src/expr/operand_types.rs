@@ -5,10 +5,9 @@ use kalam_functions::cast::invalid;
 use kalam_functions::result_types::{comparison_type, fold_types, is_decimal, is_numeric, is_text};
 use kalam_link_core::cell::{UuidText, parse_uuid};
 use kalam_link_core::{DataType, Value};
-use kalam_model::Edition;
 use sqlparser::ast;
 
-use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal, require};
+use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
 use super::literal::{self, DecimalRecovery};
 use super::origin::Origin;
 use super::{Node, OnFailure, Ty, TypedNode};
@@ -29,6 +28,15 @@ pub(super) enum Purpose {
     Text,
     /// `/` and `%`.
     Division,
+}
+
+impl TypedNode {
+    /// Gives a bare NULL the type that PostgreSQL assumes for it.
+    pub(super) fn type_null(&mut self, assumed: DataType) {
+        if self.ty == Ty::Null {
+            self.ty = Ty::Known(assumed);
+        }
+    }
 }
 
 impl Compiler<'_> {
@@ -60,7 +68,6 @@ impl Compiler<'_> {
             operands.push(operand);
         }
         if operands.iter().any(TypedNode::is_interval) {
-            self.use_edition_3(written[0])?;
             let convert = if purpose == Purpose::Comparison {
                 &INTERVAL_LENGTH
             } else {
@@ -82,21 +89,6 @@ impl Compiler<'_> {
         Ok((operands, origins))
     }
 
-    /// Gives a bare NULL the type that PostgreSQL assumes for it. The editions before 3 reject such a NULL.
-    pub(super) fn type_null(
-        &mut self,
-        operand: &mut TypedNode,
-        assumed: DataType,
-        ast: &ast::Expr,
-    ) -> Result<(), Error> {
-        if operand.ty == Ty::Null {
-            require(self.edition >= Edition::V3, ast)?;
-            self.use_edition_3(ast)?;
-            operand.ty = Ty::Known(assumed);
-        }
-        Ok(())
-    }
-
     /// Converts the dates among the operands of a choice, if another operand is a timestamp.
     fn dates_to_timestamps(
         &mut self,
@@ -109,7 +101,6 @@ impl Compiler<'_> {
         {
             for (operand, ast) in operands.iter_mut().zip(written) {
                 if operand.ty == Ty::Known(DataType::Date) {
-                    self.use_edition_3(ast)?;
                     *operand =
                         cast_to(operand.clone(), DataType::Timestamp, OnFailure::Error, ast)?;
                 }

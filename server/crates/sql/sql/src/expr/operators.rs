@@ -1,9 +1,8 @@
 //! Compiles unary and binary operators.
 
 use kalam_functions::decimal_arithmetic::PrecisionScale;
-use kalam_functions::result_types::{arithmetic_type, is_integer, is_numeric};
+use kalam_functions::result_types::{arithmetic_type, is_numeric};
 use kalam_link_core::DataType;
-use kalam_model::Edition;
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 
 use super::compile::{Compiler, cast_to, needs_planner, require, unsigned_number};
@@ -127,14 +126,13 @@ impl Compiler<'_> {
         }
         let mut operands = [left_operand, self.arithmetic_operand(operator, right)?];
         self.read_interval_string(written, &mut operands, [left, right])?;
-        self.narrow_to_float(&mut operands, ast)?;
         if operator == Arithmetic::Subtract
             && operands
                 .iter()
                 .any(|own| own.ty == Ty::Known(DataType::Date))
         {
             for operand in &mut operands {
-                self.type_null(operand, DataType::Date, ast)?;
+                operand.type_null(DataType::Date);
             }
         }
         let [left_type, right_type] = operands.each_ref().map(TypedNode::argument_type);
@@ -161,32 +159,9 @@ impl Compiler<'_> {
             node: Node::Arithmetic {
                 operator,
                 operands: Box::new(operands),
-                checks_floats: self.edition >= Edition::V4,
             },
             ty,
         })
-    }
-
-    /// Applies the original rule that an integer and a FLOAT are computed as FLOAT.
-    fn narrow_to_float(
-        &mut self,
-        operands: &mut [TypedNode; 2],
-        ast: &ast::Expr,
-    ) -> Result<(), Error> {
-        for (own, other) in [(0, 1), (1, 0)] {
-            if operands[own].ty.known().is_some_and(is_integer)
-                && operands[other].ty == Ty::Known(DataType::Float)
-                && self.edition < Edition::V2
-            {
-                operands[own] = cast_to(
-                    operands[own].clone(),
-                    DataType::Float,
-                    OnFailure::Error,
-                    ast,
-                )?;
-            }
-        }
-        Ok(())
     }
 
     /// Compiles one operand. In a division, a result of `extract` becomes a decimal, so that the fraction is kept.
@@ -212,9 +187,6 @@ impl Compiler<'_> {
     ) -> Result<TypedNode, Error> {
         let function = functions::named("jsonb_delete");
         let keys = self.argument(function, 1, keys)?;
-        if matches!(keys.node, Node::Concat(_)) && self.edition < Edition::V2 {
-            return Err(needs_planner(ast));
-        }
         self.shared(function, vec![json, keys], ast)
     }
 }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::Value;
-use kalam_model::Edition;
 use sqlparser::ast;
 
 use super::arrays::array_as_json;
@@ -28,7 +27,6 @@ const FOLDING_BUDGET: usize = 8 << 10;
 pub struct SharedCall {
     pub function: &'static Function,
     pub arguments: Vec<TypedNode>,
-    pub(super) edition: Edition,
     result: Type,
     /// Shared by all copies of the call, so that binding parameters does not compile a pattern again.
     patterns: Arc<PatternCache>,
@@ -57,9 +55,7 @@ impl TypedNode {
 
 impl PartialEq for SharedCall {
     fn eq(&self, other: &Self) -> bool {
-        self.function == other.function
-            && self.edition == other.edition
-            && self.arguments == other.arguments
+        self.function == other.function && self.arguments == other.arguments
     }
 }
 
@@ -69,7 +65,6 @@ impl SharedCall {
         Self {
             function,
             arguments: Vec::new(),
-            edition: Edition::NEWEST,
             result: Type::Unknown,
             patterns: Arc::default(),
         }
@@ -128,14 +123,7 @@ impl SharedCall {
                 }),
             }
         }
-        self.type_for(&described)
-    }
-
-    fn type_for(&self, arguments: &[Argument<'_>]) -> Option<Type> {
-        match self.edition < Edition::V4 {
-            true => self.function.stored_result_type(arguments),
-            false => self.function.result_type(arguments),
-        }
+        self.function.result_type(&described)
     }
 
     /// Returns the result if it is the same for every row. A call that fails is kept, so that it fails only for the rows
@@ -190,11 +178,7 @@ impl SharedCall {
             Type::Unknown => self.bound_result_type(&datums)?,
             known => known,
         };
-        let resources = Resources {
-            budget,
-            patterns: &self.patterns,
-            edition: self.edition,
-        };
+        let resources = Resources::new(budget, &self.patterns);
         let datum = self.function.evaluate(&datums, result, resources)?;
         let value = datum.into_value(result)?;
         budget.charge_for(&value)?;
@@ -212,7 +196,7 @@ impl SharedCall {
             let constant = (!argument.reads_row()).then(|| datum.clone());
             described.push(Argument { ty, constant });
         }
-        self.type_for(&described).ok_or_else(|| {
+        self.function.result_type(&described).ok_or_else(|| {
             Error::NeedsPlanner(format!("{}() with these arguments", self.function.name()))
         })
     }

@@ -1,6 +1,5 @@
 //! Recognises `tsvector` operands, which are TEXT values with their own `length` and `||`.
 
-use kalam_model::Edition;
 use sqlparser::ast;
 
 use super::compile::Compiler;
@@ -20,9 +19,6 @@ impl Compiler<'_> {
 
     pub(super) fn is_tsvector(&self, ast: &ast::Expr) -> bool {
         use ast::Expr as E;
-        if self.edition < Edition::V3 {
-            return false;
-        }
         if let Some(operand) = self.resolved(ast) {
             return operand.sql_type == SqlType::Tsvector;
         }

@@ -1,12 +1,11 @@
 //! Gives string literals and parameters the type of the operands that they are compared with, or are an alternative to.
 //!
-//! The other operands stay bare, so that indexes apply. A stored expression keeps its results, so only its comparisons
-//! with a CHAR(n) column are affected.
+//! The other operands stay bare, so that indexes apply.
 
 use kalam_functions::bytea;
 use kalam_functions::result_types::{comparison_type, fold_types, is_type_of_untyped};
 use kalam_link_core::{DataType, Value};
-use kalam_model::{DeclaredType, Edition};
+use kalam_model::DeclaredType;
 use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to, constant, require};
@@ -109,8 +108,7 @@ impl Compiler<'_> {
             for operand in untyped(operands, origins) {
                 *operand = as_uuid(operand.clone(), ast)?;
             }
-        } else if origins[0].is_none() && origins.iter().any(is_uuid) && self.edition >= Edition::V4
-        {
+        } else if origins[0].is_none() && origins.iter().any(is_uuid) {
             // The comparison itself converts the other operands only if the first one is a UUID.
             let are_uuids = origins.iter().flatten().all(|own| *own == Origin::Uuid);
             for operand in untyped(operands, origins) {

@@ -1,6 +1,6 @@
 //! Parses constraints in CREATE TABLE and ALTER TABLE. The executor resolves their columns and tables.
 
-use kalam_model::{Deferral, Edition, OnDelete};
+use kalam_model::{Deferral, OnDelete};
 use sqlparser::ast::Expr;
 use sqlparser::tokenizer::Token;
 
@@ -28,7 +28,7 @@ pub struct NewConstraint {
 pub enum NewRule {
     PrimaryKey(Vec<String>),
     Unique(Vec<String>),
-    Check(Box<Expr>, Option<Edition>),
+    Check(Box<Expr>),
     ForeignKey(Box<NewForeignKey>),
 }
 
@@ -229,7 +229,8 @@ fn check(input: &mut TokenReader<'_>) -> Result<NewRule, Error> {
     input.expect_token(&Token::RParen)?;
     check_expr(&mut condition)?;
     check_round_trip(&condition)?;
-    Ok(NewRule::Check(Box::new(condition), input.edition()?))
+    input.sql_version()?;
+    Ok(NewRule::Check(Box::new(condition)))
 }
 
 /// Parses the rest of a REFERENCES clause.

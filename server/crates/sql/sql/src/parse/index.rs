@@ -1,6 +1,6 @@
 //! Parses CREATE INDEX, DROP INDEX, REINDEX, SHOW INDEXES, and the forms of ALTER TABLE that manage a vector index.
 
-use kalam_model::{DeclaredIndex, DeclaredKey, Edition, IndexMethod};
+use kalam_model::{DeclaredIndex, DeclaredKey, IndexMethod};
 use sqlparser::ast::Expr;
 use sqlparser::tokenizer::Token;
 
@@ -66,8 +66,6 @@ pub struct CreateIndex {
     /// The definition of an index with one of PostgreSQL's methods, from which [`map_index`](crate::map_index) derives
     /// `method` and `columns`.
     pub declared: Option<Box<DeclaredIndex>>,
-    /// The EDITION clause of a unique index's predicate.
-    pub edition: Option<Edition>,
 }
 
 /// A column of an index, with its sort direction.
@@ -132,7 +130,6 @@ fn create(input: &mut TokenReader<'_>) -> Result<CreateIndex, Error> {
         columns: Vec::new(),
         included: Vec::new(),
         declared: None,
-        edition: None,
     };
     if input.eat("USING FULLTEXT") {
         search_columns(input, &mut index)?;
@@ -188,7 +185,7 @@ fn declaration(input: &mut TokenReader<'_>, index: &mut CreateIndex) -> Result<(
         stored_sql(without_parentheses(input.expr()?))
     })?;
     if index.is_unique && predicate.is_some() {
-        index.edition = input.edition()?;
+        input.sql_version()?;
     }
     index.declared = Some(Box::new(DeclaredIndex {
         method: method.to_ascii_lowercase(),
@@ -260,7 +257,6 @@ fn alter_table(input: &mut TokenReader<'_>) -> Result<IndexStatement, Error> {
         }],
         included: Vec::new(),
         declared: None,
-        edition: None,
     }))
 }
 

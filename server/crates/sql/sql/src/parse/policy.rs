@@ -1,6 +1,6 @@
 //! Parses the statements that manage policies, and GRANT and REVOKE for the UPDATE privilege.
 
-use kalam_model::{Edition, PolicyCommand, PrivilegeChange};
+use kalam_model::{PolicyCommand, PrivilegeChange, SqlVersion};
 use sqlparser::ast;
 use sqlparser::ast::Expr;
 use sqlparser::tokenizer::{Span, Token};
@@ -68,7 +68,7 @@ pub struct AlterPolicy {
 #[derive(Clone, Debug, PartialEq)]
 pub struct PolicyClause {
     pub condition: Expr,
-    pub edition: Option<Edition>,
+    pub sql_version: SqlVersion,
 }
 
 /// The value of `security_invoker`, which decides the rows that a policy's subqueries see.
@@ -309,8 +309,11 @@ fn clause(input: &mut TokenReader<'_>, words: &str) -> Result<Option<PolicyClaus
     let mut condition = input.expr()?;
     input.expect_token(&Token::RParen)?;
     check_expr_with_routines(&mut condition)?;
-    let edition = input.edition()?;
-    Ok(Some(PolicyClause { condition, edition }))
+    let sql_version = input.sql_version()?;
+    Ok(Some(PolicyClause {
+        condition,
+        sql_version,
+    }))
 }
 
 /// Replaces each `auth.email()` in a row filter with the caller's verified address.

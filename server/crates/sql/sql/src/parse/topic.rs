@@ -6,17 +6,17 @@ use std::time::Duration;
 use kalam_model::topic::{
     AckedOffsets, GroupName, Incarnation, Operation, Payload, Resolution, StartPosition, TopicDef,
 };
-use kalam_model::{Edition, TableDef, Timestamp};
+use kalam_model::{SqlVersion, TableDef, Timestamp};
 use serde::{Deserialize, Serialize};
 use sqlparser::tokenizer::Token;
 
+use crate::changed_constructs::with_parentheses;
 use crate::error::Error;
 use crate::expr::{ColumnScope, compile_stored};
 use crate::parse::option_list::{self, HOURS_MAX};
-use crate::parse::{canonical, check_round_trip, parse_expr_with};
+use crate::parse::{canonical, check_round_trip, parse_expr};
 use crate::predicate::Predicate;
 use crate::statement::{IfExists, TableRef};
-use crate::stored_features::check_forms;
 use crate::token_reader::TokenReader;
 
 pub const LIMIT_DEFAULT: usize = 100;
@@ -81,7 +81,6 @@ pub enum AlterTopic {
         operation: Operation,
         /// The SQL text of the WHERE clause, for [`bind_condition`].
         condition: Option<String>,
-        edition: Option<Edition>,
         options: SourceOptions,
     },
     DropSource {
@@ -166,23 +165,16 @@ pub enum Report {
 }
 
 /// Compiles a topic source's condition for this version of its table.
-pub fn bind_condition(
-    condition: &str,
-    table: &TableDef,
-    edition: Edition,
-) -> Result<Predicate, Error> {
-    let ast = parse_expr_with(condition, edition)?;
-    let compiled = compile_stored(&ast, &ColumnScope::Table { table, alias: None }, edition);
-    if let Ok(compiled) = &compiled {
-        check_forms(compiled, &ast, edition)?;
-    }
+pub fn bind_condition(condition: &str, table: &TableDef) -> Result<Predicate, Error> {
+    let ast = parse_expr(condition)?;
+    let compiled = compile_stored(&ast, &ColumnScope::Table { table, alias: None });
     if let Some(function) = compiled.ok().and_then(|expr| expr.unportable_function()) {
         return Err(Error::unsupported_with_hint(
             format!("{function}() in the WHERE clause of a source"),
             "its result can differ between servers: store the result in a column, or filter in the consumer",
         ));
     }
-    Predicate::bind_stored(&ast, table, edition).map_err(|error| match error {
+    Predicate::bind_stored(&ast, table).map_err(|error| match error {
         Error::NeedsPlanner(shown) => Error::invalid(format!(
             "{shown} cannot be evaluated in the WHERE clause of a source"
         )),
@@ -247,10 +239,6 @@ fn change(input: &mut TokenReader<'_>) -> Result<AlterTopic, Error> {
         Ok(AlterTopic::AddSource {
             table,
             operation,
-            edition: match condition {
-                Some(_) => input.edition()?,
-                None => None,
-            },
             condition,
             options: input
                 .after("WITH", option_list::source_options)?
@@ -324,7 +312,10 @@ fn condition(input: &mut TokenReader<'_>) -> Result<String, Error> {
         CONDITION_BYTES_MAX,
         "bytes in the WHERE clause of a source",
     )?;
-    Ok(text)
+    Ok(match input.sql_version()? {
+        SqlVersion::V1 => with_parentheses(&text).unwrap_or(text),
+        _ => text,
+    })
 }
 
 fn consume(input: &mut TokenReader<'_>) -> Result<Consume, Error> {
@@ -468,6 +459,3 @@ pub(super) fn number<N: Integer>(
 pub(super) trait Integer: std::str::FromStr + std::fmt::Display + PartialOrd {}
 
 impl<N: std::str::FromStr + std::fmt::Display + PartialOrd> Integer for N {}
-
-#[cfg(test)]
-mod tests;

@@ -2,7 +2,6 @@
 //!
 //! The numbers fit between sqlparser's own: 17 for IS, 19 for LIKE, 20 for IN and BETWEEN, 30 for `+` and 40 for `*`.
 
-use kalam_model::Edition;
 use sqlparser::tokenizer::Token;
 
 const IS: u8 = 17;
@@ -16,8 +15,16 @@ const PRODUCT: u8 = 40;
 /// `^` binds more tightly than `*` and less tightly than unary minus: `-2 ^ 2` is 4.
 const POWER: u8 = 41;
 
+/// A set of rules for operator precedence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Precedence {
+    Current,
+    /// The rules of SQL version 1. They are only used to print its conditions again, with parentheses.
+    Original,
+}
+
 /// Returns the precedence of an infix or postfix operator, or `None` if sqlparser's applies.
-pub(super) fn of_operator(token: &Token, edition: Edition) -> Option<u8> {
+pub(super) fn of_operator(token: &Token, rules: Precedence) -> Option<u8> {
     use Token as T;
     Some(match token {
         T::Caret => POWER,
@@ -29,11 +36,11 @@ pub(super) fn of_operator(token: &Token, edition: Edition) -> Option<u8> {
         | T::Question
         | T::QuestionPipe
         | T::QuestionAnd => TEST,
-        T::Arrow | T::LongArrow | T::HashArrow | T::HashLongArrow | T::HashMinus => match edition {
-            Edition::V1 => PRODUCT,
-            _ => OTHER,
+        T::Arrow | T::LongArrow | T::HashArrow | T::HashLongArrow | T::HashMinus => match rules {
+            Precedence::Original => PRODUCT,
+            Precedence::Current => OTHER,
         },
-        _ if edition == Edition::V1 => return None,
+        _ if rules == Precedence::Original => return None,
         T::CaretAt
         | T::StringConcat
         | T::Pipe
@@ -57,18 +64,18 @@ pub(super) fn of_operator(token: &Token, edition: Edition) -> Option<u8> {
 }
 
 /// Returns the precedence of the prefix operators `|/`, `||/` and `@`.
-pub(super) const fn of_root(edition: Edition) -> u8 {
-    match edition {
-        Edition::V1 => TEST,
-        _ => OTHER,
+pub(super) const fn of_root(rules: Precedence) -> u8 {
+    match rules {
+        Precedence::Original => TEST,
+        Precedence::Current => OTHER,
     }
 }
 
 /// Returns the precedence of a prefix `-` or `~`, or `None` if sqlparser's applies.
-pub(super) const fn of_prefix(token: &Token, edition: Edition) -> Option<u8> {
-    match (token, edition) {
+pub(super) const fn of_prefix(token: &Token, rules: Precedence) -> Option<u8> {
+    match (token, rules) {
         (Token::Minus, _) => Some(POWER),
-        (_, Edition::V1) => None,
+        (_, Precedence::Original) => None,
         (Token::Tilde, _) => Some(OTHER),
         _ => None,
     }

@@ -212,28 +212,21 @@ fn a_filter_that_compares_too_much_text_fails() {
 }
 
 #[test]
-fn i2_edition_1_keeps_its_results_for_json() {
+fn a_stored_condition_reads_json_as_a_query_does() {
     let mut table = table();
     table.columns[0] = crate::testing::column("j", kalam_link_core::DataType::Json);
-    assert!(!crate::condition_is_extended(
-        "nullif(j, '1') > '9'",
-        &table
-    ));
     let deep = "[".repeat(200) + &"]".repeat(200);
-    for (filter, json, original) in [
-        ("j > '9'", "10", Some(false)),
-        ("j ->> 0 <> ''", r#"["\ud83d"]"#, None),
-        ("to_jsonb(j) IS NOT NULL", deep.as_str(), None),
+    for (filter, json) in [
+        ("j > '9'", "10"),
+        ("j ->> 0 <> ''", r#"["\ud83d"]"#),
+        ("to_jsonb(j) IS NOT NULL", deep.as_str()),
     ] {
-        let matches = |edition| {
-            let predicate =
-                Predicate::bind_stored(&crate::parse_expr(filter).unwrap(), &table, edition)
-                    .unwrap();
-            predicate
-                .matches(&[Value::Json(json.to_owned())], SeqId(1))
-                .ok()
-        };
-        assert_eq!(matches(Edition::V1), original, "{filter}");
-        assert_eq!(matches(Edition::V2), Some(true), "{filter}");
+        let predicate = Predicate::bind_stored(&crate::parse_expr(filter).unwrap(), &table);
+        let row = [Value::Json(json.to_owned())];
+        assert_eq!(
+            predicate.unwrap().matches(&row, SeqId(1)),
+            Ok(true),
+            "{filter}"
+        );
     }
 }

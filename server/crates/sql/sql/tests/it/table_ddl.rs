@@ -355,7 +355,6 @@ fn alter_table() {
         (
             "ALTER COLUMN c DROP DEFAULT",
             AlterTable::SetDefault {
-                edition: None,
                 name: name(),
                 default: None,
             },

@@ -64,7 +64,7 @@ fn table(number: u32) -> Table {
         default: (id == 0).then(|| "nextval()".to_owned()),
         max_chars: None,
         declared: None,
-        edition: kalam_model::Edition::V3,
+        sql_version: kalam_model::SqlVersion::V3,
         initial: Value::Null,
         comment: None,
     };

@@ -339,15 +339,11 @@ fn plan_change(
         AlterTable::SetNullable { name, nullable } => {
             set_nullable(table, &mut def, name, *nullable)?
         }
-        AlterTable::SetDefault {
-            name,
-            default,
-            edition,
-        } => {
+        AlterTable::SetDefault { name, default } => {
             let index = dml_plan::column(name, table)?;
             match default {
                 Some(default) => {
-                    column_definition::set_default(env, &mut def.columns[index], default, *edition)?
+                    column_definition::set_default(env, &mut def.columns[index], default)?
                 }
                 None => def.columns[index].default = None,
             }
@@ -440,7 +436,7 @@ fn is_half_added(env: &StatementEnv<'_>, def: &TableDef, new: &NewColumn) -> Res
     // The earlier statement may have run before an upgrade.
     let finished = ColumnDef {
         nullable: false,
-        edition: defined.edition,
+        sql_version: defined.sql_version,
         ..existing.clone()
     };
     Ok(defined == finished)

@@ -1,12 +1,11 @@
 //! Builds column definitions for CREATE TABLE and ALTER TABLE.
 
-use super::editions;
 use crate::statements::routines::column_defaults;
 use kalam_engine::Table;
 use kalam_link_core::Value;
 use kalam_link_core::diagnostics::Severity;
 use kalam_model::TableDef;
-use kalam_model::{ColumnDef, ColumnId, DataType, DefinitionKind, Edition, TableKind};
+use kalam_model::{ColumnDef, ColumnId, DataType, SqlVersion, TableKind};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::names::table_lookup;
@@ -32,21 +31,16 @@ pub(crate) fn define(
         default: None,
         max_chars: new.max_chars,
         declared: new.declared.clone(),
-        edition: Edition::V3,
+        sql_version: SqlVersion::CURRENT,
         initial: Value::Null,
         comment: None,
     };
     super::enum_types::resolve(env, &mut column.declared)?;
     if let Some(default) = &new.default {
-        set_default(env, &mut column, default, new.edition)?;
+        set_default(env, &mut column, default)?;
     }
     if let Some(expr) = &new.generation {
         column.set_generation(&kalam_sql::generation_text(expr));
-        let (kind, name) = (
-            DefinitionKind::GeneratedColumn,
-            format!("column '{}'", new.name),
-        );
-        column.edition = editions::choose(env, kind, new.edition, &name, |_| Ok(()))?;
     }
     Ok(column)
 }
@@ -69,7 +63,6 @@ pub(crate) fn set_default(
     env: &StatementEnv<'_>,
     column: &mut ColumnDef,
     default: &ast::Expr,
-    edition: Option<Edition>,
 ) -> Result<(), Error> {
     let mut default = default.clone();
     let _ = walk::expressions_mut(&mut default, |expr| {
@@ -87,7 +80,8 @@ pub(crate) fn set_default(
         ControlFlow::<()>::Continue(())
     });
     let default = &default;
-    store_default(env, column, kalam_sql::canonical(default), edition)?;
+    column.default = Some(kalam_sql::canonical(default));
+    column.sql_version = SqlVersion::CURRENT;
     if column.is_serial() && column.serial_max().is_none() {
         let reason = "a serial column must be SMALLINT, INT or BIGINT";
         return Err(Error::definition(&column.name, reason));
@@ -100,39 +94,10 @@ pub(crate) fn set_default(
         ));
     }
     if let Err(error) = default_value(env, column) {
-        let with_cast = with_assignment_cast(env, column, default).ok_or(error)?;
-        store_default(env, column, with_cast, Some(column.edition))?;
+        column.default = Some(with_assignment_cast(env, column, default).ok_or(error)?);
         default_value(env, column)?;
     }
     kalam_sql::compile_default(column)?;
-    Ok(())
-}
-
-fn store_default(
-    env: &StatementEnv<'_>,
-    column: &mut ColumnDef,
-    sql: String,
-    written: Option<Edition>,
-) -> Result<(), Error> {
-    (column.default, column.edition) = (Some(sql), Edition::V3);
-    if column.is_serial() || !kalam_sql::default_calls(column).is_empty() {
-        let reason = "a serial column or a default that calls a routine has no EDITION";
-        return written.map_or(Ok(()), |_| Err(Error::definition(&column.name, reason)));
-    }
-    let name = format!("the default of column '{}'", column.name);
-    column.edition = editions::choose(
-        env,
-        DefinitionKind::ColumnDefault,
-        written,
-        &name,
-        |edition| {
-            kalam_sql::compile_default(&ColumnDef {
-                edition,
-                ..column.clone()
-            })?;
-            Ok(())
-        },
-    )?;
     Ok(())
 }
 
@@ -143,7 +108,8 @@ pub(super) fn check_expressions(
     old: Option<&Table>,
     new: &mut TableDef,
 ) -> Result<(), Error> {
-    for (position, expr) in old.map_or(Ok(&[][..]), Table::generated)? {
+    // A generated column that no longer compiles can be dropped. The check of `new` rejects every other change.
+    for (position, expr) in old.and_then(|old| old.generated().ok()).unwrap_or_default() {
         let (Some(old), Some(at)) = (
             old,
             old.and_then(|old| new.position_of(old.def.columns[*position].id)),

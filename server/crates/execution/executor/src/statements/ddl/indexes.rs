@@ -7,8 +7,8 @@ use kalam_link_core::diagnostics::Severity;
 use kalam_model::constraint;
 use kalam_model::object_name::IDENTIFIER_BYTES_MAX;
 use kalam_model::{
-    Action, AnalyzerVersion, ColumnDef, DataType, DefinitionKind, Edition, IndexColumn, IndexDef,
-    IndexMethod, IndexNumber, IndexOrigin, IndexState, TableId, TableKind, Timestamp,
+    Action, AnalyzerVersion, ColumnDef, DataType, IndexColumn, IndexDef, IndexMethod, IndexNumber,
+    IndexOrigin, IndexState, TableId, TableKind, Timestamp,
 };
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
@@ -53,7 +53,7 @@ async fn create(env: &StatementEnv<'_>, statement: &CreateIndex) -> Result<State
 
     for _ in 0..ATTEMPTS_MAX {
         let table = tables::target_table(env, &statement.table)?;
-        let mut index = definition(&table, &mapped(env, &table, statement)?, env.now)?;
+        let mut index = definition(&table, &mapped(&table, statement)?, env.now)?;
         if let Some(analyzer) = index.method.analyzer() {
             index.analyzer_version = analyzer.latest_version();
         }
@@ -131,28 +131,12 @@ pub(super) async fn create_for_policy(
         }],
         included: Vec::new(),
         declared: None,
-        edition: None,
     };
     create(env, &statement).await.map(|_| name)
 }
 
-fn mapped(
-    env: &StatementEnv<'_>,
-    table: &Table,
-    statement: &CreateIndex,
-) -> Result<CreateIndex, Error> {
-    let map = |edition| kalam_sql::map_index(statement, &table.def, edition);
-    let edition = match (statement.declared.as_ref()).and_then(|own| own.predicate.as_ref()) {
-        Some(sql) if statement.is_unique => {
-            let (kind, name) = (DefinitionKind::IndexPredicate, format!("WHERE {sql}"));
-            super::editions::choose(env, kind, statement.edition, &name, |edition| {
-                Ok(map(edition).map(drop)?)
-            })?
-        }
-        // No other index evaluates its predicate.
-        _ => Edition::default(),
-    };
-    let mapped = map(edition);
+fn mapped(table: &Table, statement: &CreateIndex) -> Result<CreateIndex, Error> {
+    let mapped = kalam_sql::map_index(statement, &table.def);
     if let Err(kalam_sql::Error::UnknownColumn { column }) = &mapped {
         // This error names the table and suggests a column.
         dml_plan::column(column, table)?;

@@ -353,9 +353,15 @@ fn report(
 }
 
 fn show(env: &StatementEnv<'_>, reference: Option<&TableRef>) -> Result<StatementResult, Error> {
-    let rows = match reference {
-        Some(reference) => policies::rows_of(&tables::target_table(env, reference)?.def),
-        None => policies::all_rows(&env.catalog()),
+    let catalog = env.catalog();
+    let tables = match reference {
+        Some(reference) => vec![Arc::clone(&tables::target_table(env, reference)?.def)],
+        None => Vec::from_iter(catalog.tables().map(|table| Arc::clone(&table.def))),
     };
-    Ok(env.rows(policies::COLUMNS, &rows))
+    let rows = Vec::from_iter(tables.iter().flat_map(|def| policies::rows_of(def)));
+    let mut result = env.rows(policies::COLUMNS, &rows);
+    for warning in tables.iter().flat_map(|def| catalog.closed_policies(def)) {
+        result.notify(Severity::Warning, warning);
+    }
+    Ok(result)
 }

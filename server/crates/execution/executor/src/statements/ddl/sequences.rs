@@ -71,7 +71,6 @@ pub(super) fn change(
         env,
         &mut def.columns[index],
         &kalam_sql::parse_expr("nextval()")?,
-        None,
     )
 }
 

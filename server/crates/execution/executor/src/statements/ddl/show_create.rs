@@ -25,7 +25,7 @@ use kalam_query_runtime::names::{table_lookup, visibility};
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::statement::{ShowCreate, TableRef};
 
-use super::policies::definition::check_stored;
+use super::policies::definition::{check_stored, without_closed};
 use super::views::dependents;
 use super::{enum_types, namespaces, require_permission, routines};
 use crate::statements::routines::{check_definition, check_trigger};
@@ -249,10 +249,20 @@ impl Script {
         }
         policies.sort_by(|a, b| a.name.cmp(&b.name));
         for policy in policies {
-            let check = (policy.expansion.functions.iter())
+            let compiled = (policy.expansion.functions.iter())
                 .try_for_each(|id| check_function(env, catalog, id))
                 .and_then(|()| check_stored(env, catalog, def, policy));
-            let replacement = check.is_err().then(|| table::denying_policy(def, policy));
+            let (check, replacement) = match compiled {
+                Ok(compiled) => match without_closed(catalog, def, compiled) {
+                    Some(open) => {
+                        let (policy, table) = (policy.name.clone(), def.id.clone());
+                        let error = kalam_engine::Error::ClosedPolicy { policy, table };
+                        (Err(error.into()), Some(table::policy(def, &open)?))
+                    }
+                    None => (Ok(()), None),
+                },
+                Err(error) => (Err(error), Some(table::denying_policy(def, policy))),
+            };
             let subject = format!("policy '{}' on `{}`", policy.name, def.id);
             self.add_checked(&subject, vec![table::policy(def, policy)?], check);
             self.add(Vec::from_iter(replacement));
@@ -380,7 +390,7 @@ fn topic_statements(catalog: &Catalog, topic: &TopicDef) -> Vec<String> {
         let operation = source.operation.as_str().to_ascii_uppercase();
         let mut sql = format!("ALTER TOPIC {name} ADD SOURCE {table} ON {operation}");
         if let Some(condition) = &source.condition {
-            sql += &format!(" WHERE {condition}{}", source.edition.clause());
+            sql += &format!(" WHERE {condition}");
         }
         let payload = (source.payload != Payload::default())
             .then(|| format!("PAYLOAD='{}'", source.payload.as_str()));

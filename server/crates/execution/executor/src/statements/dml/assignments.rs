@@ -3,12 +3,12 @@
 use kalam_engine::Table;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{ColumnDef, Row, TriggerEvent};
-use kalam_query::prepared::dml_plan::ValueSource;
+use kalam_query::prepared::dml_plan::{CompiledDefault, ValueSource};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::{WriteBudget, WriteSet, constraint_checks};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::output::arrow_conversion::coerce_computed;
-use kalam_sql::{Expr, RowValues};
+use kalam_sql::RowValues;
 
 use super::{file_values, late_defaults, update_delete};
 use crate::statements::routines::triggers::{RowTriggers, can_fire};
@@ -28,7 +28,7 @@ pub(crate) fn apply_assignments(
     env: &StatementEnv<'_>,
     table: &Table,
     assignments: &[(usize, ValueSource)],
-    defaults: &[Option<Expr>],
+    defaults: &[CompiledDefault],
     values: &RowValues<'_>,
     planned: ComputedValues<'_>,
     budget: &mut WriteBudget,
@@ -44,7 +44,7 @@ pub(crate) fn apply_assignments(
     for (index, source) in assignments {
         let (column, old) = (&table.def.columns[*index], &values.current[*index]);
         let mut value = match source {
-            ValueSource::Default => match &defaults[*index] {
+            ValueSource::Default => match defaults[*index].as_ref().map_err(Clone::clone)? {
                 Some(default) => default.assign(&RowValues::NONE, &context, column)?,
                 None if column.generation().is_some() => continue,
                 None if column.default.is_some() => {

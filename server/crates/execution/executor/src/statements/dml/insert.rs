@@ -434,7 +434,10 @@ fn row_of_values(
                 values.push(Value::Null);
                 continue;
             }
-            Some(ValueSource::Default) | None => plan.defaults[column_index].as_ref(),
+            Some(ValueSource::Default) | None => plan.defaults[column_index]
+                .as_ref()
+                .map_err(Clone::clone)?
+                .as_ref(),
         };
         let is_written = |position: usize| matches!(sources[position], ValueSource::Expr(_));
         let value = match expr {
@@ -590,8 +593,9 @@ pub(super) fn fill_row(
         let position = plan.positions[column_index].filter(|position| *position < width);
         let value = match (position, &plan.defaults[column_index]) {
             (Some(position), _) => value_at(position, column),
-            (None, Some(default)) => default.assign(&RowValues::NONE, &context, column),
-            (None, None) => Ok(Value::Null),
+            (None, Ok(Some(default))) => default.assign(&RowValues::NONE, &context, column),
+            (None, Ok(None)) => Ok(Value::Null),
+            (None, Err(error)) => return Err(error.clone().into()),
         };
         row.0
             .push(value.map_err(|source| value_error(source, index))?);

@@ -10,17 +10,17 @@ const TABLES: &str =
     CREATE SHARED TABLE docs (id INT PRIMARY KEY, org INT, author TEXT, n INT, due TIMESTAMP)";
 
 /// Statements whose records storage format 4 can hold.
-const BASIC: &str = "CREATE POLICY a ON docs USING (id < 5 OR id > 7) EDITION 2 WITH CHECK (author = CURRENT_USER()) EDITION 2;
-    CREATE POLICY b ON docs FOR SELECT USING (id <> 6) EDITION 2;
-    ALTER POLICY a ON docs USING (id < 4) EDITION 2; ALTER POLICY b ON docs RENAME TO c; GRANT UPDATE ON docs TO user";
+const BASIC: &str = "CREATE POLICY a ON docs USING (id < 5 OR id > 7) WITH CHECK (author = CURRENT_USER());
+    CREATE POLICY b ON docs FOR SELECT USING (id <> 6);
+    ALTER POLICY a ON docs USING (id < 4); ALTER POLICY b ON docs RENAME TO c; GRANT UPDATE ON docs TO user";
 
 const NEW: [&str; 8] = [
-    "CREATE POLICY p0 ON docs FOR SELECT USING (author = CURRENT_USER()) EDITION 2",
-    "CREATE POLICY p1 ON docs AS RESTRICTIVE USING (id > 0) EDITION 2",
-    "CREATE POLICY p2 ON docs FOR DELETE USING (due < NOW()) EDITION 2",
-    "CREATE POLICY p3 ON docs USING (NOT EXISTS (SELECT 1 FROM members m WHERE m.user_id = CURRENT_USER() AND m.org = id)) EDITION 2",
-    "CREATE POLICY p4 ON docs USING (author IN (SELECT user_id FROM members WHERE org IN (SELECT org FROM members WHERE user_id = CURRENT_USER()))) EDITION 2",
-    "CREATE POLICY p5 ON docs USING (id IN (SELECT org FROM members WHERE user_id = CURRENT_USER() AND note ~ 'a')) EDITION 2",
+    "CREATE POLICY p0 ON docs FOR SELECT USING (author = CURRENT_USER())",
+    "CREATE POLICY p1 ON docs AS RESTRICTIVE USING (id > 0)",
+    "CREATE POLICY p2 ON docs FOR DELETE USING (due < NOW())",
+    "CREATE POLICY p3 ON docs USING (NOT EXISTS (SELECT 1 FROM members m WHERE m.user_id = CURRENT_USER() AND m.org = id))",
+    "CREATE POLICY p4 ON docs USING (author IN (SELECT user_id FROM members WHERE org IN (SELECT org FROM members WHERE user_id = CURRENT_USER())))",
+    "CREATE POLICY p5 ON docs USING (id IN (SELECT org FROM members WHERE user_id = CURRENT_USER() AND note ~ 'a'))",
     "REVOKE UPDATE (author) ON docs FROM user",
     "REVOKE UPDATE ON members FROM user; GRANT UPDATE (note) ON members TO user",
 ];

@@ -175,7 +175,8 @@ fn policy(members: TableDef, lookup: MemberLookup) -> Policy {
         is_negated: false,
     };
     let condition = Condition {
-        edition: kalam_model::Edition::V2,
+        sql_version: kalam_model::SqlVersion::V2,
+        closed_table: None,
         sql: format!(
             "id IN (SELECT id FROM {} WHERE body = CURRENT_USER)",
             query.table_id

@@ -56,7 +56,7 @@ impl LogGenerator {
             operation: self.pick(&[Operation::Insert, Operation::Update, Operation::Delete]),
             condition: self.pick(&CONDITIONS).map(str::to_owned),
             payload: self.pick(&Payload::ALL),
-            edition: kalam_model::Edition::V1,
+            sql_version: kalam_model::SqlVersion::V1,
         });
         Some(Command::Meta(MetaCommand::PutTopic { topic }))
     }

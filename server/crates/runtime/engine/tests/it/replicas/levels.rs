@@ -11,7 +11,7 @@ use kalam_model::member::PROTOCOL;
 use kalam_model::topic::{Operation, Payload, TopicDef, TopicNumber, TopicSource};
 use kalam_model::{
     AllUsersJob, Analyzer, AnalyzerVersion, ApiKey, ColumnId, Command, Constraint, ConstraintRule,
-    ConstraintState, Edition, IndexMethod, MetaCommand, QueryList, TableKind, TableNumber,
+    ConstraintState, IndexMethod, MetaCommand, QueryList, SqlVersion, TableKind, TableNumber,
 };
 use kalam_store::{hot_tier, index, key_encoding};
 use sha2::{Digest as _, Sha256};
@@ -82,13 +82,13 @@ fn record(protocol: u32) {
 fn define_corrected_table(generator: &mut LogGenerator) {
     let mut table = table_def("corrected", TableKind::User);
     table.columns[1].default = Some("encode('a', 'base64')".to_owned());
-    table.columns[1].edition = Edition::V5;
+    table.columns[1].sql_version = SqlVersion::V5;
     table.constraints.push(Constraint {
         name: "matches".to_owned(),
         rule: ConstraintRule::Check {
             sql: "regexp_substr(body, 'a|ab') <> 'ab'".to_owned(),
             columns: vec![ColumnId(2)],
-            edition: Edition::V5,
+            sql_version: SqlVersion::V5,
         },
         state: ConstraintState::Valid,
     });
@@ -122,14 +122,14 @@ fn define_corrected_table(generator: &mut LogGenerator) {
     generator.apply(Command::Write(write(at(0), vec![row])));
 }
 
-/// Returns a topic whose source publishes rows only in edition 5.
+/// Returns a topic whose source publishes rows only with padded base64.
 fn corrected_topic(table: TableNumber) -> TopicDef {
     let source = TopicSource {
         table,
         operation: Operation::Insert,
         condition: Some("encode(digest(body, 'md5'), 'base64') LIKE '%=='".to_owned()),
         payload: Payload::Full,
-        edition: Edition::V5,
+        sql_version: SqlVersion::V5,
         ordering_column: None,
         normalizes_key: false,
     };

@@ -92,7 +92,7 @@ pub fn definition(name: &str, kind: TableKind) -> TableDef {
         default: None,
         max_chars: None,
         declared: None,
-        edition: kalam_model::Edition::V3,
+        sql_version: kalam_model::SqlVersion::V3,
         initial: Value::Null,
         comment: None,
     };
@@ -208,7 +208,7 @@ fn journal_topic() -> TopicDef {
             operation: Operation::Insert,
             condition: None,
             payload: Payload::Key,
-            edition: kalam_model::Edition::V1,
+            sql_version: kalam_model::SqlVersion::V1,
             ordering_column: None,
             normalizes_key: false,
         }],

@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 
 use kalam_link_core::Decimal;
-use kalam_model::Edition;
 
 use super::document::{DEPTH_MAX, Level, key_order, sort_members};
 use crate::error::Error;
@@ -44,7 +43,7 @@ fn is_container(json: &str) -> bool {
 }
 
 fn contains_at(call: &Call<'_>, outer: &str, inner: &str, depth: usize) -> Result<bool, Error> {
-    if depth == DEPTH_MAX && outer == inner && call.resources.budget.edition() >= Edition::V2 {
+    if depth == DEPTH_MAX && outer == inner {
         return Ok(true);
     }
     if !is_container(outer) && !is_container(inner) {

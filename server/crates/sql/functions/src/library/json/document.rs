@@ -6,12 +6,11 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use kalam_link_core::DataType;
-use kalam_model::Edition;
 
 use super::build::append_json_string;
 use crate::cast::invalid;
 use crate::error::Error;
-use crate::json_operators::unquote;
+use crate::json_operators::{replace_unpaired_surrogates, unquote};
 use crate::library::{Call, Datum};
 
 /// The maximum nesting depth that a recursive function descends into. Each level reads its text again.
@@ -214,7 +213,7 @@ pub(super) fn walk<'j>(
     let (mut open, mut pending) = (Vec::<(Level<'j>, usize)>::new(), Some(json));
     loop {
         if let Some(value) = pending {
-            if open.is_empty() || call.resources.budget.edition() == Edition::V1 {
+            if open.is_empty() {
                 descend(call, value, open.len())?;
             } else if open.len() > DEPTH_MAX {
                 call.spend(LEVEL_COST)?;
@@ -297,14 +296,10 @@ pub(super) fn rewritten(
         nulls,
         text: String::with_capacity(json.len()),
     };
-    walk(
-        call,
-        &call.resources.budget.readable_json(json),
-        |step, depth| {
-            writer.write(step, depth);
-            call.check_size(writer.text.len())
-        },
-    )?;
+    walk(call, &replace_unpaired_surrogates(json), |step, depth| {
+        writer.write(step, depth);
+        call.check_size(writer.text.len())
+    })?;
     Ok(writer.text)
 }
 

@@ -1,6 +1,5 @@
 //! Returns a JSON value with one part replaced, inserted or deleted.
 
-use kalam_model::Edition;
 use std::collections::HashSet;
 
 use super::access::path;
@@ -82,7 +81,7 @@ fn edit_document(call: &Call<'_>, edit: Edit<'_>) -> Result<Datum<'static>, Erro
     let (document, path) = (container(call)?, path(call, 1)?);
     // As in PostgreSQL, the path is not checked if there is nothing to change.
     let is_empty = document[1..].trim_ascii_start().len() == 1;
-    if is_empty && edit.added_value().is_none() && call.edition() >= Edition::V3 {
+    if is_empty && edit.added_value().is_none() {
         return jsonb(call, &document);
     }
     jsonb(call, &edited(call, &document, &path, 0, edit)?)

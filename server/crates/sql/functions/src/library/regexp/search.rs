@@ -1,6 +1,5 @@
 //! Compiles regular expressions and finds their matches, within the limits of a call.
 
-use kalam_model::Edition;
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -115,8 +114,7 @@ fn compile(call: &Call<'_>, pattern: &str, flags: &str, wanted: Wanted) -> Resul
         || [")?", ")*", ")+", "){"]
             .iter()
             .any(|repeated| pattern.contains(repeated));
-    let needs_longest =
-        wanted != Wanted::Existence && has_choices && !is_lazy && call.edition() >= Edition::V4;
+    let needs_longest = wanted != Wanted::Existence && has_choices && !is_lazy;
     let mut builder = meta::Builder::new();
     builder.syntax(syntax::Config::new().dot_matches_new_line(!flags.contains('m')));
     for &(size, cost) in &SIZE_CLASSES[..if has_timer { 3 } else { 2 }] {
@@ -188,8 +186,6 @@ pub(super) struct Matches<'c, 'a> {
     call: &'c Call<'a>,
     regex: Arc<Regex>,
     text: &'a str,
-    /// The number of bytes before `text`. Edition 1 hides them, so that `^` matches at the start position.
-    hidden: usize,
     /// The offset in `text` at which the first search starts.
     start: usize,
     last: Option<Span>,
@@ -207,18 +203,12 @@ impl<'c, 'a> Matches<'c, 'a> {
     ) -> Result<Self, Error> {
         let text = call.text(0)?;
         let regex = compiled(call, flags, text.len() - start, wanted)?;
-        let hidden = if call.edition() == Edition::V1 {
-            start
-        } else {
-            0
-        };
         Ok(Self {
             groups: (wanted == Wanted::Groups).then(|| regex.first.create_captures()),
             call,
             regex,
-            text: &text[hidden..],
-            hidden,
-            start: start - hidden,
+            text,
+            start,
             last: None,
         })
     }
@@ -230,10 +220,8 @@ impl<'c, 'a> Matches<'c, 'a> {
             Some(last) => {
                 // Each search may read all of the remaining text, as it does for `.*[^A-Z]|[A-Z]`.
                 charge(self.call, self.text.len() - last.end, 1)?;
-                // A stored expression skips an empty match directly after any match.
-                let skips_empty = last.is_empty() || self.call.edition() < Edition::V4;
                 match self.find(last.end) {
-                    Some(next) if next.end == last.end && skips_empty => {
+                    Some(next) if next.end == last.end && last.is_empty() => {
                         let skipped = self.text[last.end..].chars().next();
                         skipped.and_then(|skipped| self.find(last.end + skipped.len_utf8()))
                     }
@@ -242,7 +230,7 @@ impl<'c, 'a> Matches<'c, 'a> {
             }
         };
         self.last = found.or(self.last);
-        Ok(found.map(|found| found.offset(self.hidden)))
+        Ok(found)
     }
 
     fn find(&mut self, start: usize) -> Option<Span> {
@@ -266,7 +254,7 @@ impl<'c, 'a> Matches<'c, 'a> {
 
     /// Returns the byte range of a group of the last match. Group 0 is the whole match.
     pub fn group(&self, index: usize) -> Option<Span> {
-        Some(self.groups.as_ref()?.get_group(index)?.offset(self.hidden))
+        self.groups.as_ref()?.get_group(index)
     }
 
     /// Appends `template`, with the groups of the last match in place of `${1}` and `$name`.

@@ -230,16 +230,13 @@ fn alter_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
                 change,
             });
         }
-        Ok(AlterTable::SetDefault {
-            name,
-            default: Some(default(input)?),
-            edition: input.edition()?,
-        })
+        let default = Some(default(input)?);
+        input.sql_version()?;
+        Ok(AlterTable::SetDefault { name, default })
     } else if input.eat("DROP DEFAULT") {
         Ok(AlterTable::SetDefault {
             name,
             default: None,
-            edition: None,
         })
     } else if input.eat("TYPE") || input.eat("SET DATA TYPE") {
         change_type(input, name)

@@ -1,6 +1,6 @@
 //! Parses a column definition: its name, its type and the clauses that follow.
 
-use kalam_model::{ColumnType, DataType, DeclaredType, Edition};
+use kalam_model::{ColumnType, DataType, DeclaredType};
 use sqlparser::ast::{Expr, Ident};
 use sqlparser::tokenizer::Token;
 
@@ -50,7 +50,6 @@ pub(super) fn column(input: &mut TokenReader<'_>) -> Result<ParsedColumn, Error>
     )?;
     let ColumnClauses {
         generation,
-        edition,
         nullable,
         default,
         is_key,
@@ -74,7 +73,6 @@ pub(super) fn column(input: &mut TokenReader<'_>) -> Result<ParsedColumn, Error>
             nullable,
             default,
             generation,
-            edition,
             is_snowflake_identity,
             identity,
             constraints,
@@ -129,7 +127,6 @@ struct ColumnClauses {
     nullable: Option<bool>,
     default: Option<Expr>,
     generation: Option<Box<Expr>>,
-    edition: Option<Edition>,
     is_key: bool,
     is_generated: bool,
     is_snowflake_identity: bool,
@@ -160,14 +157,14 @@ impl ColumnClauses {
             self.nullable = Some(true);
         } else if input.eat("DEFAULT") {
             self.set_default(default(input)?)?;
-            self.edition = input.edition()?;
+            input.sql_version()?;
         } else if input.eat("AUTO_INCREMENT") || input.eat("AUTOINCREMENT") {
             once(!self.is_generated, "DEFAULT")?;
             self.is_generated = true;
         } else if !input.is("GENERATED ALWAYS AS IDENTITY") && input.eat("GENERATED ALWAYS AS") {
             once(self.generation.is_none(), "GENERATED")?;
             self.generation = Some(generation(input)?.into());
-            self.edition = input.edition()?;
+            input.sql_version()?;
         } else if input.eat("GENERATED") {
             let kind = sequence::identity_kind(input)?;
             once(!self.is_generated && self.identity.is_none(), "DEFAULT")?;

@@ -36,12 +36,7 @@ pub(crate) fn follow_column_changes(table: &Table, new: &mut TableDef) -> Result
     let old = &table.def;
     let mut constraints = new.constraints.clone();
     for constraint in &mut constraints {
-        let ConstraintRule::Check {
-            sql,
-            columns,
-            edition,
-        } = &mut constraint.rule
-        else {
+        let ConstraintRule::Check { sql, columns, .. } = &mut constraint.rule else {
             continue;
         };
         // The FLOAT 0.1 is greater than the DOUBLE 0.1.
@@ -49,9 +44,10 @@ pub(crate) fn follow_column_changes(table: &Table, new: &mut TableDef) -> Result
             let types = [old.column(*id), new.column(*id)].map(|one| one.map(|one| one.data_type));
             types == [Some(DataType::Float), Some(DataType::Double)]
         };
+        let compiles = CheckCondition::compile(sql, old).is_ok();
         *sql = CheckCondition::follow_renames(sql, old, new)?;
         if columns.iter().any(becomes_double)
-            || CheckCondition::compile(sql, new, *edition).is_err()
+            || (compiles && CheckCondition::compile(sql, new).is_err())
         {
             return Err(needed_by(table, &constraint.name));
         }

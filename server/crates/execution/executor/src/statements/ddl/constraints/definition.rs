@@ -2,8 +2,8 @@
 
 use kalam_engine::{Catalog, Table};
 use kalam_model::{
-    ColumnId, ConstraintRule, DefinitionKind, ForeignKey, IndexDef, IndexMethod, IndexOrigin,
-    OnDelete, TableDef, TableKind,
+    ColumnId, ConstraintRule, ForeignKey, IndexDef, IndexMethod, IndexOrigin, OnDelete, TableDef,
+    TableKind,
 };
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
@@ -15,7 +15,7 @@ use kalam_sql::parse::index::{CreateIndex, IndexedName};
 use kalam_sql::statement::{IfExists, TableRef};
 
 use super::names::Names;
-use crate::statements::ddl::{editions, indexes};
+use crate::statements::ddl::indexes;
 
 /// Returns the stored form of a CHECK constraint or a foreign key.
 pub(super) fn rule(
@@ -25,17 +25,7 @@ pub(super) fn rule(
     new: &NewRule,
 ) -> Result<ConstraintRule, Error> {
     match new {
-        NewRule::Check(condition, written) => {
-            let define = |edition| Ok(CheckCondition::define(condition, &table.def, edition)?);
-            let name = format!("CHECK ({})", kalam_sql::canonical(condition));
-            define(editions::choose(
-                env,
-                DefinitionKind::Check,
-                *written,
-                &name,
-                |edition| define(edition).map(drop),
-            )?)
-        }
+        NewRule::Check(condition) => Ok(CheckCondition::define(condition, &table.def)?),
         NewRule::ForeignKey(key) => {
             let id = table_lookup::table_id(&env.namespace, &key.parent);
             if id.as_ref() == Some(&table.def.id) {
@@ -107,7 +97,6 @@ fn index(
         columns: columns.iter().map(ascending).collect(),
         included: Vec::new(),
         declared: None,
-        edition: None,
         is_unique: origin == IndexOrigin::UniqueConstraint,
         if_exists: IfExists::Fail,
         method: IndexMethod::BTree,

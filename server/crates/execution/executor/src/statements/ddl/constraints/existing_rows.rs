@@ -61,8 +61,8 @@ pub(crate) enum RowTest {
 impl RowTest {
     pub fn of(rule: &ConstraintRule, def: &TableDef, catalog: &Catalog) -> Result<Self, Error> {
         match rule {
-            ConstraintRule::Check { sql, edition, .. } => {
-                Ok(Self::Check(CheckCondition::compile(sql, def, *edition)?))
+            ConstraintRule::Check { sql, .. } => {
+                Ok(Self::Check(CheckCondition::compile(sql, def)?))
             }
             ConstraintRule::ForeignKey(key) => {
                 let parent = catalog.table_by_number(key.parent).ok_or(Conflict)?;

@@ -5,8 +5,7 @@ use std::ops::ControlFlow;
 use kalam_engine::Catalog;
 use kalam_model::TableId;
 use kalam_model::{
-    ColumnId, Condition, DefinitionKind, Edition, MemberLookup, Policy, PolicyCommand,
-    PolicyExpansion, TableDef,
+    ColumnId, Condition, MemberLookup, Policy, PolicyCommand, PolicyExpansion, SqlVersion, TableDef,
 };
 use kalam_policy::{ConditionContext, ConditionUse, Scans, compile_condition, compile_expanded};
 use kalam_query::request::statement_env::StatementEnv;
@@ -21,15 +20,15 @@ use kalam_sql::parse::policy::{
 use kalam_sql::walk;
 
 use super::negated_subqueries;
-use crate::statements::ddl::{editions, tables};
+use crate::statements::ddl::tables;
 use crate::statements::role_comparisons;
 use kalam_sql::sql_text::identifier;
 
 /// The maximum number of policies per table. A row may have to be checked against each of them.
 const POLICIES_MAX: usize = 64;
 
-/// The USING and WITH CHECK clauses of a statement, with their editions.
-type Clauses<'a> = [Option<(&'a ast::Expr, Edition)>; 2];
+/// The USING and WITH CHECK clauses of a statement.
+type Clauses<'a> = [Option<&'a PolicyClause>; 2];
 
 pub(super) fn created(
     env: &StatementEnv<'_>,
@@ -58,10 +57,10 @@ pub(super) fn created(
         expansion: PolicyExpansion::default(),
     };
     set_mode(&mut policy, statement.security_invoker);
-    with_conditions(
+    compiled(
         env,
         table,
-        &policy,
+        policy,
         [statement.using.as_ref(), statement.check.as_ref()],
     )
 }
@@ -77,10 +76,10 @@ pub(super) fn altered(
         policy.name.clone_from(name);
     }
     set_mode(&mut policy, statement.security_invoker);
-    with_conditions(
+    compiled(
         env,
         table,
-        &policy,
+        policy,
         [statement.using.as_ref(), statement.check.as_ref()],
     )
 }
@@ -98,13 +97,13 @@ pub(crate) fn recompiled(
     )
 }
 
-/// Fails if CREATE POLICY would reject a stored policy. `--recover` can lose its tables, indexes and functions.
+/// Returns a stored policy as CREATE POLICY would compile it, or its error. `--recover` can lose its tables, indexes and functions.
 pub(crate) fn check_stored(
     env: &StatementEnv<'_>,
     catalog: &Catalog,
     table: &TableDef,
     policy: &Policy,
-) -> Result<(), Error> {
+) -> Result<Policy, Error> {
     for condition in policy.conditions() {
         role_comparisons::check(&condition.sql)?;
     }
@@ -114,9 +113,25 @@ pub(crate) fn check_stored(
         }
     }
     match policy.expansion.is_empty() {
-        true => checked(env, policy.clone()).map(drop),
-        false => recompiled(env, catalog, table, policy).map(drop),
+        true => checked(env, policy.clone()),
+        false => recompiled(env, catalog, table, policy),
     }
+}
+
+/// Returns the policy with `false` as the text of each closed condition, or `None` if it has no such condition.
+pub(crate) fn without_closed(
+    catalog: &Catalog,
+    table: &TableDef,
+    mut policy: Policy,
+) -> Option<Policy> {
+    let mut has_closed = false;
+    for condition in policy.using.iter_mut().chain(&mut policy.check) {
+        if catalog.why_closed(table, condition).is_some() {
+            "false".clone_into(&mut condition.sql);
+            has_closed = true;
+        }
+    }
+    has_closed.then_some(policy)
 }
 
 fn set_mode(policy: &mut Policy, mode: Option<SubqueryMode>) {
@@ -128,44 +143,14 @@ fn set_mode(policy: &mut Policy, mode: Option<SubqueryMode>) {
 }
 
 /// Replaces the conditions for which a clause is given.
-fn with_conditions(
-    env: &StatementEnv<'_>,
-    table: &TableDef,
-    policy: &Policy,
-    written: [Option<&PolicyClause>; 2],
-) -> Result<Policy, Error> {
-    let compile = |chosen| {
-        let clauses =
-            written.map(|own| own.map(|own| (&own.condition, own.edition.unwrap_or(chosen))));
-        compiled(env, table, policy.clone(), clauses)
-    };
-    for edition in written.iter().flatten().filter_map(|own| own.edition) {
-        editions::require(env, DefinitionKind::Policy, edition)?;
-    }
-    if written.iter().flatten().all(|own| own.edition.is_some()) {
-        return compile(Edition::NEWEST);
-    }
-    let name = format!("policy '{}'", policy.name);
-    compile(editions::choose(
-        env,
-        DefinitionKind::Policy,
-        None,
-        &name,
-        |edition| match compile(edition) {
-            Ok(_) | Err(Error::PolicyIndex { .. }) => Ok(()),
-            Err(error) => Err(error),
-        },
-    )?)
-}
-
 fn compiled(
     env: &StatementEnv<'_>,
     table: &TableDef,
     mut policy: Policy,
     clauses: Clauses<'_>,
 ) -> Result<Policy, Error> {
-    for (clause, _) in clauses.into_iter().flatten() {
-        role_comparisons::check(&kalam_sql::canonical(clause))?;
+    for clause in clauses.into_iter().flatten() {
+        role_comparisons::check(&kalam_sql::canonical(&clause.condition))?;
     }
     let has_default_mode = policy.expansion.is_empty();
     if has_default_mode {
@@ -210,13 +195,14 @@ fn unexpanded(
     clauses: Clauses<'_>,
 ) -> Result<Policy, Error> {
     for ((stored, usage), clause) in conditions_of(&mut policy).into_iter().zip(clauses) {
-        let Some((written, edition)) = clause else {
+        let Some(clause) = clause else {
             continue;
         };
+        let written = &clause.condition;
         if calls_routine(env, written) {
             return Err(kalam_policy::not_allowed("a stored function").into());
         }
-        let mut condition = in_context(env, table, edition, |context| {
+        let mut condition = in_context(env, table, clause.sql_version, |context| {
             compile_condition(written, usage, context)
         })?;
         if condition.needs_format_9 {
@@ -254,18 +240,35 @@ fn expanded(
         Scans::Rejected
     };
     for ((stored, usage), clause) in conditions_of(&mut policy).into_iter().zip(clauses) {
-        let (written, edition) = match (clause, &stored) {
-            (Some((clause, edition)), _) => (expander.qualified(table, clause.clone())?, edition),
+        let (written, version) = match (clause, &stored) {
+            (Some(own), _) => (
+                expander.qualified(table, own.condition.clone())?,
+                own.sql_version,
+            ),
             (None, Some(stored)) => (
                 kalam_sql::parse_expr(&with_qualified_tables(stored)?)?,
-                stored.edition,
+                // Only a clause opens a closed condition.
+                match catalog.why_closed(table, stored) {
+                    Some(_) => stored.sql_version,
+                    None => SqlVersion::CURRENT,
+                },
             ),
             (None, None) => continue,
         };
-        let full = expander.expanded(table, written.clone(), usage, edition)?;
-        *stored = Some(in_context(env, table, edition, |context| {
+        let full = expander.expanded(table, written.clone(), usage)?;
+        let condition = match in_context(env, table, version, |context| {
             compile_expanded(&written, &full, usage, scans, context)
-        })?);
+        }) {
+            // A dump that failed here would leave the table without a restrictive policy.
+            Err(Error::Sql(_)) if version < SqlVersion::CURRENT => {
+                Condition::uncompiled(kalam_sql::canonical(&written), version)
+            }
+            other => other?,
+        };
+        *stored = Some(Condition {
+            closed_table: expander.closed_table.take(),
+            ..condition
+        });
     }
     policy.expansion = expander.used;
     Ok(policy)
@@ -287,7 +290,7 @@ fn checked(env: &StatementEnv<'_>, policy: Policy) -> Result<Policy, Error> {
 fn in_context(
     env: &StatementEnv<'_>,
     table: &TableDef,
-    edition: Edition,
+    sql_version: SqlVersion,
     compile: impl FnOnce(&ConditionContext<'_, Error>) -> Result<Condition, Error>,
 ) -> Result<Condition, Error> {
     let catalog = env.catalog();
@@ -297,7 +300,7 @@ fn in_context(
     };
     let context: ConditionContext<'_, Error> = ConditionContext {
         table,
-        edition,
+        sql_version,
         user: &env.caller.user,
         now: env.now,
         find_table: &|reference| Ok(TableDef::clone(&tables::target_table(env, reference)?.def)),

@@ -50,10 +50,11 @@ pub(super) fn after_change(
     notices
 }
 
-/// Returns the warnings about the policies that allow more than their text suggests.
+/// Returns the warnings about the policies that allow more or less than their text suggests.
 pub(super) fn warnings(catalog: &Catalog) -> BTreeSet<String> {
     let mut warnings = BTreeSet::new();
     for table in catalog.tables().map(|table| &table.def) {
+        warnings.extend(catalog.closed_policies(table));
         for policy in table.each_policy() {
             let subject = format!("policy '{}' on `{}`", policy.name, table.id);
             for inner in unreadable_tables(catalog, policy) {

@@ -3,12 +3,11 @@
 use kalam_engine::{Catalog, Table};
 use kalam_link_core::quote::literal;
 use kalam_model::{
-    AccessLevel, Caller, ColumnDef, ConstraintKind, ConstraintRule, Identity, IndexColumn,
-    IndexDef, IndexOrigin, Policy, Sequence, TableDef, TableKind, TableOptions, UpdatableColumns,
-    WriteLevel,
+    AccessLevel, Caller, ColumnDef, ConstraintKind, Identity, IndexColumn, IndexDef, IndexOrigin,
+    Policy, Sequence, TableDef, TableKind, TableOptions, UpdatableColumns, WriteLevel,
 };
 use kalam_query_runtime::Error;
-use kalam_query_runtime::system::constraints::{self, ConstraintDescription};
+use kalam_query_runtime::system::constraints;
 
 use kalam_routines::policy_expansion::with_qualified_tables;
 use kalam_sql::sql_text::{identifier, qualified};
@@ -29,7 +28,7 @@ pub(crate) fn statements(catalog: &Catalog, caller: &Caller, table: &Table) -> T
         let named = format!(
             "CONSTRAINT {} {}",
             identifier(&constraint.name),
-            constraint_definition(def, &constraint)
+            constraint.definition
         );
         match constraint.kind {
             ConstraintKind::ForeignKey if caller.agent.is_some() && constraint.parent.is_none() => {
@@ -66,21 +65,6 @@ pub(crate) fn statements(catalog: &Catalog, caller: &Caller, table: &Table) -> T
     }
 }
 
-/// Returns the definition of a constraint, with the edition of a CHECK.
-fn constraint_definition(def: &TableDef, constraint: &ConstraintDescription) -> String {
-    match def.constraint(&constraint.name).map(|own| &own.rule) {
-        Some(ConstraintRule::Check { sql, edition, .. }) => {
-            let state = if constraint.is_validated {
-                ""
-            } else {
-                " NOT VALID"
-            };
-            format!("CHECK ({sql}){}{state}", edition.clause())
-        }
-        _ => constraint.definition.clone(),
-    }
-}
-
 /// Returns the statements that set the defaults which call routines, because those may be created after the table.
 pub(super) fn routine_defaults(table: &Table) -> Vec<String> {
     let set = |position: &usize| {
@@ -106,11 +90,7 @@ pub(super) fn policy(def: &TableDef, policy: &Policy) -> Result<String, Error> {
     let mut sql = policy_header(def, policy);
     for (clause, condition) in [("USING", &policy.using), ("WITH CHECK", &policy.check)] {
         if let Some(condition) = condition {
-            let (text, edition) = (
-                with_qualified_tables(condition)?,
-                condition.edition.clause(),
-            );
-            sql += &format!("\n  {clause} ({text}){edition}");
+            sql += &format!("\n  {clause} ({})", with_qualified_tables(condition)?);
         }
     }
     if policy.expansion.is_recursive {
@@ -181,9 +161,6 @@ fn column(def: &TableDef, column: &ColumnDef) -> String {
                 "DEFAULT "
             }
         );
-        if column.generation().is_some() || kalam_sql::default_depends_on_edition(column) {
-            sql += &column.edition.clause();
-        }
     }
     sql
 }
@@ -319,13 +296,6 @@ fn create_index(def: &TableDef, index: &IndexDef) -> String {
         names => format!(" INCLUDE ({})", names.join(", ")),
     };
     let rest = match kalam_sql::declared_index(index, def) {
-        Some(declared) if index.is_unique && declared.predicate.is_some() => {
-            format!(
-                " {}{}",
-                declared.to_sql(identifier, &include),
-                declared.edition.clause()
-            )
-        }
         Some(declared) => format!(" {}", declared.to_sql(identifier, &include)),
         None => format!("{method} ({}){include}{options}", columns.join(", ")),
     };

@@ -1,0 +1,71 @@
+//! Replaces each unique index whose predicate selects other rows since an upgrade.
+//!
+//! The old index is enforced until its replacement is ready. Each step can be derived from the catalog, so the next leader
+//! continues after a crash. If the rows have duplicates, the build fails and the old index stays.
+
+use std::collections::BTreeSet;
+
+use kalam_model::{Command, IndexDef, IndexNumber, IndexState, MetaCommand};
+use kalam_state::Error;
+
+use super::IndexWorker;
+
+/// The end of a replacement's name, until the old index is dropped.
+const SUFFIX: &str = "_kalam_upgrade";
+
+impl IndexWorker {
+    /// Creates the replacements. `checked` has the indexes that need no further attempt before a restart.
+    pub(super) fn create_replacements(
+        &self,
+        checked: &mut BTreeSet<IndexNumber>,
+    ) -> Result<(), Error> {
+        for table in self.state.catalog().tables() {
+            for old in &table.indexes {
+                if !checked.contains(&old.number)
+                    && let Some(upgraded) = table.upgraded_index(old)
+                {
+                    tracing::warn!(index = old.name, table = %table.def.id, "rebuilding a unique index, because the result of its predicate has changed");
+                    let index = IndexDef {
+                        name: format!("{}{SUFFIX}", old.name),
+                        state: IndexState::Building,
+                        ..upgraded
+                    };
+                    self.propose_meta(MetaCommand::CreateIndex { index })?;
+                }
+                checked.insert(old.number);
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the old indexes whose replacements are ready, and gives their names to the replacements.
+    pub(super) fn finish_replacements(&self) -> Result<(), Error> {
+        for table in self.state.catalog().tables() {
+            for new in (table.indexes.iter()).filter(|own| own.state == IndexState::Ready) {
+                let Some(name) = new.name.strip_suffix(SUFFIX) else {
+                    continue;
+                };
+                let old = table.indexes.iter().find(|own| own.name == name);
+                if let Some(old) = old.filter(|old| table.upgraded_index(old).is_some()) {
+                    self.propose_meta(MetaCommand::DropIndex {
+                        table: old.table,
+                        index: old.number,
+                    })?;
+                }
+                self.propose_meta(MetaCommand::AlterIndex {
+                    table: new.table,
+                    index: new.number,
+                    name: name.to_owned(),
+                    origin: new.origin,
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Proposes a step. A rejection means that an earlier leader or a statement has made the step unnecessary.
+    fn propose_meta(&self, command: MetaCommand) -> Result<(), Error> {
+        let command = Command::Meta(command);
+        self.proposer.propose_blocking(command).map(drop)
+    }
+}

@@ -1,0 +1,82 @@
+//! Formats 22 and 23: policies, topic sources and index predicates from before and after base64 got its padding.
+
+use kalam_model::{IndexNumber, IndexState, SqlVersion};
+
+use super::*;
+
+const INSERT: &str = "INSERT INTO docs (id, code) VALUES (1, 'YQ'), (2, 'YQ==')";
+const READ: &str = "EXECUTE AS USER 'ann' (SELECT code FROM docs)";
+
+/// Waits until the index `padded` is the only one, and makes only the padded string unique.
+async fn check_index(node: &TestNode) {
+    run(node, &[INSERT]).await;
+    let duplicate = "INSERT INTO docs (id, code) VALUES (3, 'YQ')";
+    eventually("the replaced index", async || {
+        let indexes = run(
+            node,
+            &["SELECT index_name FROM system.indexes WHERE table_name = 'docs'"],
+        )
+        .await;
+        let is_replaced =
+            indexes == json!([["padded"]]) && node.sql("root", duplicate).await["error"].is_null();
+        is_replaced.then_some(())
+    })
+    .await;
+    let duplicate = "INSERT INTO docs (id, code) VALUES (4, 'YQ==')";
+    error_message(node, duplicate, "CONSTRAINT_VIOLATION").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_conditions_have_the_current_results_and_a_changed_policy_is_closed() {
+    for (fixture, is_closed) in [("22-editions", true), ("23", false)] {
+        let node = TestNode::start().await;
+        let mut node = node.restart_after(|data| unpack(fixture, data)).await;
+        node.create_user("ann", "user").await;
+        check_index(&node).await;
+        let messages = run(&node, &["CONSUME FROM news FROM EARLIEST"]).await;
+        assert_eq!(messages.as_array().unwrap().len(), 1);
+        assert!(messages.to_string().contains("YQ=="), "{messages}");
+        if is_closed {
+            run(&node, &["ALTER POLICY padded ON docs RENAME TO p"]).await;
+            node = node.restart_after(|_| {}).await;
+            let message = error_message(&node, READ, "PERMISSION_DENIED").await;
+            assert!(message.contains("policy 'p'"), "{message}");
+            let alter = "ALTER POLICY p ON docs USING (code = encode('a', 'base64'))";
+            run(&node, &[alter]).await;
+        }
+        assert_eq!(run(&node, &[READ]).await, json!([["YQ=="]]));
+        node.stop().await;
+    }
+}
+
+/// Each step of the replacement is one command, so a crash leaves one of these states.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_the_replacement_of_an_index_continues_after_a_crash_at_each_step() {
+    let mut node = TestNode::start().await;
+    for (state, has_old) in [
+        (IndexState::Building, true),
+        (IndexState::Ready, true),
+        (IndexState::Ready, false),
+    ] {
+        let interrupt = |data: &Path| {
+            unpack("22-editions", data);
+            let store = Store::open(&data.join("db"), &StoreOptions::default()).unwrap();
+            let mut indexes = system_records::INDEXES.all(&store.snapshot()).unwrap();
+            indexes.retain(|index| index.name == "padded");
+            let (mut index, mut batch) = (indexes.remove(0), store.batch());
+            if !has_old {
+                system_records::INDEXES.delete(&mut batch, &(index.table, index.number));
+            }
+            (index.number, index.state) = (IndexNumber(1_000), state);
+            index.name += "_kalam_upgrade";
+            let declared = index.declared.as_mut().unwrap();
+            declared.conditions[0].values = vec![Value::Text("YQ==".to_owned())];
+            declared.sql_version = SqlVersion::CURRENT;
+            system_records::INDEXES.put(&mut batch, &(index.table, index.number), &index);
+            batch.commit(Sync::Yes).unwrap();
+        };
+        node = node.restart_after(interrupt).await;
+        check_index(&node).await;
+    }
+    node.stop().await;
+}
