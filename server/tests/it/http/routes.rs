@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use reqwest::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::keys;
 use crate::harness::{ROOT_PASSWORD, TestNode, TestResponse};

@@ -79,7 +79,7 @@ impl Server {
             .await;
         }
         let mut probe = Socket::open(&db);
-        probe.conn.upgraded(identity("probe"), None);
+        probe.conn.upgraded(identity("probe"));
         let mut server = Self {
             db,
             log: Vec::new(),
