@@ -505,3 +505,31 @@ async fn a_restore_names_the_tables_that_were_migrated_by_copying() {
     assert_eq!(rows(&node, "ann", values).await, json!([[null, "5"]]));
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_keeps_the_writes_that_follow_its_start() {
+    let node = TestNode::start().await;
+    set_up(&node).await;
+    let fill = "INSERT INTO notes SELECT value, 'saved' FROM generate_series(1, 3000)";
+    node.sql_ok("ann", fill).await;
+    let dir = back_up(&node).await;
+    node.sql_ok("ann", "UPDATE notes SET body = 'damaged'")
+        .await;
+    let write = async {
+        eventually("the start of the restore", async || {
+            let started =
+                "SELECT 1 FROM system.jobs WHERE job_type = 'restore' AND started_at IS NOT NULL";
+            (rows(&node, "root", started).await != json!([])).then_some(())
+        })
+        .await;
+        let sql =
+            "UPDATE notes SET body = 'new' WHERE id = 3000; DELETE FROM notes WHERE id = 2999;
+            INSERT INTO notes VALUES (3001, 'new')";
+        node.sql_ok("ann", sql).await;
+    };
+    tokio::join!(restore(&node, &dir), write);
+    let last = "SELECT id::INT, body FROM notes WHERE id >= 2998 ORDER BY id";
+    let expected = json!([[2998, "saved"], [3000, "new"], [3001, "new"]]);
+    assert_eq!(rows(&node, "ann", last).await, expected);
+    node.stop().await;
+}

@@ -21,10 +21,10 @@ mod write_differences;
 use std::sync::Arc;
 
 use kalam_engine::{Engine, Job, JobKind, JobStatus, JobSummary, ReadView};
-use kalam_model::{BackupSource, TableId, Timestamp, UserId};
+use kalam_model::{BackupSource, Scope, TableId, TableNumber, Timestamp, UserId};
 use kalam_sql::parse::user_data::RestoreMode;
-use kalam_store::Snapshot;
 use kalam_store::system_records::USERS;
+use kalam_store::{Slice, Snapshot, raft_groups};
 use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio_util::task::TaskTracker;
@@ -91,6 +91,10 @@ async fn run_in_turn(restore: UserRestore, job: Job, turn: Arc<Semaphore>) {
 impl UserRestore {
     /// Blocks until the rows are restored.
     fn run(&self, job: &Job) -> Result<(), UserDataError> {
+        let start = ReadView::now(&self.engine);
+        // A group on another node is pinned by its first read.
+        let slice = Slice::new(TableNumber(0), &Scope::User(self.user.clone()));
+        raft_groups::last_seq(&start.snapshot, &slice)?;
         let is_started = job.update(|info| {
             (info.status, info.started_at) = (JobStatus::Running, Some(Timestamp::now()));
         });
@@ -100,17 +104,23 @@ impl UserRestore {
         let backup = self.backups.open_for_user(&self.source, &self.user, job)?;
         job.update(|info| info.parameters["backup_id"] = backup.id().into());
         let snapshot = backup.store().snapshot();
-        self.restore_from(&snapshot, job)
+        self.restore_from(&snapshot, &start, job)
     }
 
-    fn restore_from(&self, backup: &Snapshot, job: &Job) -> Result<(), UserDataError> {
+    fn restore_from(
+        &self,
+        backup: &Snapshot,
+        start: &ReadView,
+        job: &Job,
+    ) -> Result<(), UserDataError> {
         // Without this check, a backup from before the account existed would delete all of its rows.
         let account = USERS.get(backup, &self.user)?;
         if account.is_none_or(|account| account.purged_at.is_some()) {
             let user = self.user.clone();
             return Err(UserDataError::NotInBackup { user });
         }
-        let (pairs, mut skipped) = table_pair::match_tables(&self.engine, backup, &self.user)?;
+        let (pairs, mut skipped) =
+            table_pair::match_tables(&self.engine, backup, start, &self.user)?;
         skipped.extend(owned_rows::changed_tables(
             &ReadView::now(&self.engine),
             backup,

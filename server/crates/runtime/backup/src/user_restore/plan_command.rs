@@ -3,6 +3,8 @@
 //! A restored row may need a unique value that another row holds now. That *holder* is restored in the same command,
 //! which may in turn need another holder. If such a chain outgrows the command, its last holder is *displaced*: this
 //! command deletes it, and the next one inserts it. Rows of a table with foreign keys or files are never displaced.
+//!
+//! A row that was written after the restore started is kept. If a constraint needs it to change, the restore fails.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -178,7 +180,11 @@ impl<'a> CommandPlanner<'a> {
                 if is_full && !self.mutations.is_empty() {
                     break;
                 }
-                if differs(old.as_ref(), new.as_ref()) {
+                // The restore itself has deleted a displaced row.
+                let is_displaced = matches!(wanted, Wanted::Displaced(_)) && old.is_none();
+                if differs(old.as_ref(), new.as_ref())
+                    && (is_displaced || !self.pair.is_newer(key, old.as_ref())?)
+                {
                     self.count(old.is_some(), wanted);
                     self.add(key, old, new)?;
                 }
@@ -206,6 +212,9 @@ impl<'a> CommandPlanner<'a> {
             let new = self.complete(&wanted, old.as_ref().map(|(_, row)| row))?;
             if !differs(old.as_ref(), new.as_ref()) {
                 return Err(self.pair.broken_reference(constraint));
+            }
+            if self.pair.is_newer(key, old.as_ref())? {
+                return Err(UserDataError::Conflict);
             }
             self.count(old.is_some(), &wanted);
             self.add(key, old, new)?;
@@ -241,6 +250,9 @@ impl<'a> CommandPlanner<'a> {
             |row: &Row| values_of(&holder.index, &pair.table.def, row).bytes == holder.values.bytes;
         if new.as_ref().is_some_and(keeps_values) {
             return Err(pair.duplicate_values(&holder.index.name));
+        }
+        if pair.is_newer(key, old.as_ref())? {
+            return Err(UserDataError::Conflict);
         }
         let is_full = self.mutations.len() >= CHAIN_ROWS_MAX
             || self.bytes + bytes_of(old.as_ref(), new.as_ref()) > CHAIN_BYTES_MAX;

@@ -29,6 +29,8 @@ pub(super) struct TablePair {
     /// The table's definition in the backup.
     pub saved: TableDef,
     pub backup: SliceReader,
+    /// The user's rows when the restore started.
+    at_start: SliceReader,
     /// The versions in the backup that the table's retention period still covers. Older rows count as absent, because
     /// writing them would restart their period.
     pub unexpired: SeqRange,
@@ -53,6 +55,7 @@ enum ColumnSource {
 pub(super) fn match_tables(
     engine: &Arc<Engine>,
     backup: &Snapshot,
+    start: &ReadView,
     user: &UserId,
 ) -> Result<(Vec<TablePair>, Vec<SkippedTable>), UserDataError> {
     let ReadView { snapshot, catalog } = ReadView::now(engine);
@@ -74,6 +77,10 @@ pub(super) fn match_tables(
             }
             continue;
         };
+        if start.catalog.table_by_number(table.def.number).is_none() {
+            let table = table.def.id.clone();
+            return Err(UserDataError::TableChanged { table });
+        }
         let lineage = forks.lineage(&table.def, layouts.current(), &table.history);
         let is_converted = lineage.is_converted();
         let has_current_rows = has_rows(&reader(&snapshot, &table.layouts, user))?;
@@ -95,6 +102,7 @@ pub(super) fn match_tables(
                 user: user.clone(),
                 saved: TableDef::clone(layouts.current()),
                 backup: rows,
+                at_start: reader(&start.snapshot, &table.layouts, user),
                 unexpired: unexpired(&table.def),
                 files: RestoredFiles::new(engine, backup),
                 new_indexes: new_indexes(table, backup)?,
@@ -167,6 +175,15 @@ impl TablePair {
 
     pub fn number(&self) -> TableNumber {
         self.table.def.number
+    }
+
+    /// Returns whether a key, which has the row `current`, was written after the restore started.
+    pub fn is_newer(
+        &self,
+        key: &RowKey,
+        current: Option<&(SeqId, Row)>,
+    ) -> Result<bool, UserDataError> {
+        Ok(self.at_start.seq_of(key)? != current.map(|(seq, _)| *seq))
     }
 
     /// Returns whether the backup has an unexpired row with this key.
