@@ -43,6 +43,11 @@ pub enum ProjectError {
     NoPackage,
     #[error("the current directory is not a KalamDB project: `{file}` is missing")]
     NoProject { file: &'static str },
+    #[error("`{CONFIG}` has the secret `{section}.{key}`, and Vite would serve that file")]
+    ServedSecret {
+        section: &'static str,
+        key: &'static str,
+    },
     #[error("`kalam dev` is already running in this project")]
     AlreadyRunning,
     #[error("there is no home directory for the local database")]
@@ -79,6 +84,12 @@ impl SubcommandError for ProjectError {
             Self::NoHome => "set `HOME`",
             Self::NoNpm => "install Node.js 26 or later",
             Self::Port { option, .. } => return Some(format!("choose another with `{option}`")),
+            Self::ServedSecret { section, key } => {
+                let variable = format!("KALAMDB_{section}_{key}").to_uppercase();
+                return Some(format!(
+                    "set `{variable}` instead, or add `{CONFIG}` to Vite's `server.fs.deny`"
+                ));
+            }
             Self::AlreadyRunning | Self::NoServer | Self::Exited { .. } => return None,
         };
         Some(hint.to_owned())

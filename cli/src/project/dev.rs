@@ -185,7 +185,34 @@ fn check_files() -> Result<(), Error> {
             return Err(ProjectError::NoProject { file }.into());
         }
     }
+    check_served_secrets()?;
     read_manifest().map(drop)
+}
+
+/// Vite serves every file of the project that its configuration does not deny. The templates deny all TOML files.
+fn check_served_secrets() -> Result<(), ProjectError> {
+    const SECRETS: [(&str, &str); 6] = [
+        ("cluster", "secret"),
+        ("jwt", "secret"),
+        ("mail", "smtp_url"),
+        ("metrics", "token"),
+        ("root", "password"),
+        ("storage", "key"),
+    ];
+    let read = |name: &str| fs::read_to_string(name).unwrap_or_default();
+    let configs = ["ts", "js", "mts", "mjs"].map(|end| read(&format!("vite.config.{end}")));
+    if !read(MANIFEST).contains("\"vite\"") || configs.concat().contains("toml") {
+        return Ok(());
+    }
+    // The server reports a malformed file.
+    let settings: toml::Table = toml::from_str(&read(CONFIG)).unwrap_or_default();
+    for (section, key) in SECRETS {
+        let value = settings.get(section).and_then(|own| own.get(key)?.as_str());
+        if value.is_some_and(|value| section != "mail" || value.contains('@')) {
+            return Err(ProjectError::ServedSecret { section, key });
+        }
+    }
+    Ok(())
 }
 
 /// Keeps a second `kalam dev` from deleting a running server's data.

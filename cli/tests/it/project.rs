@@ -55,6 +55,19 @@ fn dev_needs_a_project_and_accepts_no_other_server() {
     fs::write(home.join("server.toml"), "").unwrap();
     fs::create_dir(home.join("migrations")).unwrap();
     check_error(home, &["dev"], "missing field `kalam`");
+    fs::write(
+        home.join("package.json"),
+        r#"{"devDependencies": {"vite": "*"}}"#,
+    )
+    .unwrap();
+    fs::write(
+        home.join("server.toml"),
+        "mail.smtp_url = 'smtps://a:b@example.com'",
+    )
+    .unwrap();
+    check_error(home, &["dev"], "set `KALAMDB_MAIL_SMTP_URL` instead");
+    fs::write(home.join("vite.config.ts"), "deny: ['server.toml']").unwrap();
+    check_error(home, &["dev"], "missing field `kalam`");
     assert!(!home.join(".kalam").exists());
 }
 
