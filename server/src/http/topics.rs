@@ -197,7 +197,8 @@ impl TopicsState {
     }
 
     async fn ack(&self, peer: Peer, request: Request) -> Result<AckResponse, RequestError> {
-        let (_, ack): (_, AckRequest) = self.admit(peer, request).await?;
+        let (caller, ack): (_, AckRequest) = self.admit(peer, request).await?;
+        (self.engine.users().check_group_access(&caller)).map_err(failure)?;
         let (def, group) = (self.topic(&ack.topic_id)?, group(ack.group_id)?);
         let target = ReportTarget {
             group,

@@ -137,7 +137,6 @@ impl Socket {
             Box::new(SocketCredentials {
                 auth: Arc::clone(auth),
                 user_version: identity.user_version,
-                role: identity.caller.role,
                 session: self.session.clone(),
                 grantor: self.grantor.clone(),
             })

@@ -182,11 +182,8 @@ async fn i16_a_resume_becomes_a_resync_after_memberships_policies_or_roles_chang
     );
 
     let from = alice.subscribe("again", ALL).await.last_seq();
-    node.sql_ok(
-        "root",
-        "ALTER USER 'alice' SET ROLE service; GRANT IMPERSONATION TO alice",
-    )
-    .await;
+    node.sql_ok("root", "ALTER USER 'alice' SET ROLE service")
+        .await;
     let node = node.restart().await;
     let mut alice = resume(&node, &node.token("alice").await, from).await;
     assert_eq!(reloaded(&mut alice, "all", "rights_changed").await.len(), 4);
@@ -248,11 +245,8 @@ async fn i16_a_resume_notices_a_new_role_while_seqs_are_ahead_of_the_clock() {
         .subscribe("all", ALL)
         .await
         .last_seq();
-    node.sql_ok(
-        "root",
-        "ALTER USER 'alice' SET ROLE service; GRANT IMPERSONATION TO alice",
-    )
-    .await;
+    node.sql_ok("root", "ALTER USER 'alice' SET ROLE service")
+        .await;
     let node = node.restart().await;
     let mut alice = Client::open(&node, "alice").await;
     alice.request("all", ALL, json!({"from": from})).await;

@@ -28,7 +28,7 @@ export async function dryRun(
     throw new Error("Enter one SELECT, INSERT, UPDATE or DELETE.");
   const user = await resolveUser(client, typed);
   const account = await client.queryOne<{ role: string }>(
-    "SELECT CASE WHEN can_impersonate THEN role ELSE 'user' END AS role FROM system.users WHERE user_id = $1 AND deleted_at IS NULL",
+    "SELECT role FROM system.users WHERE user_id = $1 AND deleted_at IS NULL",
     [user],
     { signal },
   );

@@ -13,7 +13,7 @@ import { quoted } from "~/lib/sql-text";
 const ROLE_DESCRIPTIONS: Record<Role, string> = {
   user: "Reads and writes their own rows.",
   service:
-    "With a grant, it also uses all shared rows, creates tables and impersonates users.",
+    "Also uses shared tables and creates tables. With a grant, it impersonates users.",
   dba: "Also manages tables, accounts and storage.",
   system: "Has all permissions.",
 };
@@ -110,8 +110,8 @@ export function ImpersonationDialog({
     >
       <p>
         {isGranted
-          ? "The service keeps only a user's permissions. The tokens that it has requested for users stop working."
-          : "The service can read and write all shared rows and every user's private rows, request their tokens, and consume their messages."}
+          ? "The service can no longer act for other accounts or use consumer groups. The tokens that it has requested for users stop working."
+          : "The service can read and write every user's private rows, request their tokens, and consume their messages."}
       </p>
     </StatementDialog>
   );

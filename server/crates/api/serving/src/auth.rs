@@ -84,7 +84,7 @@ enum AuthMethod {
 impl Authenticated {
     #[inline]
     pub fn caller(&self) -> Caller {
-        Caller::of(&self.user)
+        Caller::new(self.user.id.clone(), self.user.role)
     }
 
     /// Returns the expiry of the API key that this authentication depends on, if any.

@@ -16,7 +16,7 @@ use crate::user::UserRecord;
 pub struct Caller {
     /// The effective user. The statement is scoped to this user's rows, and CURRENT_USER() returns this name.
     pub user: UserId,
-    /// The [effective role](UserRecord::effective_role) of `user`.
+    /// The role of `user`.
     pub role: Role,
     /// The user who sent the request, if it impersonates `user` with EXECUTE AS USER.
     pub actor: Option<UserId>,
@@ -84,11 +84,6 @@ impl Caller {
             settings: None,
             agent: None,
         }
-    }
-
-    #[must_use]
-    pub fn of(account: &UserRecord) -> Self {
-        Self::new(account.id.clone(), account.effective_role())
     }
 
     #[must_use]
@@ -220,7 +215,8 @@ impl Caller {
             || (self.actor.is_some() && !self.is_role && !table.has_one_scope())
     }
 
-    /// Returns whether the caller's role and this account's setting allow impersonation.
+    /// Returns whether the caller's role and this account's setting allow impersonation. That is final for an administrator.
+    /// A service also needs a grant, which `Users::may_impersonate` in the engine checks.
     #[must_use]
     pub fn may_impersonate(&self, account: &UserRecord) -> bool {
         self.may_act_as(account.role) && !self.is_denied_by(account)

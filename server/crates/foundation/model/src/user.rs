@@ -31,7 +31,7 @@ pub struct UserRecord {
     /// Those of storage formats 1 to 4 lack it, which means [`Impersonation::Allowed`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub impersonation: Option<Impersonation>,
-    /// Whether this is a service account without GRANT IMPERSONATION.
+    /// Whether this is a service account without GRANT IMPERSONATION. It reaches no other account's private rows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_isolated: bool,
     /// The account's own storage quota. Without it, the server's default applies.
@@ -67,16 +67,6 @@ impl UserRecord {
     #[must_use]
     pub fn is_guest(&self) -> bool {
         self.authentication == Authentication::Guest && self.role == Role::User
-    }
-
-    /// Returns the role whose permissions the account has. An isolated service can be a tenant, so it has only a user's.
-    #[must_use]
-    pub const fn effective_role(&self) -> Role {
-        if self.is_isolated {
-            Role::User
-        } else {
-            self.role
-        }
     }
 
     /// Sets the role, with its default settings for impersonation. A service that can sign in may be a tenant, so only an

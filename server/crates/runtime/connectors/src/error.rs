@@ -14,9 +14,7 @@ pub enum Error {
     Option { name: String, problem: String },
     #[error("the connector's secrets were encrypted with another `storage.key`: set them again")]
     WrongKey,
-    #[error(
-        "the owner '{0}' must be an existing account with the role service or higher; a service needs GRANT IMPERSONATION"
-    )]
+    #[error("the owner '{0}' must be an existing account with the role service or higher")]
     UnfitOwner(UserId),
     #[error("cannot configure TLS: {0}")]
     Tls(#[from] rustls::Error),

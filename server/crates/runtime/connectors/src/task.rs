@@ -25,7 +25,7 @@ impl TaskContext {
     pub fn owner(&self) -> Result<Caller, Error> {
         let owner = self.def.owner.clone();
         match self.engine.users().active(&owner)? {
-            Some(account) if account.effective_role() >= Role::Service => Ok(Caller::of(&account)),
+            Some(account) if account.role >= Role::Service => Ok(Caller::new(owner, account.role)),
             _ => Err(Error::UnfitOwner(owner)),
         }
     }

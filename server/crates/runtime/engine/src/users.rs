@@ -20,8 +20,8 @@ use kalam_link_core::cell::parse_uuid;
 use kalam_model::Value;
 use kalam_model::user_column;
 use kalam_model::{
-    ApplyResult, Authentication, Command, GroupId, Impersonation, MetaCommand, PrivilegeChange,
-    Rejection, Role, Timestamp, UserId, UserRecord,
+    ApplyResult, Authentication, Caller, Command, GroupId, Impersonation, MetaCommand,
+    PrivilegeChange, Rejection, Role, Timestamp, UserId, UserRecord,
 };
 use kalam_sql::statement::AlterUser;
 use kalam_state::{Error, FailedStatement, NodeState, Proposer, expect_done, unexpected};
@@ -124,6 +124,27 @@ impl Users {
     /// Returns the account, unless it does not exist or is deleted.
     pub fn active(&self, id: &UserId) -> Result<Option<Arc<UserRecord>>, Error> {
         Ok(self.get(id)?.filter(|user| user.deleted_at.is_none()))
+    }
+
+    /// Returns whether the caller is a service without GRANT IMPERSONATION. The grant is read from the account, so that a
+    /// change also applies to open connections.
+    pub fn is_isolated(&self, caller: &Caller) -> Result<bool, Error> {
+        Ok(caller.role == Role::Service
+            && self.get(&caller.user)?.is_some_and(|own| own.is_isolated))
+    }
+
+    /// Returns whether the caller may run statements as `account`, which includes reading its rows.
+    pub fn may_impersonate(&self, caller: &Caller, account: &UserRecord) -> Result<bool, Error> {
+        Ok(caller.may_impersonate(account)
+            && (account.id == caller.user || !self.is_isolated(caller)?))
+    }
+
+    /// Fails for an isolated service. Consumer groups have no owner, so it could take the messages of other workers.
+    pub fn check_group_access(&self, caller: &Caller) -> Result<(), Error> {
+        if self.is_isolated(caller)? {
+            return Err(Error::NeedsImpersonationGrant("use a consumer group"));
+        }
+        Ok(())
     }
 
     /// Adds a statement to this node's log of failed statements.

@@ -180,7 +180,7 @@ pub enum Error {
 
     #[error(transparent)]
     Topic(#[from] TopicRejection),
-    #[error("permission denied: consume topics, which needs a service with GRANT IMPERSONATION")]
+    #[error("permission denied: consume topics")]
     MayNotConsume,
     #[error("permission denied: to {0}, a service needs GRANT IMPERSONATION")]
     NeedsImpersonationGrant(&'static str),

@@ -110,7 +110,6 @@ impl Client {
         let credentials = SocketCredentials {
             auth: Arc::clone(&context.auth),
             user_version: auth.identity.user_version,
-            role: auth.identity.caller.role,
             session: auth.session,
             grantor: auth.grantor,
         };

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
 use kalam_executor::DIAGNOSTIC_WAIT_MAX;
-use kalam_model::{Caller, Role, UserId, UserRecord};
+use kalam_model::{Caller, UserId, UserRecord};
 
 use super::credentials::Authorization;
 use super::{
@@ -21,8 +21,6 @@ use crate::response::RequestError;
 pub struct SocketCredentials {
     pub auth: Arc<Auth>,
     pub user_version: u32,
-    /// GRANT and REVOKE IMPERSONATION change the role, but not the version.
-    pub role: Role,
     pub session: Option<Box<str>>,
     pub grantor: Option<Box<Grantor>>,
 }
@@ -32,12 +30,7 @@ impl SocketCredentials {
     pub fn check(&self, user: &UserId) -> Result<(), RequestError> {
         let (session, grantor) = (self.session.as_deref(), self.grantor.as_deref());
         match self.auth.connection_identity(user, session, grantor) {
-            Some(identity)
-                if (identity.user_version, identity.caller.role)
-                    == (self.user_version, self.role) =>
-            {
-                Ok(())
-            }
+            Some(identity) if identity.user_version == self.user_version => Ok(()),
             _ => Err(session_revoked()),
         }
     }

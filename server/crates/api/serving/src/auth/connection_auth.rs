@@ -118,7 +118,7 @@ impl Auth {
 
 fn identity(user: &UserRecord, expires_at: Option<Timestamp>) -> Identity {
     Identity {
-        caller: Caller::of(user),
+        caller: Caller::new(user.id.clone(), user.role),
         user_version: user.version,
         expires_at,
     }

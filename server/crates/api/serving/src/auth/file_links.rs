@@ -84,7 +84,7 @@ impl Auth {
             .map_err(auth_failure)?
         {
             Some(user) if user.version == claims.user_version => {
-                Ok((Caller::of(&user), claims.as_user))
+                Ok((Caller::new(claims.user, user.role), claims.as_user))
             }
             _ => Err(RequestError::new(
                 ErrorCode::InvalidCredentials,

@@ -133,16 +133,16 @@ impl Auth {
         &self,
         request: &UserTokenRequest<'_>,
     ) -> Result<Arc<UserRecord>, RequestError> {
-        if request.requester.user.is_isolated {
-            return Err(RequestError::new(
-                ErrorCode::PermissionDenied,
-                kalam_engine::Error::NeedsImpersonationGrant("request user tokens").to_string(),
-            ));
-        }
         if !request.requester.caller().may_act_as(Role::User) {
             return Err(RequestError::new(
                 ErrorCode::PermissionDenied,
                 "permission denied: only the roles service, dba and system can request user tokens",
+            ));
+        }
+        if request.requester.user.is_isolated {
+            return Err(RequestError::new(
+                ErrorCode::PermissionDenied,
+                kalam_engine::Error::NeedsImpersonationGrant("request user tokens").to_string(),
             ));
         }
         let users = self.engine.users();

@@ -202,10 +202,8 @@ impl InteractiveTransaction {
             return Err(changed(&caller.user).into());
         }
         for (user, role) in &self.impersonated {
-            let account = users
-                .active(user)?
-                .filter(|one| one.effective_role() == *role);
-            if !account.is_some_and(|one| caller.may_impersonate(&one)) {
+            let account = users.active(user)?.filter(|one| one.role == *role);
+            if !account.map_or(Ok(false), |one| users.may_impersonate(caller, &one))? {
                 return Err(changed(user).into());
             }
         }

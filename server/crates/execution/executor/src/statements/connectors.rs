@@ -193,7 +193,7 @@ async fn alter(
 fn new_owner(env: &StatementEnv<'_>, name: &str) -> Result<UserId, Error> {
     let id = user_id(name)?;
     match env.state.engine.users().active(&id)? {
-        Some(account) if account.effective_role() >= Role::Service => {
+        Some(account) if account.role >= Role::Service => {
             require_rank(env, account.role).map(|()| id)
         }
         _ => Err(kalam_connectors::Error::UnfitOwner(id).into()),

@@ -316,6 +316,9 @@ pub(crate) async fn consume_audited(
 ) -> Result<ConsumeResult, Error> {
     let worker = env.meta.presence.map(|presence| presence.worker());
     let (engine, caller) = (&env.state.engine, env.caller);
+    if consume.group.is_some() {
+        engine.users().check_group_access(caller)?;
+    }
     let consumed = engine.consume(def, caller, worker, consume).await?;
     if caller.role.is_admin() || caller.actor.is_some() {
         for table in tables_of_other_users(env, &consumed.deliveries) {
@@ -367,6 +370,7 @@ async fn report_messages(
     target: &ReportTarget,
     report: &Report,
 ) -> Result<StatementResult, Error> {
+    env.state.engine.users().check_group_access(env.caller)?;
     let worker = env.meta.presence.map(|presence| presence.worker());
     let (message, count) = match env.state.engine.report(def, target, worker, report).await? {
         ReportOutcome::Acknowledged => ("Acknowledged".to_owned(), 0),

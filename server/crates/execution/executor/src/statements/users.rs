@@ -206,20 +206,17 @@ pub(crate) async fn impersonate_for_tables(
     }
     // Non-administrators get the same error for a missing account and for one that they may not impersonate.
     let account = match account {
-        Some(account) if env.caller.may_impersonate(&account) => account,
+        Some(account) if users.may_impersonate(env.caller, &account)? => account,
         _ => {
             env.audit("EXECUTE_AS", user, "denied").await?;
-            let own = users.get(&env.caller.user)?;
-            return Err(if own.is_some_and(|own| own.is_isolated) {
+            return Err(if users.is_isolated(env.caller)? {
                 kalam_engine::Error::NeedsImpersonationGrant("act for another account").into()
             } else {
                 Error::permission_denied(format!("execute as user '{user}'"))
             });
         }
     };
-    let impersonated = env
-        .caller
-        .acting_as(account.id.clone(), account.effective_role());
+    let impersonated = env.caller.acting_as(account.id.clone(), account.role);
     let inside = StatementEnv {
         caller: &impersonated,
         ..env.clone()

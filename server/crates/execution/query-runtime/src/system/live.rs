@@ -44,7 +44,7 @@ pub(super) const QUERIES: SystemTable = SystemTable {
 
 /// Returns the subscriptions that the caller may see.
 pub fn visible(engine: &Engine, caller: &Caller) -> Result<Vec<LiveInfo>, Error> {
-    if caller.role == Role::User {
+    if caller.role == Role::User || engine.users().is_isolated(caller)? {
         return Ok(engine.live().list_of(&caller.user));
     }
     if caller.role.is_admin() {

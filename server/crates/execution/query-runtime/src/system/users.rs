@@ -61,7 +61,6 @@ fn row(user: UserRecord, engine: &Engine, now: Timestamp) -> Vec<Value> {
             false => "allowed",
         }
     });
-    let can_impersonate = user.effective_role() >= Role::Service;
     let link = user.authentication.link();
     vec![
         text(user.id.as_str()),
@@ -84,6 +83,6 @@ fn row(user: UserRecord, engine: &Engine, now: Timestamp) -> Vec<Value> {
         optional_text(user.default_table_type),
         optional_time(user.purged_at),
         optional_text(user.uses_own_rows.then_some("own")),
-        Value::Boolean(can_impersonate),
+        Value::Boolean(user.role >= Role::Service && !user.is_isolated),
     ]
 }

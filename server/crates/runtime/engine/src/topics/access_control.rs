@@ -24,9 +24,11 @@ impl<'a> ConsumerPermissions<'a> {
         let users = engine.users();
         let active = |id: &UserId| users.active(id)?.ok_or(Error::MayNotConsume);
         let account = active(&caller.user)?;
-        let consumer = Caller::of(&account);
+        let consumer = Caller::new(account.id.clone(), account.role);
         let may_impersonate = match &caller.actor {
-            Some(id) => Caller::of(&*active(id)?).may_impersonate(&account),
+            Some(id) => {
+                users.may_impersonate(&Caller::new(id.clone(), active(id)?.role), &account)?
+            }
             None => true,
         };
         if !may_impersonate || !consumer.may(Action::Consume) {
@@ -54,6 +56,8 @@ impl<'a> ConsumerPermissions<'a> {
     /// remain until it is purged.
     pub(super) fn may_read_rows_of(&self, owner: &UserId) -> Result<bool, Error> {
         let account = self.users.get(owner)?;
-        Ok(account.is_some_and(|account| self.consumer.may_impersonate(&account)))
+        account.map_or(Ok(false), |account| {
+            self.users.may_impersonate(&self.consumer, &account)
+        })
     }
 }

@@ -182,10 +182,7 @@ impl Conn {
             return;
         };
         match account {
-            Some(account)
-                if account.user_version == identity.user_version
-                    && account.caller.role == identity.caller.role =>
-            {
+            Some(account) if account.user_version == identity.user_version => {
                 identity.caller = account.caller;
             }
             _ => self.close_revoked("the account has changed"),

@@ -103,7 +103,7 @@ impl Applier {
         if user.revision != stored.revision.wrapping_add(1) {
             return Err(Rejection::Stale.into());
         }
-        if user.effective_role() != stored.effective_role() {
+        if user.role != stored.role {
             system_records::ROLE_CHANGES.put(batch, &user.id, &self.last_seq);
         }
         let user = UserRecord {

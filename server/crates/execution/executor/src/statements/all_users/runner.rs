@@ -238,9 +238,7 @@ impl<'a> Page<'a> {
             if account.purged_at.is_some() {
                 continue;
             }
-            let owner = self
-                .admin
-                .acting_as(account.id.clone(), account.effective_role());
+            let owner = self.admin.acting_as(account.id.clone(), account.role);
             if !self.admin.may_impersonate(account) {
                 if self.would_use_rows(&view, &owner).await? {
                     let action = "this account has rows, so only the role `system` can run the statement for all users";
