@@ -84,6 +84,9 @@ const VISIBLE_TO_ALL: [&str; 6] = [
     "storage_usage",
 ];
 
+/// The system tables that services may also read. They name other accounts, so they are empty for an isolated service.
+const VISIBLE_TO_SERVICES: [&str; 3] = ["jobs", "topic_offsets", "topics"];
+
 /// The system tables in which even administrators see only their own rows. They do not support live queries.
 const PRIVATE: [&str; 2] = ["query_history", "saved_queries"];
 
@@ -149,13 +152,7 @@ impl SystemTable {
             || VISIBLE_TO_ALL.contains(&self.name)
             || PRIVATE.contains(&self.name)
             || caller.role.is_admin()
-            || ([
-                jobs::TABLE.name,
-                topic_offsets::TABLE.name,
-                topics::TABLE.name,
-            ]
-            .contains(&self.name)
-                && caller.role == Role::Service)
+            || (VISIBLE_TO_SERVICES.contains(&self.name) && caller.role == Role::Service)
     }
 
     fn fields(&self) -> Vec<Field> {
@@ -212,7 +209,10 @@ pub fn source(
     else {
         return Ok(None);
     };
+    let is_empty = VISIBLE_TO_SERVICES.contains(&table.name)
+        && context.engine.users().is_isolated(context.caller)?;
     let rows = match &table.rows {
+        _ if is_empty => SystemRows::All(Vec::new()),
         Rows::Pages(open) => SystemRows::Pages(open(context)),
         Rows::All(_) | Rows::PerNode(_) if context.is_describing => SystemRows::All(Vec::new()),
         Rows::All(rows) => SystemRows::All(rows(context)?),
