@@ -162,7 +162,7 @@ impl Node {
         let limits = limits(config);
         let planner = DataFusionPlanner::new(&limits);
         let executor = Executor::new(Arc::clone(&engine), limits, facts, planner);
-        let accounts = Arc::new(Accounts::new(Arc::clone(&auth), executor.clone(), config)?);
+        let accounts = Accounts::new(Arc::clone(&auth), executor.clone(), config)?;
         let periodic_tasks =
             start_periodic_tasks(sampler, &engine, &auth, &accounts, rate.clone(), &metrics);
         let exports = executor.open_exports(export_options(config));

@@ -187,10 +187,7 @@ pub(crate) async fn exchange(
     }
     let session = match authorization(&headers) {
         Some(Authorization::Bearer(token)) => {
-            match state.auth.exchange(token, state.rate.as_deref()).await {
-                Ok(session) => state.accounts.admit(session).await,
-                failure => failure,
-            }
+            state.auth.exchange(token, state.rate.as_deref()).await
         }
         _ => Err(RequestError::new(
             ErrorCode::MissingAuthorization,

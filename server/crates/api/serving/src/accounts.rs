@@ -39,23 +39,34 @@ pub struct Accounts {
 }
 
 impl Accounts {
-    pub fn new(auth: Arc<Auth>, executor: Executor, config: &Config) -> Result<Self, ConfigError> {
-        let accounts = Self {
+    pub fn new(
+        auth: Arc<Auth>,
+        executor: Executor,
+        config: &Config,
+    ) -> Result<Arc<Self>, ConfigError> {
+        let accounts = Arc::new(Self {
             auth,
             executor,
             config: config.accounts.clone(),
             limits: HourlyLimits::new(&config.accounts),
             mailer: Mailer::new(&config.mail)?,
-        };
+        });
+        accounts
+            .auth
+            .accounts
+            .get_or_init(|| Arc::downgrade(&accounts));
         accounts.log_open_objects();
         Ok(accounts)
     }
 
     /// Runs `accounts.on_sign_in`, and returns the session unless that procedure fails.
     pub async fn admit(&self, session: Session) -> Result<Session, RequestError> {
-        self.run_hook(&self.config.on_sign_in, &session.user)
-            .await?;
+        self.run_sign_in_hook(&session.user).await?;
         Ok(session)
+    }
+
+    pub(crate) async fn run_sign_in_hook(&self, user: &UserRecord) -> Result<(), RequestError> {
+        self.run_hook(&self.config.on_sign_in, user).await
     }
 
     pub async fn create_guest(&self, from: IpAddr) -> Result<Session, RequestError> {

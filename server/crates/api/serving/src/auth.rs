@@ -20,7 +20,7 @@ mod user_tokens;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use kalam_engine::{Engine, LAST_SEEN_RESOLUTION_MS};
@@ -30,6 +30,7 @@ use kalam_store::system_records;
 use parking_lot::RwLock;
 use quick_cache::sync::Cache;
 
+use crate::accounts::Accounts;
 use crate::config::Config;
 use crate::response::RequestError;
 use credentials::Authorization;
@@ -106,6 +107,8 @@ pub struct Auth {
     /// Whether `accounts.on_sign_in` is set. A self-registered account must not avoid it by sending its password instead of a
     /// token.
     has_sign_in_hook: bool,
+    /// The runner of that procedure, which is created later and owns this authenticator.
+    pub(crate) accounts: OnceLock<Weak<Accounts>>,
     /// The start of the names that services may create. It is empty if they may create none.
     service_sign_up_prefix: String,
     providers: Providers,
@@ -130,6 +133,7 @@ impl Auth {
             tokens,
             guest_seconds: config.guest_seconds(),
             has_sign_in_hook: !config.accounts.on_sign_in.is_empty(),
+            accounts: OnceLock::new(),
             service_sign_up_prefix: config.accounts.service_sign_up_prefix.clone(),
             providers,
             verified: Cache::new(capacity),

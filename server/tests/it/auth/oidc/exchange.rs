@@ -7,8 +7,8 @@ use serde_json::json;
 use super::with;
 use crate::auth::mock_oidc_provider::{Issuer, Key, start_with_providers};
 use crate::auth::{
-    CREDENTIALS_ENDED, INVALID, api_key, assert_revoked, claims, field, log_out, refresh, socket,
-    tokens, user_or_error_code,
+    CREDENTIALS_ENDED, INVALID, api_key, assert_revoked, claims, field, log_out, refresh, rows,
+    socket, tokens, user_or_error_code,
 };
 use crate::harness::{TestNode, TestResponse};
 
@@ -65,6 +65,32 @@ async fn a_change_of_the_account_revokes_the_session() {
         assert_eq!(refresh(&node, &renewal).await.status, 401, "{change}");
         assert_eq!(exchange(&node, &token).await.status, 401, "{change}");
     }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_sign_in_procedure_runs_for_a_token_with_or_without_an_exchange() {
+    let issuer = Issuer::start().await;
+    let fields = json!({"allow_exchange": true, "sign_up_prefix": "id:"});
+    let hook = [("KALAMDB_ACCOUNTS_ON_SIGN_IN", "app.signed_in")];
+    let node = start_with_providers(&json!([with(issuer.setting(), &fields)]), &hook).await;
+    let setup = "CREATE NAMESPACE app; CREATE USER TABLE app.visits (n INT);
+        CREATE PROCEDURE app.signed_in() LANGUAGE plpgsql AS $$ BEGIN
+          IF CURRENT_USER() = 'id:2' THEN RAISE 'not invited'; END IF;
+          INSERT INTO visits VALUES (1);
+        END $$";
+    node.sql_ok("root", setup).await;
+    let (invited, stranger) = (issuer.token("1"), issuer.token("2"));
+    for _ in 0..2 {
+        assert_eq!(user_or_error_code(&node, &invited).await, "id:1");
+        assert_eq!(
+            user_or_error_code(&node, &stranger).await,
+            "PERMISSION_DENIED"
+        );
+        assert_eq!(exchange(&node, &stranger).await.status, 403);
+    }
+    let visitors = rows(&node, "SELECT DISTINCT _user FROM all_users('app.visits')").await;
+    assert_eq!(visitors, json!([["id:1"]]));
     node.stop().await;
 }
 

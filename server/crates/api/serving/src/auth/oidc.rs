@@ -13,8 +13,10 @@ mod key_cache;
 mod rejection_log;
 mod token;
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
+use futures::FutureExt as _;
 use futures::future::join_all;
 use kalam_engine::{Credential, Engine, NewUser};
 use kalam_link_core::ErrorCode;
@@ -52,6 +54,8 @@ struct VerifiedOidcToken {
     /// The version of the key set that verified the token. The token is verified again after the next fetch.
     key_set_version: KeySetVersion,
     claims: Claims,
+    /// Whether `accounts.on_sign_in` has accepted the token's user. A provider's token has no other moment of sign-in.
+    is_admitted: AtomicBool,
 }
 
 impl Providers {
@@ -112,6 +116,7 @@ impl Providers {
             provider: index,
             key_set_version,
             claims,
+            is_admitted: AtomicBool::new(false),
         });
         self.verified.insert(digest, Arc::clone(&verified));
         Ok(verified)
@@ -172,6 +177,13 @@ impl Auth {
             return Err(invalid_credentials(
                 "the account has changed since the token was issued: get a new one from the provider",
             ));
+        }
+        if !verified.is_admitted.load(Ordering::Relaxed) && self.has_sign_in_hook {
+            let accounts = self.accounts.get().and_then(Weak::upgrade).ok_or_else(|| {
+                RequestError::new(ErrorCode::ShuttingDown, "the server is shutting down")
+            })?;
+            accounts.run_sign_in_hook(&user).boxed().await?;
+            verified.is_admitted.store(true, Ordering::Relaxed);
         }
         self.engine.users().record_activity(&user.id, now);
         let expires_at = claims.expires_at();
