@@ -35,6 +35,7 @@ class KalamDBTarget(Target):
         self.server, self.cleanup, self.is_keyed = self.database.server, cleanup, is_keyed
         self.database.create_users()
         self.database.run(f"CREATE USER {GATEWAY} WITH PASSWORD '{PASSWORD}' ROLE service", KEYED_TABLE if is_keyed else STREAM_TABLE)
+        self.database.run(f"ALTER USER {GATEWAY} SET QUOTA UNLIMITED")
         self.database.run("CREATE USER TABLE notes (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), body TEXT)")
         self.token = self.database.passwords[GATEWAY] = self.server.sign_in(GATEWAY)
         self.subscriber = None if is_keyed else Subscriber(self.server.address, self.token, cleanup)
