@@ -100,8 +100,6 @@ impl Setup {
             // Nodes warn of each other while the benchmark starts and kills them.
             ("KALAMDB_LOG_LEVEL", "error"),
         ];
-        // An older server rejects the setting.
-        let settings = Vec::from_iter(settings.into_iter().filter(|(_, value)| *value != "0"));
         let directory = self.directory.path().join(node.to_string());
         ServerProcess::start_with(&self.binary, &directory, "sync", &settings).await
     }

@@ -25,7 +25,7 @@ pub(super) struct StoredStatement {
     pub now: Timestamp,
     /// The table that the statement writes. A later table with the same name has another number.
     pub table: TableNumber,
-    /// The table's number before its first rewrite. An older server does not store it.
+    /// The table's number before its first rewrite. Jobs from before storage format 22 lack it.
     origin: Option<TableNumber>,
     #[serde(default)]
     pub settings: RequestSettings,
