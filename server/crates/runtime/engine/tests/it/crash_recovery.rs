@@ -201,6 +201,11 @@ async fn i3_a_truncated_log_recovers_a_whole_number_of_commands() {
     let dir = tempfile::tempdir().unwrap();
     let live = dir.path().join("live");
     let engine = open(&live, Durability::Relaxed { window_ms: 60_000 });
+    // The cold tier thread removes the file task of DROP TABLE at any time.
+    let dump = |store: &Store| {
+        let text = dump(store);
+        Vec::from_iter(text.lines().filter(|line| !line.starts_with("meta 14"))).join("\n")
+    };
     let mut states = vec![dump(engine.store())];
     let mut record_state = |engine: &Engine| states.push(dump(engine.store()));
     let users = create(&engine, "t", TableKind::User).await;

@@ -192,8 +192,8 @@ async fn an_altered_table_reads_old_rows_and_checks_new_ones() {
 async fn a_dropped_table_leaves_nothing_but_its_number() {
     let store = Store::open_in_memory().unwrap();
     let engine = engine_on(store.clone());
-    // The counters, and the marker for unsynced STREAM rows.
-    const CHANGING_KEYS: [&str; 3] = ["meta 0a", "meta 0c", "meta 0d"];
+    // The counters, the marker for unsynced STREAM rows, and the file tasks, which the cold tier thread removes.
+    const CHANGING_KEYS: [&str; 4] = ["meta 0a", "meta 0c", "meta 0d", "meta 14"];
     let without_counters = |store: &Store| {
         let changing = |line: &&str| !CHANGING_KEYS.iter().any(|space| line.starts_with(space));
         dump(store)

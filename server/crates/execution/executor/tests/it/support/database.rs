@@ -33,21 +33,24 @@ impl Db {
         Self::with_limits(Limits::default())
     }
 
-    /// Gives the only index the first analyzer version, as in an upgraded database, and waits until it is ready.
+    /// Creates the only index again with the first analyzer version, as in an upgraded database, and waits until it is ready.
     pub async fn outdate_index(&self) {
         self.engine
             .injected_bugs()
             .inject(InjectedBug::AnalyzerNotUpgraded);
         let index = || INDEXES.all(&self.engine.snapshot()).unwrap().remove(0);
-        let rebuild = MetaCommand::RebuildIndex {
-            table: index().table,
-            index: index().number,
-            version: AnalyzerVersion::V1,
+        let mut old = index();
+        let drop = MetaCommand::DropIndex {
+            table: old.table,
+            index: old.number,
         };
-        self.engine
-            .propose(GroupId::Meta, Command::Meta(rebuild))
-            .await
-            .unwrap();
+        (old.analyzer_version, old.state) = (AnalyzerVersion::V1, IndexState::Building);
+        for command in [drop, MetaCommand::CreateIndex { index: old }] {
+            self.engine
+                .propose(GroupId::Meta, Command::Meta(command))
+                .await
+                .unwrap();
+        }
         let is_ready = || {
             let catalog = self.engine.catalog();
             catalog.table_by_number(index().table).unwrap().indexes[0].state == IndexState::Ready
