@@ -130,6 +130,7 @@ async fn a_connection_chooses_its_own_rows() {
                 assert_eq!(socket.code("SELECT id FROM t").await, "INVALID_SQL");
                 socket.ok("ROLLBACK").await;
             }
+            assert_eq!(socket.code("COPY t TO STDOUT").await, "INVALID_SQL");
             socket.ok("SELECT id FROM t").await;
             socket.ok("SET kalam.user_rows = own").await;
             socket.ok("BEGIN").await;

@@ -515,7 +515,7 @@ impl Executor {
         };
         prepared.check_params(env.params)?;
         // A streamed result is an export, and cannot carry a notice. The listener also streams ordinary queries.
-        if !env.meta.settings.is_postgres_listener || env.meta.settings.is_in_block {
+        if !env.meta.settings.is_postgres_listener || env.meta.settings.rejects_partial_reads {
             all_users::own_rows::check(&env, prepared, statement)?;
         }
         let selection = match statement {

@@ -25,8 +25,8 @@ pub struct RequestSettings {
     pub is_untimed: bool,
     /// Whether the connection has set `kalam.user_rows` to `own`.
     pub uses_own_rows: bool,
-    /// Whether a connection of the PostgreSQL listener is between BEGIN and its end.
-    pub is_in_block: bool,
+    /// Whether an administrator's query must not skip other accounts' rows: in the listener's transaction blocks and COPY TO.
+    pub rejects_partial_reads: bool,
 }
 
 impl RequestSettings {

@@ -288,7 +288,8 @@ impl Connection {
             settings: RequestSettings {
                 is_postgres_listener: true,
                 uses_own_rows: self.settings.uses_own_rows(),
-                is_in_block: self.transaction.is_explicit,
+                rejects_partial_reads: self.transaction.is_explicit
+                    || self.transaction.is_exporting,
                 bytes: BytesEncoding::Base64,
                 array_bytes: BytesEncoding::Base64,
                 writing_calls: if self.settings.is_read_only() {

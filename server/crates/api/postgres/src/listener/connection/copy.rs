@@ -80,8 +80,10 @@ impl Connection {
         if query.command.parameters > 0 {
             return Err(Error::unsupported("a parameter in COPY"));
         }
-        let mut rows =
-            Box::pin(self.run(&query, &[], Position::BeforeOthers, Fetch::InParts)).await?;
+        self.transaction.is_exporting = true;
+        let rows = Box::pin(self.run(&query, &[], Position::BeforeOthers, Fetch::InParts)).await;
+        self.transaction.is_exporting = false;
+        let mut rows = rows?;
         let count = i16::try_from(rows.columns.len())
             .map_err(|_| Error::unsupported("COPY with this many columns"))?;
         self.client.output().send(&CopyOutResponse::new(

@@ -21,6 +21,8 @@ const SAVEPOINTS_MAX: usize = 10_000;
 #[derive(Default)]
 pub(super) struct Transaction {
     pub is_explicit: bool,
+    /// Whether the query of a COPY TO is starting.
+    pub is_exporting: bool,
     pub has_failed: bool,
     pub has_run_query: bool,
     /// Whether DDL has run, which a rollback does not undo.

@@ -38,9 +38,10 @@ pub(crate) fn check(
 /// Like [`check`], for a query on which writes probably depend: an assertion, or the query of an ORM's loop.
 #[inline]
 pub(crate) fn check_query(env: &StatementEnv<'_>, prepared: &Prepared) -> Result<(), Error> {
-    let (parsed, is_in_block) = (&prepared.parsed, env.meta.settings.is_in_block);
+    let (parsed, rejects_partial_reads) =
+        (&prepared.parsed, env.meta.settings.rejects_partial_reads);
     match &parsed.statement {
-        query @ Statement::Select(_) if is_in_block || parsed.has_assertion => {
+        query @ Statement::Select(_) if rejects_partial_reads || parsed.has_assertion => {
             check(env, prepared, query)
         }
         _ => Ok(()),
@@ -142,11 +143,15 @@ impl AccessedTables<'_> {
             self.add_reads(&select.query);
         }
         match statement.as_write() {
-            Some(Write::Insert(insert)) => {
-                if let InsertSource::Query(query) = &insert.source {
-                    self.add_reads(query);
+            Some(Write::Insert(insert)) => match &insert.source {
+                InsertSource::Query(query) => self.add_reads(query),
+                InsertSource::Values(rows) => {
+                    let values = Vec::from_iter(rows.iter().flatten().filter_map(with_subquery));
+                    if !values.is_empty() {
+                        self.add_sources(&WriteSources::default(), values.into_iter());
+                    }
                 }
-            }
+            },
             Some(Write::Update(update)) => {
                 let (alias, filter) = (update.alias.as_deref(), update.filter.as_ref());
                 let values = update
@@ -235,4 +240,15 @@ fn names_rows(filter: &ast::Expr, table: &TableDef, alias: Option<&str>) -> bool
         }
         _ => primary_key_lookup(filter, table, alias).is_some(),
     }
+}
+
+/// Returns the expression of a value if it has a subquery.
+fn with_subquery(cell: &Cell) -> Option<&ast::Expr> {
+    use ast::Expr::{Exists, InSubquery, Subquery};
+    let Cell::Expr(value) = cell else {
+        return None;
+    };
+    let is_subquery =
+        |part: &ast::Expr| matches!(part, Subquery(_) | InSubquery { .. } | Exists { .. });
+    walk::any_expression(value, is_subquery).then_some(value)
 }
