@@ -86,6 +86,17 @@ async fn start(
         .ok_or(Error::internal("expected a write statement"))?;
     let table =
         table_lookup::per_user_table(&env.catalog(), env.caller, &env.namespace, reference)?;
+    if env.caller.role < Role::System {
+        let mut ids = own_rows::per_user_tables(&env.catalog(), &env.namespace, write);
+        ids.insert(table.def.id.clone());
+        for id in &ids {
+            if own_rows::has_other_owner(env, id, |account| !env.caller.may_impersonate(account))? {
+                return Err(Error::permission_denied(format!(
+                    "an account with the role `system` has rows in `{id}`, so only that role can run the statement for all users"
+                )));
+            }
+        }
+    }
     let statement = StoredStatement::of(env, &table.def).encode()?;
     Box::pin(dry_run(env, prepared, write, id)).await?;
     let job = AllUsersJob {
