@@ -124,7 +124,14 @@ impl Model {
     fn may_conflict(&self, id: RowId) -> bool {
         let undone = self.undone();
         let is_needed = |(child, row): (&RowId, &Row)| parent_of(*child, row) == Some(id);
+        let is_replaced = |parent: RowId| {
+            let is_delete = |(position, own): (&u64, &RowId)| {
+                *own == parent && self.values[position][1].is_null()
+            };
+            self.edited().contains(&parent) && self.journal.iter().any(is_delete)
+        };
         self.edited().contains(&id)
+            || (undone.get(&id).and_then(|row| parent_of(id, row))).is_some_and(is_replaced)
             || (self.stamped.contains(&id) && !undone.contains_key(&id))
             || is_orphan(&undone, id)
             || (!undone.contains_key(&id) && undone.iter().any(is_needed))

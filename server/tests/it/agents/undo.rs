@@ -397,7 +397,7 @@ async fn an_undo_follows_schema_changes_with_and_without_provenance() {
             start("CREATE USER TABLE notes (id INT PRIMARY KEY, title TEXT, old TEXT)").await;
         node.sql_ok(
             "ann",
-            "INSERT INTO notes VALUES (1, 'a', 'x'), (2, 'b', 'x')",
+            "INSERT INTO notes VALUES (1, 'a', NULL), (2, 'b', 'x')",
         )
         .await;
         let token = token_for_all(&node, &["notes"]).await;
@@ -526,5 +526,28 @@ async fn i25_a_flushed_journal_is_undone_at_the_quota() {
         json!([[50]])
     );
     assert_fails(&node.sql("ann", &insert(200)).await, "QUOTA_EXCEEDED", "");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i25_a_restart_keeps_what_a_backfill_or_a_reused_parent_key_would_lose() {
+    let node = start(
+        "CREATE USER TABLE lists (id INT PRIMARY KEY); CREATE USER TABLE notes (id INT PRIMARY KEY, rating TEXT, old TEXT DEFAULT 'x');
+        CREATE USER TABLE tasks (id INT PRIMARY KEY, list INT REFERENCES lists ON DELETE CASCADE)",
+    )
+    .await;
+    let insert = "INSERT INTO lists VALUES (1); INSERT INTO tasks VALUES (2, 1); INSERT INTO notes (id, rating) VALUES (3, '5'), (4, NULL)";
+    node.sql_ok("ann", insert).await;
+    let token = token_for_all(&node, &["lists", "tasks", "notes"]).await;
+    run_ok(&node, &token, "DELETE FROM lists WHERE id = 1").await;
+    run_ok(&node, &token, "DELETE FROM notes WHERE id > 0").await;
+    node.sql_ok("ann", "INSERT INTO lists VALUES (1)").await;
+    let migration = "ALTER TABLE notes DROP COLUMN old; ALTER TABLE notes ADD COLUMN stars INT; ALTER TABLE notes DROP COLUMN rating";
+    node.sql_ok("root", migration).await;
+    node.sql_ok("ann", "UNDO RUN 'r' RESTART").await;
+    let kept = "SELECT row_key->>'id' FROM agent.changes ORDER BY 1";
+    assert_eq!(rows(&node, kept).await, json!([["1"], ["2"], ["3"]]));
+    let restored = "SELECT id FROM notes UNION ALL SELECT id FROM tasks";
+    assert_eq!(rows(&node, restored).await, json!([[4]]));
     node.stop().await;
 }

@@ -21,6 +21,7 @@ pub(super) async fn find(
     rows: &[RowHistory],
 ) -> Result<Vec<(usize, &'static str)>, Error> {
     let (scope, mut conflicts) = (Scope::User(env.caller.user.clone()), Vec::new());
+    let replaced = Vec::from_iter(rows.iter().filter(|row| row.replaced_at().is_some()));
     let mut claimants = BTreeMap::<_, Vec<usize>>::new();
     for (index, row) in rows.iter().enumerate() {
         if row.earlier.is_empty() {
@@ -37,6 +38,13 @@ pub(super) async fn find(
             && let Some(value) = duplicate_value(after, (table, &scope), row, written)?
         {
             claimants.entry(value).or_default().push(index);
+            continue;
+        }
+        if (written.as_ref()).is_some_and(|own| has_replaced_parent(after, row, own, &replaced)) {
+            conflicts.push((
+                index,
+                "references a deleted row whose key another row has now",
+            ));
             continue;
         }
         let reason = broken_reference(after, (table, &scope), row, written.as_ref())?;
@@ -80,6 +88,35 @@ fn duplicate_value(
     Ok(None)
 }
 
+/// Returns whether the undo would attach a row to an unrelated parent, which has taken the key of the deleted one.
+fn has_replaced_parent(
+    after: &ReadView,
+    row: &RowHistory,
+    written: &Row,
+    replaced: &[&RowHistory],
+) -> bool {
+    let statement = row.changes[row.earlier.len() - 1].statement;
+    for link in after.catalog.foreign_keys().of(row.table.def.number) {
+        let key = link.to_parent.key_of(written);
+        if key.is_none() || key == (row.current.as_ref()).and_then(|own| link.to_parent.key_of(own))
+        {
+            continue;
+        }
+        for parent in replaced {
+            if parent.table.def.number == link.parent_number()
+                && parent.replaced_at() >= Some(statement)
+                && key
+                    == parent
+                        .restored()
+                        .and_then(|own| link.to_parent.key_of_parent(own))
+            {
+                return true;
+            }
+        }
+    }
+    false
+}
+
 fn broken_reference(
     after: &ReadView,
     (table, scope): (&Table, &Scope),
@@ -98,7 +135,7 @@ fn broken_reference(
                     != Some(&key)
                 && !link.to_parent.exists(snapshot, &parents, &key)?
             {
-                return Ok(Some("references a row that was deleted later"));
+                return Ok(Some("references a row that is deleted"));
             }
         }
     }

@@ -15,6 +15,7 @@ use super::table_version::{Provenance, Shape};
 
 const CHANGED: &str = "was changed later";
 const DELETED: &str = "was deleted later";
+const REINSERTED: &str = "was inserted again";
 const INVALID: &str = "has an invalid journal row, or a column whose type has changed";
 const SCHEMA_CHANGED: &str = "belongs to an earlier definition of its table";
 
@@ -154,6 +155,13 @@ impl RowHistory {
         self.after(self.earlier.len())
     }
 
+    /// Returns the statement that has deleted the row, if another row has taken its key since.
+    pub fn replaced_at(&self) -> Option<i64> {
+        (self.conflict.as_deref() == Some(REINSERTED)).then_some(())?;
+        let mut skipped = self.changes[self.earlier.len()..].iter();
+        Some(skipped.find(|change| change.is_delete())?.statement)
+    }
+
     /// Reverses at most `count` changes. A conflicting row stays as it is, except that the run's deletion of it is reversed.
     pub fn skip_after(&mut self, count: usize, reason: &str) {
         let last_delete = self.changes[..count]
@@ -207,7 +215,7 @@ impl DecodedChange {
                 let initial = def.columns.iter().map(|column| column.initial.clone());
                 Some(with_values(Row(initial.collect()), old.iter()))
             }
-            (Some(_), None, Some(_)) => return Err("was inserted again"),
+            (Some(_), None, Some(_)) => return Err(REINSERTED),
             (Some(old), Some(_), None) if !old.iter().any(|(at, _)| is_editable(*at)) => None,
             (_, Some(_), None) => return Err(DELETED),
             (None, Some(_), Some(row)) if edited.is_empty() && !shape.has_added_value(row) => None,
@@ -249,6 +257,13 @@ fn decode_all(
             undecodable.push((index, SCHEMA_CHANGED));
             continue;
         };
+        if (change.old_values.as_deref()).is_some_and(|old| shape.has_uncopied_value(old)) {
+            undecodable.push((
+                index,
+                "has a value in a column that a migration has replaced",
+            ));
+            continue;
+        }
         let Some((key, decoded)) = decode(shape, index, change) else {
             undecodable.push((index, INVALID));
             continue;

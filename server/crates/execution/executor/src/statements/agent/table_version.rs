@@ -122,6 +122,25 @@ impl Shape {
         Some(values)
     }
 
+    /// Returns whether an object has a value of a dropped column that a migration may have copied into a new one. The backfill
+    /// has missed that value.
+    pub fn has_uncopied_value(&self, object: &str) -> bool {
+        let def = &self.table.def;
+        let has_successor = |dropped: &ColumnDef| {
+            self.table.history.iter().any(|then| {
+                then.column(dropped.id).is_some()
+                    && (self.added.iter()).any(|at| then.column(def.columns[*at].id).is_some())
+            })
+        };
+        self.columns.iter().any(|(former, position)| {
+            position.is_none()
+                && former.generation().is_none()
+                && has_successor(former)
+                && serde_json::from_str::<Json>(object)
+                    .is_ok_and(|old| !old[&former.name].is_null())
+        })
+    }
+
     /// Returns whether the former columns of `row` have this [`row_hash`]. Without a dropped column's value, that is assumed.
     pub fn has_hash(&self, row: &Row, hash: u64) -> bool {
         let positions: Option<Vec<_>> = self.columns.iter().map(|(_, at)| *at).collect();
