@@ -1,6 +1,6 @@
 //! Maps the input's columns to the table's columns by name.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kalam_link::Field;
 
@@ -20,6 +20,8 @@ pub struct ColumnMapping {
     pub targets: Vec<Option<usize>>,
     /// The indexes in `fields` that are filled, in the order of a row's parameters.
     pub filled: Vec<usize>,
+    /// The input columns that the table lacks, by index.
+    unknown: BTreeMap<usize, String>,
 }
 
 impl ColumnMapping {
@@ -41,6 +43,7 @@ impl ColumnMapping {
             fields,
             excluded,
             targets: Vec::new(),
+            unknown: BTreeMap::new(),
             filled,
         }
     }
@@ -69,6 +72,9 @@ impl ColumnMapping {
     pub fn extend(&mut self, names: &[String]) {
         for name in names.iter().skip(self.targets.len()) {
             let target = self.target(name, names);
+            if target.is_none() && !self.excluded.contains(name) {
+                self.unknown.insert(self.targets.len(), name.clone());
+            }
             self.targets.push(target);
             if let Some(target) = target.filter(|target| !self.filled.contains(target)) {
                 self.filled.push(target);
@@ -97,6 +103,17 @@ impl ColumnMapping {
             .position(|own| own == name)
             .or_else(in_any_case)
             .or_else(loosely)
+    }
+
+    /// Returns an unknown key of an object and a column that the object lacks, because the two are probably the same.
+    pub fn misnamed(&self, keys: impl Iterator<Item = usize> + Clone) -> Option<(&str, &str)> {
+        let key = keys.clone().find_map(|key| self.unknown.get(&key))?;
+        let present = BTreeSet::from_iter(keys.filter_map(|key| self.targets[key]));
+        let missing = self
+            .filled
+            .iter()
+            .find(|target| !present.contains(*target))?;
+        Some((key.as_str(), self.fields[*missing].name.as_str()))
     }
 
     /// Checks that the header contains every filled column exactly once.

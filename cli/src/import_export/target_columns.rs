@@ -184,6 +184,12 @@ impl TargetColumns {
             if self.leading == 0 || !(cells.is_empty() || cells.iter().any(is_known)) {
                 return Err(Rejection::NoKnownKey);
             }
+            if self.input.columns.is_empty()
+                && let Some((key, column)) = self.mapping.misnamed(cells.iter().map(|cell| cell.0))
+            {
+                let (key, column) = (key.to_owned(), column.to_owned());
+                return Err(Rejection::MisnamedKey { key, column });
+            }
         }
         let is_blank = !format.is_json() && cells.iter().all(|(_, cell)| cell.is_blank());
         if is_blank && (cells.is_empty() || format == Format::Xlsx) {

@@ -61,7 +61,7 @@ async fn the_values_of_generated_columns_are_ignored() {
 #[tokio::test]
 async fn objects_may_have_different_keys() {
     let table = Table::with("id INT PRIMARY KEY, a TEXT DEFAULT 'a', b TEXT DEFAULT 'b'");
-    let text = "{\"id\":1,\"a\":7}\n{\"b\":\"x\",\"ID\":2,\"c\":0}\n{\"id\":3}\n";
+    let text = "{\"id\":1,\"a\":7}\n{\"b\":\"x\",\"ID\":2,\"a\":null,\"c\":0}\n{\"id\":3}\n";
     for arguments in ["in.jsonl", "- --format ndjson --batch-rows 1"] {
         table
             .import(arguments, text)
@@ -118,4 +118,17 @@ async fn pythons_nan_is_a_float_or_a_missing_value() {
     table
         .import("in.jsonl --create --key id", text)
         .succeeds_with_rows(&rows(["NaN", "2.0"]));
+}
+
+#[tokio::test]
+async fn an_object_with_a_misnamed_key_is_rejected() {
+    let table = Table::with("id INT PRIMARY KEY, phone TEXT");
+    let text = r#"[{"id":1,"phone":"a","fax":"b"},{"id":2,"telephone":"c"},{"id":3}]"#;
+    table
+        .import("in.json", text)
+        .fails_with_rows("1,a\n3,\n")
+        .prints("`telephone`");
+    table
+        .import("in.json --columns id,phone", text)
+        .succeeds_with_rows("1,a\n2,\n3,\n");
 }
