@@ -22,7 +22,8 @@ async fn subqueries_apply_row_level_security() {
     let mut alice = PgClient::open(&node, "alice").await;
     root.ok("SET client_min_messages = warning").await;
     let create = format!("CREATE POLICY p ON docs USING ({OWN_TEAMS})");
-    let negate = format!("ALTER POLICY p ON docs USING (NOT {OWN_TEAMS})");
+    let negate =
+        format!("ALTER POLICY p ON docs USING (NOT {OWN_TEAMS}) WITH (security_invoker = auto)");
     for (sql, rows, warning) in [
         (create.as_str(), json!([[1], [2]]), ""),
         ("ALTER TABLE teams ENABLE ROW LEVEL SECURITY", json!([]), ""),

@@ -74,6 +74,11 @@ async fn nested_policies_and_functions_match_postgres() {
         let rng = &mut SeededRng::seeded(seed);
         databases.reset(format!("seed {seed}"), rng).await;
         databases.define(&Statement::verbatim(SETUP)).await;
+        // The default mode rejects a negated subquery from which policies hide rows.
+        let mode = "ALTER POLICY p ON docs WITH (security_invoker = true)";
+        databases
+            .define(&Statement::translated(mode.to_owned(), "SELECT 1"))
+            .await;
         if seed % 2 == 1 {
             let sql = format!(
                 "CREATE POLICY r ON members AS RESTRICTIVE USING ({})",

@@ -47,6 +47,8 @@ pub struct Expander<'a> {
     pub used: PolicyExpansion,
     /// A table with a closed SELECT policy that the last expanded condition would include.
     pub closed_table: Option<TableId>,
+    /// Whether every table counts as readable. The result shows which rows the subqueries ask for.
+    pub ignores_policies: bool,
     /// The table of each alias in the result.
     aliases: BTreeMap<String, &'a TableDef>,
     /// The tables whose SELECT policies are being expanded, outermost first.
@@ -110,11 +112,13 @@ impl<'a> Expander<'a> {
                 security_invoker: mode.security_invoker,
                 is_auto: mode.is_auto,
                 is_recursive: mode.is_recursive,
+                is_default: mode.is_default,
                 ..PolicyExpansion::default()
             },
             aliases: BTreeMap::new(),
             open_tables: Vec::new(),
             closed_table: None,
+            ignores_policies: false,
             depth: 0,
             added_bytes: 0,
             trial: None,
@@ -234,6 +238,9 @@ impl<'a> Expander<'a> {
         table: &VisibleTable<'a>,
         mode: Mode,
     ) -> Result<Vec<Expr>, Error> {
+        if self.ignores_policies {
+            return Ok(vec![nested(Expr::value(ast::Value::Boolean(true)))]);
+        }
         let def = table.def;
         self.used.tables.insert(def.id.clone());
         if self.recurses(def) {

@@ -139,6 +139,7 @@ fn set_mode(policy: &mut Policy, mode: Option<SubqueryMode>) {
         policy.expansion.security_invoker = Some(mode != SubqueryMode::Bypass);
         policy.expansion.is_auto = mode == SubqueryMode::Auto;
         policy.expansion.is_recursive = false;
+        policy.expansion.is_default = false;
     }
 }
 
@@ -168,6 +169,7 @@ fn compiled(
             Err(_) => SubqueryMode::Invoker,
         };
         set_mode(&mut policy, Some(mode));
+        policy.expansion.is_default = mode != SubqueryMode::Bypass;
     }
     let policy = expanded(env, &env.catalog(), table, policy, clauses)?;
     if has_default_mode {
@@ -265,6 +267,18 @@ fn expanded(
             }
             other => other?,
         };
+        if expander.used.is_default
+            && expander.closed_table.is_none()
+            && condition.member_queries().any(|query| query.is_negated)
+        {
+            let mut unfiltered = expander.clone();
+            unfiltered.ignores_policies = true;
+            let all_rows = unfiltered.expanded(table, written.clone(), usage)?;
+            let asked = in_context(env, table, version, |context| {
+                compile_expanded(&written, &all_rows, usage, scans, context)
+            })?;
+            negated_subqueries::check_complete(catalog, &asked, &condition)?;
+        }
         *stored = Some(Condition {
             closed_table: expander.closed_table.take(),
             ..condition

@@ -1,7 +1,8 @@
-//! Protects lists of bans. A subquery below NOT that can find no row allows every user, so its table must stay readable.
+//! Protects lists of bans. A subquery below NOT that can find no row allows every user, so its table must stay readable,
+//! and its policies must not hide the rows that the subquery asks for.
 
 use kalam_engine::Catalog;
-use kalam_model::{AccessLevel, MemberQuery, Policy, TableDef};
+use kalam_model::{AccessLevel, Condition, MemberQuery, Policy, TableDef};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_sql::ast::{self, BinaryOperator, Expr};
@@ -20,6 +21,33 @@ pub(super) fn check_new(env: &StatementEnv<'_>, policy: &Policy) -> Result<(), E
         .into()),
         None => Ok(()),
     }
+}
+
+/// Rejects a condition in which other policies have changed a negated subquery. `asked` is the condition without those policies. The
+/// compiler drops the terms that a subquery implies, so a policy that shows users their own rows changes nothing.
+pub(super) fn check_complete(
+    catalog: &Catalog,
+    asked: &Condition,
+    applied: &Condition,
+) -> Result<(), Error> {
+    for query in asked.member_queries().filter(|query| query.is_negated) {
+        // The other checks report a table without readable rows.
+        let table = catalog.table_by_number(query.table);
+        let is_void = table.is_some_and(|table| is_unreadable(&table.def))
+            && (applied.member_queries())
+                .any(|own| own.table == query.table && has_false_filter(own));
+        if !is_void && !applied.member_queries().any(|own| own == query) {
+            return Err(kalam_sql::Error::invalid_with_hint(
+                format!(
+                    "the SELECT policies of `{}` can hide rows from the negated subquery on it, which would then allow access",
+                    query.table_id
+                ),
+                "add WITH (security_invoker = false) so that the subquery sees all rows, or security_invoker = true to ignore hidden rows",
+            )
+            .into());
+        }
+    }
+    Ok(())
 }
 
 /// Rejects a change from `stored` to `next` after which a negated subquery of an existing policy finds no rows.
