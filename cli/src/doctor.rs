@@ -255,6 +255,8 @@ async fn settings(client: &Client, address: &str) -> Vec<Finding> {
     findings.extend(cluster(client).await);
     let sql = "SELECT type, connector_id, state FROM system.connectors WHERE state IN ('stopped', 'retrying') ORDER BY 2";
     findings.extend(check_rows(client, "connectors", sql, checks::connectors).await);
+    let sql = "SELECT DISTINCT error_message FROM system.jobs WHERE job_type = 'user_purge' AND status = 'retrying' ORDER BY 1";
+    findings.extend(check_rows(client, "purges", sql, checks::purges).await);
     findings.extend(check_rows(client, "topics", STALLED_GROUPS, checks::topics).await);
     let backups = |rows: &[Vec<Json>]| Some(checks::backups(&settings, rows));
     findings.extend(check_rows(client, "backups", LAST_BACKUP, backups).await);

@@ -274,6 +274,14 @@ pub fn connectors(rows: &[Vec<Json>]) -> Option<Finding> {
     list_problems("connectors", rows.iter().filter_map(describe), hint)
 }
 
+/// Lists the reasons why the rows of purged users still exist.
+pub fn purges(rows: &[Vec<Json>]) -> Option<Finding> {
+    let describe =
+        |row: &Vec<Json>| Some(format!("a purge is blocked: {}", row.first()?.as_str()?));
+    let hint = "remove the cause; the server retries every minute";
+    list_problems("purges", rows.iter().filter_map(describe), hint)
+}
+
 /// Lists the topics whose messages wait too long. Each row has a topic, and its consumer group if one has started.
 pub fn topics(rows: &[Vec<Json>]) -> Option<Finding> {
     let describe = |row: &Vec<Json>| match row.as_slice() {

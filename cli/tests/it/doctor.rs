@@ -121,11 +121,17 @@ async fn stopped_schedules_missing_workers_and_failing_mail_are_warnings() {
         "ALTER TOPIC asked ADD SOURCE asked ON INSERT",
         "ALTER TOPIC asked SET MAX_ATTEMPTS 3 FOR GROUP 'g'",
         "INSERT INTO asked VALUES (1)",
+        "CREATE USER gone WITH INTERNAL",
+        "CREATE SHARED TABLE posts (id INT PRIMARY KEY, author TEXT) WITH (OWNER_COLUMN = 'author', ON_PURGE = 'DELETE')",
+        "CREATE SHARED TABLE pins (id INT PRIMARY KEY REFERENCES posts)",
+        "INSERT INTO posts VALUES (1, 'gone')",
+        "INSERT INTO pins VALUES (1)",
+        "DROP USER gone PURGE",
     ] {
         node.rows(sql).await;
     }
-    let sql = "SELECT 1 FROM system.connectors, system.stats
-        WHERE state = 'stopped' AND metric_name = 'mails_retrying' AND metric_value = '1'";
+    let sql = "SELECT 1 FROM system.connectors, system.stats, system.jobs j
+        WHERE j.job_type = 'user_purge' AND j.status = 'retrying' AND state = 'stopped' AND metric_name = 'mails_retrying' AND metric_value = '1'";
     let failures = async {
         while node.rows(sql).await.is_empty() {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -137,6 +143,7 @@ async fn stopped_schedules_missing_workers_and_failing_mail_are_warnings() {
     for line in [
         "warn  connectors: schedule `default.broken` is stopped",
         "warn  topics: `default.asked` has messages, but no consumer has started",
+        "warn  purges: a purge is blocked",
         "warn  backups: none is scheduled",
         "warn  mail: 0 sent, 1 being retried and 0 discarded",
     ] {

@@ -10,14 +10,23 @@ use kalam_query_runtime::error::constraint::ConstraintError;
 pub(super) struct OwnerColumn<'a> {
     table: &'a TableDef,
     position: usize,
+    /// Whether the caller is a service without GRANT IMPERSONATION, which writes in no other account's name.
+    is_isolated: bool,
 }
 
 impl<'a> OwnerColumn<'a> {
     pub fn of(env: &StatementEnv<'_>, table: &'a TableDef) -> Option<Self> {
         let position = table.owner_position()?;
-        let is_checked = table.options.owner_check == OwnerCheck::Account
+        let is_isolated = !env.caller.is_definer()
+            && !matches!(env.state.engine.users().is_isolated(env.caller), Ok(false));
+        let is_checked = is_isolated
+            || table.options.owner_check == OwnerCheck::Account
             || env.caller.role == Role::User && !env.caller.is_definer();
-        is_checked.then_some(Self { table, position })
+        is_checked.then_some(Self {
+            table,
+            position,
+            is_isolated,
+        })
     }
 
     pub fn value(self, row: &Row) -> &Value {
@@ -25,6 +34,10 @@ impl<'a> OwnerColumn<'a> {
     }
 
     pub fn check_inserted(self, env: &StatementEnv<'_>, rows: &[Row]) -> Result<(), Error> {
+        if self.is_isolated {
+            return (rows.iter())
+                .try_for_each(|row| self.require_no_other_owner(env, self.value(row)));
+        }
         if self.table.options.owner_check == OwnerCheck::Account {
             return rows
                 .iter()
@@ -47,10 +60,21 @@ impl<'a> OwnerColumn<'a> {
         old: &Value,
         new: &Row,
     ) -> Result<(), Error> {
+        if self.is_isolated {
+            self.require_no_other_owner(env, old)?;
+            return self.require_no_other_owner(env, self.value(new));
+        }
         match self.table.options.owner_check {
             OwnerCheck::Account if self.value(new) != old => self.require_account(env, new, 1),
             _ => self.require(self.value(new) == old, "not change"),
         }
+    }
+
+    fn require_no_other_owner(self, env: &StatementEnv<'_>, owner: &Value) -> Result<(), Error> {
+        if owner.is_null() || user_column::user_of(owner).as_ref() == Some(&env.caller.user) {
+            return Ok(());
+        }
+        Err(kalam_engine::Error::NeedsImpersonationGrant("write a row of another owner").into())
     }
 
     fn require_account(self, env: &StatementEnv<'_>, row: &Row, number: u64) -> Result<(), Error> {

@@ -31,6 +31,13 @@ pub(super) fn rule(
             if id.as_ref() == Some(&table.def.id) {
                 return foreign_key(table, table, key);
             }
+            // A reference can block the deletes and the purge of other users.
+            if env.state.engine.users().is_isolated(env.caller)? {
+                return Err(kalam_engine::Error::NeedsImpersonationGrant(
+                    "reference another table",
+                )
+                .into());
+            }
             let parent =
                 table_lookup::visible_table(catalog, env.caller, &env.namespace, &key.parent)?;
             foreign_key(table, &parent, key)
