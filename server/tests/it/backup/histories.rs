@@ -59,6 +59,14 @@ async fn a_staging_copy_never_becomes_the_backup_of_production() {
         (&history_of(&staging).await, &own)
     );
 
+    let too_early = format!("RESTORE USER 'ada' FROM '{source}' AT '2020-01-01'");
+    let error = staging.sql(&too_early).await["error"].to_string();
+    assert_eq!(
+        error.matches(", and ").count(),
+        1,
+        "one period per history: {error}"
+    );
+
     let own = own.as_str().unwrap();
     let message = restore(&[source], &target.path().join("data"), &Vec::new())
         .await

@@ -154,15 +154,20 @@ async fn a_restore_keeps_the_later_restrictions_of_tables_and_routines() {
             INSERT INTO {table} (id) VALUES (1), (2)"
         );
     }
+    sql += "; CREATE SHARED TABLE members (name TEXT PRIMARY KEY); CREATE SHARED TABLE docs (id INT PRIMARY KEY);
+        CREATE POLICY p ON docs USING (EXISTS (SELECT 1 FROM members WHERE name = CURRENT_USER()))";
     server.sql_ok(&sql).await;
     let source = quoted(dir.path());
     back_up(&server.session(), &source).await;
     let restrict = "ALTER TABLE hidden SET ACCESS LEVEL PRIVATE; CREATE POLICY p ON filtered USING (id = 2);
         ALTER TABLE changed ADD COLUMN is_shown BOOLEAN; CREATE POLICY p ON changed USING (is_shown);
         REVOKE UPDATE (n) ON protected FROM user; REVOKE EXECUTE ON FUNCTION f FROM user; DELETE FROM filtered";
-    server
-        .sql_ok(&format!("{restrict}; RESTORE DATABASE FROM {source}"))
-        .await;
+    let restore = format!("{restrict}; RESTORE DATABASE FROM {source}");
+    let response = server.sql_ok(&restore).await.to_string();
+    assert!(
+        response.contains("policies read `default.members`"),
+        "{response}"
+    );
     let server = server.start_again().await;
     for (sql, expected) in [
         ("SELECT id FROM kept ORDER BY id", json!([[1], [2]])),

@@ -17,7 +17,7 @@ use crate::error::{Error, at};
 use crate::manifest::{self, BackupFile, BackupInfo, FileKind};
 use crate::repository::Repository;
 use crate::restore_point::{RestoreBase, RestorePoint, RestoreTarget};
-use crate::revocations::Revocations;
+use crate::revocations::{Revocations, membership_warning};
 use crate::select_history::HistoryChoice;
 use crate::transfer::{Transfer, in_parallel, in_parallel_requests};
 use crate::{private_files, purged_users};
@@ -128,7 +128,8 @@ pub(crate) fn stage(
         let parent = (manifest.info.history.clone())
             .unwrap_or_else(|| History::first(manifest.info.owner.clone()));
         parent.fork(&store, point.time, replaced.map(|own| &own.history))?;
-        let warnings = download.revocations(&store.snapshot(), accounts, replaced)?;
+        let mut warnings = download.revocations(&store.snapshot(), accounts, replaced)?;
+        warnings.extend(membership_warning(&store.snapshot())?);
         store.flush()?;
         drop(store);
         download.storage(&detached, &logged_files)?;

@@ -172,6 +172,14 @@ impl Repository {
             RestoreTarget::Backup | RestoreTarget::LastCommit => None,
         };
         let history = select_history::select(self, &backups, choice, time)?;
+        if let (Some(time), HistoryChoice::Own(own)) = (time, choice) {
+            let is_own = |id: &str| {
+                id == history || id == own.id || own.predecessors.iter().any(|one| one.id == id)
+            };
+            backups.retain(|info| is_own(info.history_id()));
+            // The error lists the periods of all these histories.
+            self.backup_before(&backups, time)?;
+        }
         backups.retain(|info| info.history_id() == history);
         // A damaged manifest may be the history's newest. Restoring an older backup must be a deliberate choice.
         for newer in listed

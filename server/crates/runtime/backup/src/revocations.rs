@@ -22,6 +22,7 @@ use kalam_store::{Snapshot, Sync};
 use serde::{Deserialize, Serialize};
 
 use self::permissions::Restrictions;
+pub(crate) use self::permissions::membership_warning;
 use crate::error::Error;
 use crate::private_files;
 

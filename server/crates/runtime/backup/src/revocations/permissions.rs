@@ -33,6 +33,19 @@ struct TablePermissions {
 /// The restored definition of each table that still exists, with its later definition.
 struct TableVersions(Vec<(TableDef, TableDef)>);
 
+/// Returns a warning about the tables whose restored rows grant or deny access.
+pub(crate) fn membership_warning(restored: &Snapshot) -> Result<Option<String>, Error> {
+    let tables = TABLES.all(restored)?;
+    let policies = tables.iter().flat_map(TableDef::each_policy);
+    let read = policies.flat_map(Policy::member_queries);
+    let names = Vec::from_iter(BTreeSet::from_iter(
+        read.map(|query| format!("`{}`", query.table_id)),
+    ));
+    Ok((!names.is_empty()).then(|| {
+        format!("policies read {}, whose rows are restored too: repeat later removals of members, and later bans", names.join(", "))
+    }))
+}
+
 impl Restrictions {
     pub fn count(&self) -> usize {
         self.tables.len() + self.routines.len()
@@ -55,7 +68,8 @@ impl Restrictions {
             if permissions == TablePermissions::of(old) {
                 self.tables.remove(&old.number);
             } else {
-                self.tables.insert(old.number, (new.updated_at, permissions));
+                self.tables
+                    .insert(old.number, (new.updated_at, permissions));
             }
         }
         for old in ROUTINES.all(restored)? {
@@ -77,7 +91,10 @@ impl Restrictions {
             permissions.apply(engine, *number).await?;
         }
         for (id, grantees) in &self.routines {
-            let stored = engine.catalog().routine(id).map(|def| RoutineDef::clone(def));
+            let stored = engine
+                .catalog()
+                .routine(id)
+                .map(|def| RoutineDef::clone(def));
             let restricted = stored.clone().map(|def| RoutineDef {
                 grantees: grantees.clone(),
                 ..def
@@ -125,7 +142,10 @@ impl TablePermissions {
                 .collect(),
             ..DefinitionChange::default()
         };
-        match engine.change_definitions(change(self.policies.clone())).await {
+        match engine
+            .change_definitions(change(self.policies.clone()))
+            .await
+        {
             Err(kalam_engine::Error::Conflict) if self.policies.is_some() => {
                 tracing::warn!(table = %def.id, "the table is closed to users, because its later policies need a later index");
                 engine.change_definitions(change(Some(Vec::new()))).await
@@ -138,7 +158,8 @@ impl TablePermissions {
 impl TableVersions {
     fn read(restored: &Snapshot, later: &Snapshot, shared_until: Timestamp) -> Result<Self, Error> {
         // A rewrite gives a table a new number.
-        let origin = |def: &TableDef| (def.options.rewrites.as_ref()).map_or(def.number, |own| own.origin);
+        let origin =
+            |def: &TableDef| (def.options.rewrites.as_ref()).map_or(def.number, |own| own.origin);
         let is_current = |def: &TableDef| def.options.replaces.is_none();
         let later = TABLES.all(later)?.into_iter().filter(is_current);
         let mut later = BTreeMap::from_iter(later.map(|def| (origin(&def), def)));
@@ -194,7 +215,10 @@ fn has_stricter_policies(old: &TableDef, new: &TableDef) -> bool {
 }
 
 fn updatable_in_both(old: &TableDef, new: &TableDef) -> UpdatableColumns {
-    let (before, after) = (&old.options.updatable_columns, &new.options.updatable_columns);
+    let (before, after) = (
+        &old.options.updatable_columns,
+        &new.options.updatable_columns,
+    );
     let mut updatable = before.clone();
     if matches!(after, UpdatableColumns::Only(_)) {
         updatable.change_all(PrivilegeChange::Revoke);

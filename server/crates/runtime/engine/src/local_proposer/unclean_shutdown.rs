@@ -50,7 +50,7 @@ fn raise_floors(batch: &mut Batch, lost: AtRisk, now: Timestamp) -> Result<(), E
     if lost == AtRisk::Everything {
         RESUME_FLOOR.put(batch, &GroupId::LOCAL, &floor);
         tracing::warn!(
-            "unclean shutdown: the last commits may be missing, so live queries will resync"
+            "after a restore or an unclean shutdown, the last commits may be missing, so live queries will resync"
         );
         return Ok(());
     }
