@@ -435,6 +435,26 @@ async fn an_undo_follows_schema_changes_with_and_without_provenance() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undo_restores_the_values_of_widened_columns() {
+    let node = start("CREATE USER TABLE notes (id INT PRIMARY KEY, k INT UNIQUE, x REAL)").await;
+    node.sql_ok("ann", "INSERT INTO notes VALUES (1, 1, 0.1), (2, 2, 0.1)")
+        .await;
+    let token = token_for_all(&node, &["notes"]).await;
+    run_ok(&node, &token, "DELETE FROM notes WHERE id = 1").await;
+    run_ok(&node, &token, "UPDATE notes SET k = 5, x = 0.2").await;
+    run_ok(&node, &token, "INSERT INTO notes VALUES (3, 3, 0.3)").await;
+    let widen = "ALTER TABLE notes ALTER COLUMN k TYPE BIGINT; ALTER TABLE notes ALTER COLUMN x TYPE DOUBLE";
+    node.sql_ok("root", widen).await;
+    node.sql_ok("ann", "UNDO RUN 'r'").await;
+    let x = f64::from(0.1_f32);
+    assert_eq!(
+        rows(&node, "SELECT id, k, x FROM notes ORDER BY id").await,
+        json!([[1, "1", x], [2, "2", x]])
+    );
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_undo_revives_no_row_after_its_retention() {
     let node = start("CREATE USER TABLE notes (id INT PRIMARY KEY)").await;
     node.sql_ok("ann", "INSERT INTO notes VALUES (1)").await;

@@ -16,7 +16,7 @@ use super::table_version::{Provenance, Shape};
 const CHANGED: &str = "was changed later";
 const DELETED: &str = "was deleted later";
 const REINSERTED: &str = "was inserted again";
-const INVALID: &str = "has an invalid journal row, or a column whose type has changed";
+const INVALID: &str = "has an invalid journal row";
 const SCHEMA_CHANGED: &str = "belongs to an earlier definition of its table";
 
 type Values = Vec<(usize, Value)>;

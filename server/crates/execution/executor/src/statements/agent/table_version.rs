@@ -7,6 +7,7 @@ use kalam_engine::{Catalog, Table};
 use kalam_link_core::Value;
 use kalam_link_core::cell::{append_cell, value_from_cell};
 use kalam_model::{Caller, ColumnDef, Row, TableDef, TableKind};
+use kalam_store::widen;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 use twox_hash::XxHash64;
@@ -108,15 +109,14 @@ impl Shape {
         })
     }
 
-    /// Reverses [`journal::encode`], and omits the dropped columns. Returns `None` for an invalid object or a converted column.
+    /// Reverses [`journal::encode`], and omits the dropped columns. Returns `None` for an invalid object.
     pub fn decode(&self, object: &str) -> Option<Vec<(usize, Value)>> {
         let mut values = Vec::new();
         for (name, cell) in serde_json::from_str::<Map<String, Json>>(object).ok()? {
             let (former, position) = self.columns.iter().find(|(own, _)| own.name == name)?;
             if let Some(at) = *position {
-                let data_type = self.table.def.columns[at].data_type;
-                let value = value_from_cell(&cell, data_type).ok();
-                values.push((at, value.filter(|_| data_type == former.data_type)?));
+                let value = value_from_cell(&cell, former.data_type).ok()?;
+                values.push((at, widen(value, self.table.def.columns[at].data_type)?));
             }
         }
         Some(values)
@@ -144,7 +144,19 @@ impl Shape {
     /// Returns whether the former columns of `row` have this [`row_hash`]. Without a dropped column's value, that is assumed.
     pub fn has_hash(&self, row: &Row, hash: u64) -> bool {
         let positions: Option<Vec<_>> = self.columns.iter().map(|(_, at)| *at).collect();
-        positions.is_none_or(|positions| row_hash(&self.table.def, row, positions) == hash)
+        let Some(positions) = positions else {
+            return true;
+        };
+        // The hash is that of the values before their columns were widened.
+        let (def, mut row) = (&self.table.def, row.clone());
+        for ((former, _), &at) in self.columns.iter().zip(&positions) {
+            if former.data_type != def.columns[at].data_type
+                && let Ok(narrow) = kalam_sql::coerce(row.0[at].clone(), former)
+            {
+                row.0[at] = narrow;
+            }
+        }
+        row_hash(def, &row, positions) == hash
     }
 
     /// Returns whether the existing rows got individual values when this column was added, instead of its initial value.
