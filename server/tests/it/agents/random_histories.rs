@@ -120,6 +120,8 @@ struct History<'a> {
     owned: BTreeSet<u64>,
     /// The titles that each table has had, in order of their last appearance.
     titles: [Vec<String>; 2],
+    /// The rows from which `existing` has chosen last.
+    last_rows: Snapshot,
     log: Vec<String>,
 }
 
@@ -163,6 +165,7 @@ impl<'a> History<'a> {
             last_id: 0,
             owned: BTreeSet::new(),
             titles: Default::default(),
+            last_rows: Snapshot::new(),
             log: Vec::new(),
         }
     }
@@ -345,7 +348,7 @@ impl<'a> History<'a> {
     async fn random_write(&mut self) -> String {
         let table = self.random.below(2) as usize;
         let (name, id) = (self.tables[table], self.existing(table).await);
-        let (title, number) = (self.title(table).await, self.random.below(100));
+        let (title, number) = (self.title(table), self.random.below(100));
         match self.random.below(10) {
             0..3 => self.insert(table).await,
             3 | 4 => format!("UPDATE {name} SET title = '{title}' WHERE id = {id}"),
@@ -362,7 +365,7 @@ impl<'a> History<'a> {
     async fn insert(&mut self, table: usize) -> String {
         self.last_id += 1;
         let (id, parent) = (self.last_id, self.existing(0).await);
-        let (title, bytes) = (self.title(table).await, self.random.pick(&BODY_BYTES));
+        let (title, bytes) = (self.title(table), self.random.pick(&BODY_BYTES));
         let name = self.tables[table];
         format!(
             "INSERT INTO {name} ({COLUMNS}) VALUES ({id}, '{title}', 'c{id}', {parent}, NULL, repeat('x', {bytes}))"
@@ -370,9 +373,11 @@ impl<'a> History<'a> {
     }
 
     /// Returns any title. Most are ones that the table has had before and that are free again.
-    async fn title(&mut self, table: usize) -> String {
-        let rows = self.snapshot().await;
-        let own = rows.values().filter(|row| row[0] == self.tables[table]);
+    fn title(&mut self, table: usize) -> String {
+        let own = self
+            .last_rows
+            .values()
+            .filter(|row| row[0] == self.tables[table]);
         let taken = Vec::from_iter(own.filter_map(|row| Some(row[2].as_str()?.to_owned())));
         let known = &mut self.titles[table];
         known.retain(|title| !taken.contains(title));
@@ -385,7 +390,8 @@ impl<'a> History<'a> {
     }
 
     async fn existing(&mut self, table: usize) -> u64 {
-        let mut rows = self.snapshot().await;
+        self.last_rows = self.snapshot().await;
+        let mut rows = self.last_rows.clone();
         rows.retain(|_, row| row[0] == self.tables[table]);
         if rows.is_empty() {
             return 0;
