@@ -300,8 +300,15 @@ impl Error {
             } => Some(
                 "write a TIMESTAMP as '2026-01-31 18:30:00'; a value with a UTC offset needs the type TIMESTAMPTZ",
             ),
+            Self::InvalidValue {
+                data_type: DataType::BigInt,
+                shown,
+                ..
+            } if shown.contains("e+") => Some(
+                "a number above 2^53 may have been rounded: pass a `bigint` or a string of digits",
+            ),
             Self::TimeUnit { .. } => Some(
-                "convert the number, or send an ISO 8601 string: '2026-01-31T18:30:00', '2026-01-31', '18:30'",
+                "send an ISO 8601 string ('2026-01-31T18:30:00', '2026-01-31', '18:30'), or convert the number; a JavaScript Date is a DATE only at midnight in UTC",
             ),
             _ => None,
         }
@@ -405,5 +412,19 @@ impl From<Error> for ServerError {
         converted.hint = error.hint().map(str::to_owned);
         error.fill(&mut converted.fields);
         converted
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rounded_number_for_a_bigint_has_a_hint() {
+        let error = Error::InvalidValue {
+            shown: "9.007199254740994e+15".to_owned(),
+            data_type: DataType::BigInt,
+        };
+        assert!(error.hint().is_some_and(|hint| hint.contains("`bigint`")));
     }
 }

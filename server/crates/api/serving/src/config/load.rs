@@ -130,11 +130,14 @@ impl Config {
         let Some((name, _)) = unknown.min() else {
             return Ok(());
         };
-        let shared_start = |other: &String| {
+        // `KALAMDB_PORT` lacks only its section, so it resembles `KALAMDB_SERVER_PORT` most.
+        let key = name.trim_start_matches("KALAMDB");
+        let likeness = |other: &String| {
             let pairs = other.bytes().zip(name.bytes());
-            pairs.take_while(|(left, right)| left == right).count()
+            let shared_start = pairs.take_while(|(left, right)| left == right).count();
+            (other.ends_with(key), shared_start)
         };
-        let closest = known.into_iter().rev().max_by_key(shared_start);
+        let closest = known.into_iter().rev().max_by_key(likeness);
         Err(ConfigError::UnknownVariable {
             name,
             closest: closest.unwrap_or_default(),

@@ -50,7 +50,7 @@ fn require_permission(env: &StatementEnv<'_>, action: Action) -> Result<(), Erro
         Action::CreateTable(TableKind::User) => "create USER tables",
         Action::CreateTable(TableKind::Shared) => "create SHARED tables",
         Action::CreateTable(TableKind::Stream) => "create STREAM tables",
-        Action::ChangeTable => "change tables and views",
+        Action::ChangeTable => "change tables and views, which needs the role dba",
         Action::Administer => "manage namespaces",
         Action::Read | Action::Write | Action::Consume => "do this",
     };

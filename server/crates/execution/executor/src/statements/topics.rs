@@ -53,7 +53,7 @@ pub(crate) async fn run(
 ) -> Result<StatementResult, Error> {
     use TopicStatement as S;
     if !matches!(statement, S::Show | S::Consume { .. } | S::Report { .. }) {
-        require_admin(env, "manage topics")?;
+        require_admin(env, "manage topics, which needs the role dba")?;
     } else if !env.caller.may(Action::Consume) {
         return Err(kalam_engine::Error::MayNotConsume.into());
     }
