@@ -279,6 +279,75 @@ async fn topic_messages_are_limited() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_unacknowledged_messages_block_a_user_and_only_from_more_messages() {
+    let disk = SmallDisk::mount(400);
+    let node = TestNode::start_with(&[("KALAMDB_STORAGE_USER_QUOTA_BYTES", "5000000")]).await;
+    let node = node.restart_after(|data| disk.link(data)).await;
+    prepare(&node).await;
+    node.sql_ok(
+        "root",
+        "CREATE TOPIC edits; ALTER TOPIC edits ADD SOURCE t ON UPDATE WITH (payload = 'full')",
+    )
+    .await;
+    node.sql_ok("alice", "INSERT INTO t VALUES (0, repeat('x', 1000000))")
+        .await;
+    let update = json!({"sql": "UPDATE t SET body = body WHERE id = 0"});
+    fill_retained(&node, "topic_bytes", async |_| {
+        node.sql_response("alice", &update).await
+    })
+    .await;
+    let rejected = node.sql_response("alice", &update).await;
+    assert!(rejected.text().contains("no consumer has acknowledged"));
+    let without_message = json!({"sql": insert("t", 1), "request_id": "small"});
+    assert_eq!(
+        node.sql_response("alice", &without_message).await.status,
+        200
+    );
+
+    let acknowledge = "CONSUME FROM edits GROUP 'g' LIMIT 1; ACK edits GROUP 'g' UPTO OFFSET 15";
+    node.sql_ok("root", acknowledge).await;
+    eventually("the user can write again", async || {
+        (node.sql_response("alice", &update).await.status == 200).then_some(())
+    })
+    .await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compressed_cold_rows_do_not_expand_beyond_twice_the_limits() {
+    let node = TestNode::start_with(&[("KALAMDB_STORAGE_USER_QUOTA_BYTES", "100000000")]).await;
+    prepare(&node).await;
+    let topic = "CREATE TOPIC removals; ALTER TOPIC removals ADD SOURCE t ON DELETE WITH (payload = 'full')";
+    node.sql_ok("root", topic).await;
+    for first in (0..36).step_by(12) {
+        let rows = format!(
+            "SELECT n, repeat('x', 1000000) FROM generate_series({first}, {first} + 11) AS numbers(n)"
+        );
+        node.sql_ok("alice", &format!("INSERT INTO t {rows}")).await;
+    }
+    node.sql_ok(
+        "root",
+        "STORAGE FLUSH TABLE t; ALTER USER alice SET QUOTA 1000000",
+    )
+    .await;
+    // The quota is 1 MB, and the limit on retained data 16 MiB.
+    for (sql, expected) in [
+        (
+            "UPDATE t SET body = body WHERE id IN (34, 35)",
+            "QUOTA_EXCEEDED",
+        ),
+        ("UPDATE t SET body = body WHERE id = 35", "OK"),
+        ("DELETE FROM t WHERE id < 12", "OK"),
+        ("DELETE FROM t WHERE id < 24", "OK"),
+        ("DELETE FROM t WHERE id < 35", "QUOTA_EXCEEDED"),
+        ("DELETE FROM t WHERE id = 35", "OK"),
+    ] {
+        assert_eq!(run(&node, "alice", sql).await, expected, "{sql}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleted_files_are_limited() {
     let node = start_with_large_row().await;
     let table = "CREATE USER TABLE docs (id INT PRIMARY KEY, f FILE)";

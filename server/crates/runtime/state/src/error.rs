@@ -44,13 +44,12 @@ pub enum Error {
         quota_bytes: u64,
     },
     #[error(
-        "storage quota exceeded: user '{user}' has {used_bytes} of {bytes_max} bytes of retained data (stored responses, \
-         topic messages and deleted files), and the write adds at least {bytes}; wait until older data expires, or have an \
-         administrator raise the quota"
+        "storage quota exceeded: user '{user}' has {used_bytes} of {bytes_max} bytes of retained data, and the write does \
+         not fit; most of it is {cause}, or have an administrator raise the quota"
     )]
     RetainedLimitExceeded {
         user: UserId,
-        bytes: u64,
+        cause: &'static str,
         used_bytes: u64,
         bytes_max: u64,
     },

@@ -193,6 +193,8 @@ pub struct RetainedUsage {
     /// The stored responses of the user's idempotent requests, except those on behalf of other users.
     pub response_bytes: u64,
     pub topic_bytes: u64,
+    /// The part of `topic_bytes` that every started consumer group has acknowledged.
+    pub acknowledged_bytes: u64,
     pub deleted_file_bytes: u64,
 }
 
@@ -209,6 +211,7 @@ impl RetainedUsage {
         let mut usage = Self {
             response_bytes: idempotent_requests::bytes_of_user(snapshot, own, user)?,
             topic_bytes: 0,
+            acknowledged_bytes: 0,
             deleted_file_bytes,
         };
         // The first slot has the requests that wrote nothing. The measurement must not depend on another user's group.
@@ -221,13 +224,23 @@ impl RetainedUsage {
         }
         for def in topic::TOPICS.all(&local)? {
             let (prefix, mut cursor) = ((def.number, user), Vec::new());
+            let partition = def.partition_of(user);
+            let mut groups = topic::consumer_progress::positions(&local, partition)?;
+            groups.retain(|group| !group.has_only_acks);
             while let offsets =
                 topic::USER_OFFSETS.next_page_under(&local, &prefix, &mut cursor, PAGE_MESSAGES)?
                 && !offsets.is_empty()
             {
                 for offset in offsets {
-                    let message = topic::message(&local, def.partition_of(user), offset)?;
-                    usage.topic_bytes += message.map_or(0, |message| message.bytes() as u64);
+                    let message = topic::message(&local, partition, offset)?;
+                    let bytes = message.map_or(0, |message| message.bytes() as u64);
+                    let mut is_acknowledged = !groups.is_empty();
+                    for group in &groups {
+                        is_acknowledged &= group.has_acknowledged(&local, offset)?
+                            && (group.failed == 0 || !group.has_failed(&local, offset)?);
+                    }
+                    usage.topic_bytes += bytes;
+                    usage.acknowledged_bytes += if is_acknowledged { bytes } else { 0 };
                 }
             }
         }

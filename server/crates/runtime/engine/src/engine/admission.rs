@@ -22,7 +22,7 @@ use kalam_state::concurrency::run_blocking;
 use kalam_state::disk_reserve::DiskPermit;
 use kalam_state::usage_cache::retained::is_large_quota;
 use kalam_state::usage_cache::{Reservation, UsageCache, UserUsage, added_bytes, old_version};
-use kalam_store::{Store, idempotent_requests, storage_usage};
+use kalam_store::{Slice, Store, idempotent_requests, storage_usage};
 
 use super::Engine;
 use retained_data::CreditPermit;
@@ -30,6 +30,9 @@ use unowned_rows::Outcome;
 
 /// The size of the response that an idempotent request may store at the reserve, plus as much for each row it deletes.
 const RESPONSE_ALLOWANCE_BYTES: usize = 4 << 10;
+
+/// The least by which rewritten cold rows may exceed a quota, so that a delete can cascade even at a quota of 0.
+const REWRITE_ALLOWANCE_BYTES_MIN: u64 = 1_000_000;
 
 const REWRITE_WAIT_MAX: Duration = Duration::from_secs(5);
 const REWRITE_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -80,6 +83,20 @@ pub(super) struct UserQuota {
 impl UserQuota {
     fn reserve_cached(&self, bytes: u64) -> Option<Reservation> {
         (!self.is_partial).then(|| self.usage.reserve(bytes, self.bytes).ok())?
+    }
+
+    /// Reserves space for rows that replace cold ones. Those count compressed, so rewriting them grows the usage until the next
+    /// flush. It may reach twice the quota, so that a user at the quota can still edit.
+    async fn reserve_beyond(&self, bytes: u64) -> Result<Reservation, Error> {
+        let doubled = Self {
+            bytes: (self.bytes).saturating_add(self.bytes.max(REWRITE_ALLOWANCE_BYTES_MIN)),
+            ..self.clone()
+        };
+        let mut reserved = doubled.reserve(bytes).await;
+        if let Err(Error::QuotaExceeded { quota_bytes, .. }) = &mut reserved {
+            *quota_bytes = self.bytes;
+        }
+        reserved
     }
 
     /// Reserves space, and measures the user if that is necessary.
@@ -351,12 +368,19 @@ impl Engine {
         command: &WriteCommand,
         users: Vec<(UserQuota, u64)>,
     ) -> Result<Vec<Reservation>, Error> {
-        let (removed, mut reservations) = (self.removed_bytes(command).await?, Vec::new());
+        let (removed, mut reservations) = (self.removed_rows(command).await?, Vec::new());
         for (quota, added) in users {
-            let growth = added.saturating_sub(removed.get(&quota.user).copied().unwrap_or(0));
+            let growth = added.saturating_sub(removed.bytes.get(&quota.user).copied().unwrap_or(0));
+            let cold_rows = if removed.cold_users.contains(&quota.user) {
+                Some(quota.reserve_beyond(added - growth).await?)
+            } else {
+                None
+            };
             if growth == 0 {
+                reservations.extend(cold_rows);
                 continue;
             }
+            drop(cold_rows);
             // Only the user, or a service on their behalf, writes to their scope and may see their usage.
             let scope = Scope::User(quota.user.clone());
             let is_own = command.writes.iter().any(|write| write.scope == scope);
@@ -377,8 +401,10 @@ impl Engine {
         Ok(reservations)
     }
 
-    /// Returns the size of the rows that a write removes, by the user whose quota they count towards.
-    async fn removed_bytes(&self, command: &WriteCommand) -> Result<BTreeMap<UserId, u64>, Error> {
+    /// Measures the rows that a write removes.
+    async fn removed_rows(&self, command: &WriteCommand) -> Result<RemovedRows, Error> {
+        // After a stale attempt, a command also includes the values of hot rows, so only the store knows which are cold.
+        let mut included = Vec::new();
         let (catalog, mut charges, mut hot) = (self.catalog(), Vec::new(), Vec::new());
         for TableWrite {
             table,
@@ -395,7 +421,10 @@ impl Engine {
             };
             for version in mutations.iter().filter_map(old_version) {
                 match version {
-                    (_, Some(row)) => {
+                    (seq, Some(row)) => {
+                        if let Scope::User(user) = scope {
+                            included.push((Slice::new(table.def.number, scope), user.clone(), seq));
+                        }
                         let bytes = storage_usage::row_bytes(&table.layouts, row);
                         charges.extend(
                             storage_usage::charged_user(&table.def, scope, row)
@@ -408,17 +437,33 @@ impl Engine {
         }
         let store = self.store.clone();
         run_blocking(move || {
-            let (snapshot, mut removed) = (store.cluster_snapshot(), BTreeMap::new());
+            let (snapshot, mut removed) = (store.cluster_snapshot(), RemovedRows::default());
+            for (slice, user, seq) in included {
+                if !removed.cold_users.contains(&user)
+                    && storage_usage::hot_row_bytes(&snapshot, &slice, seq)?.is_none()
+                {
+                    removed.cold_users.insert(user);
+                }
+            }
             for (layouts, scope, seq) in hot {
                 charges.extend(storage_usage::hot_charge(&snapshot, &layouts, &scope, seq)?);
             }
             for (user, bytes) in charges {
-                *removed.entry(user).or_default() += bytes;
+                *removed.bytes.entry(user).or_default() += bytes;
             }
             Ok(removed)
         })
         .await
     }
+}
+
+/// The rows that a write replaces or deletes.
+#[derive(Default)]
+struct RemovedRows {
+    /// Their size, by the user whose quota they count towards.
+    bytes: BTreeMap<UserId, u64>,
+    /// The users whose per-user tables have cold rows among them.
+    cold_users: BTreeSet<UserId>,
 }
 
 /// Returns whether a write stores rows or a large response. A transaction that deletes the rows it has inserted stores no

@@ -55,11 +55,20 @@ impl TopicCatalog {
         sources.any(|source| source.table == table && source.operation != Operation::Insert)
     }
 
+    /// Returns the table's sources for one operation.
+    pub fn sources_of(
+        &self,
+        table: TableNumber,
+        operation: Operation,
+    ) -> impl Iterator<Item = &kalam_model::topic::TopicSource> {
+        let sources = self.of_table(table).flat_map(|def| &def.sources);
+        sources.filter(move |source| source.table == table && source.operation == operation)
+    }
+
     /// Returns whether a topic captures the table's deletes.
     #[must_use]
     pub fn captures_deletes(&self, table: TableNumber) -> bool {
-        let mut sources = self.of_table(table).flat_map(|def| &def.sources);
-        sources.any(|source| source.table == table && source.operation == Operation::Delete)
+        self.sources_of(table, Operation::Delete).next().is_some()
     }
 
     /// Adds a topic, or replaces it with a new revision.

@@ -142,6 +142,8 @@ pub struct Credit {
 #[derive(Clone, Copy)]
 pub struct Measurement {
     pub bytes: u64,
+    /// The largest kind of that data, with its remedy.
+    pub cause: &'static str,
     /// The time until which the measurement can cause rejections.
     pub valid_until: Instant,
 }
@@ -163,7 +165,12 @@ impl Credit {
     }
 
     /// Grants new credit after a measurement that began at `started`. `used_bytes` is the used part of a large quota.
-    pub fn renew(&self, retained_bytes: u64, used_bytes: u64, started: Instant) -> Measurement {
+    pub fn renew(
+        &self,
+        (retained_bytes, cause): (u64, &'static str),
+        used_bytes: u64,
+        started: Instant,
+    ) -> Measurement {
         let mut room = retained_bytes_max(self.quota_bytes).saturating_sub(retained_bytes);
         if is_large_quota(self.quota_bytes) {
             room = room.min(self.quota_bytes);
@@ -177,6 +184,7 @@ impl Credit {
         self.bytes.store(credit as i64, Ordering::Relaxed);
         Measurement {
             bytes: retained_bytes,
+            cause,
             valid_until: valid_until(started),
         }
     }

@@ -5,19 +5,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use kalam_model::{Mutation, Scope, Timestamp, UserId, UserRecord, WriteCommand};
+use kalam_model::topic::{Operation, Payload};
+use kalam_model::{Mutation, Scope, TableWrite, Timestamp, UserId, UserRecord, WriteCommand};
 use kalam_state::Error;
 use kalam_state::concurrency::run_blocking;
 use kalam_state::usage_cache::added_bytes;
 use kalam_state::usage_cache::retained::{
     Counted, Credit, Measurement, is_large_quota, retained_bytes_max,
 };
-use kalam_store::Snapshot;
 use kalam_store::storage_usage::{RetainedUsage, StorageUsage};
 use kalam_store::system_records::TABLES;
+use kalam_store::{Snapshot, Store};
 use tokio::sync::OwnedMutexGuard;
 
+use super::RESPONSE_ALLOWANCE_BYTES;
 use crate::engine::Engine;
+
+/// The free space below which acknowledged messages count: a quarter of the disk, up to this size.
+const LOW_DISK_BYTES_MAX: u64 = 16 << 30;
 
 /// The lock of an account whose write exceeds its credit. Keep it until the write is applied.
 pub(super) type CreditPermit = OwnedMutexGuard<Option<Measurement>>;
@@ -27,9 +32,9 @@ pub(super) type CreditPermit = OwnedMutexGuard<Option<Measurement>>;
 enum Part {
     /// The write stores a response, topic messages or a file of the account.
     Retains,
-    /// The write only deletes rows, and stores the account's response. It may use twice the limit, so that an account at the
-    /// limit can still delete.
-    Deletes,
+    /// The write deletes rows, or retains only a small response. It may use twice the limit, so that an account at the limit can
+    /// still delete, and write to other tables.
+    RetainsLittle,
     /// The write is never rejected for this account, but brings its next measurement closer.
     Owns,
 }
@@ -59,16 +64,26 @@ impl Engine {
         bytes: u64,
         response_bytes: u64,
     ) -> Result<Vec<CreditPermit>, Error> {
-        let (mut permits, bytes) = (Vec::new(), bytes + response_bytes);
+        let copies = |write: &TableWrite| self.copies_cold_rows_to_topic(write);
+        let has_copies = command.writes.iter().any(copies);
+        let copied_bytes = if has_copies {
+            command.cold_bytes() as u64
+        } else {
+            0
+        };
+        let (mut permits, bytes) = (Vec::new(), bytes + response_bytes + copied_bytes);
         // The accounts are in order, so two writes never wait for each other's permits.
-        for (user, part) in self.parts(command) {
+        for (user, part) in self.parts(command, response_bytes) {
             let Some(quota_bytes) = self.quota_bytes_of(&user)? else {
                 continue;
             };
             let credit = self.state.usage.retained.credit_of(&user, quota_bytes);
             if !credit.spend(bytes) {
                 let is_requester = command.request.as_ref().is_some_and(|own| own.user == user);
-                let sizes = (bytes, if is_requester { response_bytes } else { 0 });
+                let sizes = (
+                    bytes,
+                    copied_bytes + if is_requester { response_bytes } else { 0 },
+                );
                 let renewing = self.renew_credit(&user, part, (credit, quota_bytes), sizes);
                 permits.extend(Box::pin(renewing).await?);
             }
@@ -92,7 +107,7 @@ impl Engine {
         Ok(())
     }
 
-    fn parts(&self, command: &WriteCommand) -> BTreeMap<UserId, Part> {
+    fn parts(&self, command: &WriteCommand, response_bytes: u64) -> BTreeMap<UserId, Part> {
         let mut parts = BTreeMap::new();
         // One user's limit must not block a source or a schedule for all users.
         if command.source_step.is_some() {
@@ -105,20 +120,25 @@ impl Engine {
         let mutations = || command.writes.iter().flat_map(|write| &write.mutations);
         let adds_rows = mutations().any(Mutation::adds_rows);
         if let Some(request) = &command.request {
-            let deletes = !adds_rows && mutations().next().is_some();
+            let is_small = response_bytes <= RESPONSE_ALLOWANCE_BYTES as u64;
+            let is_little = (is_small || !adds_rows) && mutations().next().is_some();
             add(
                 &request.user,
-                if deletes {
-                    Part::Deletes
+                if is_little {
+                    Part::RetainsLittle
                 } else {
                     Part::Retains
                 },
             );
         }
         for write in &command.writes {
+            let mut part = None;
             // Only a write to a table with a topic source has authors.
             for user in write.authors.iter().filter_map(|own| own.user.as_ref()) {
-                add(user, if adds_rows { Part::Retains } else { Part::Owns });
+                add(
+                    user,
+                    *part.get_or_insert_with(|| self.part_of_authors(write)),
+                );
             }
             if let Scope::User(user) = &write.scope {
                 add(user, Part::Owns);
@@ -131,6 +151,45 @@ impl Engine {
             }
         }
         parts
+    }
+
+    fn part_of_authors(&self, write: &TableWrite) -> Part {
+        let catalog = self.catalog();
+        let captures = |operation| {
+            catalog
+                .topics()
+                .sources_of(write.table, operation)
+                .next()
+                .is_some()
+        };
+        let (inserts, updates) = (captures(Operation::Insert), captures(Operation::Update));
+        let has_message = |mutation: &Mutation| match mutation {
+            Mutation::Update { .. } => updates,
+            other => inserts && other.adds_rows(),
+        };
+        // Deletes of hot rows are never rejected, so their messages are bounded where the rows are added.
+        let adds_rows = write.mutations.iter().any(Mutation::adds_rows);
+        if write.mutations.iter().any(has_message) {
+            Part::Retains
+        } else if (adds_rows && captures(Operation::Delete))
+            || self.copies_cold_rows_to_topic(write)
+        {
+            Part::RetainsLittle
+        } else {
+            Part::Owns
+        }
+    }
+
+    /// Returns whether a write turns a user's cold rows into messages. The quota does not bound those, because it counts the
+    /// rows compressed.
+    fn copies_cold_rows_to_topic(&self, write: &TableWrite) -> bool {
+        let is_cold = |one: &Mutation| matches!(one, Mutation::Delete { old: Some(_), .. });
+        if write.authors.is_empty() || write.scope == Scope::Shared {
+            return false;
+        }
+        let catalog = self.catalog();
+        let mut sources = catalog.topics().sources_of(write.table, Operation::Delete);
+        sources.any(|source| source.payload != Payload::Key) && write.mutations.iter().any(is_cold)
     }
 
     /// Decides on a write of `bytes` that exceeds the account's credit, and that is known to retain `added_bytes`.
@@ -157,13 +216,13 @@ impl Engine {
         let last = permit.insert(last);
         let allowed_bytes = match part {
             Part::Retains => bytes_max,
-            Part::Deletes => bytes_max.saturating_mul(2),
+            Part::RetainsLittle => bytes_max.saturating_mul(2),
             Part::Owns => u64::MAX,
         };
         if last.bytes + added_bytes >= allowed_bytes {
             return Err(Error::RetainedLimitExceeded {
                 user: user.clone(),
-                bytes: added_bytes,
+                cause: last.cause,
                 used_bytes: last.bytes,
                 bytes_max,
             });
@@ -193,8 +252,40 @@ impl Engine {
                 let tables = TABLES.all(&snapshot)?;
                 used = StorageUsage::measure(&snapshot, &tables, &user, Timestamp::now())?;
             }
-            Ok(credit.renew(retained.total_bytes(), used.total_bytes(), started))
+            Ok(credit.renew(counted(&store, retained), used.total_bytes(), started))
         })
         .await
     }
+}
+
+/// Returns the bytes that count towards the limit, and their largest kind. An ordinary app leaves many acknowledged messages, which
+/// harm nobody while the disk has space.
+fn counted(store: &Store, retained: RetainedUsage) -> (u64, &'static str) {
+    let is_disk_low = (store.disk_space())
+        .is_some_and(|disk| disk.room_bytes() < LOW_DISK_BYTES_MAX.min(disk.total_bytes / 4));
+    let ignored = if is_disk_low {
+        0
+    } else {
+        retained.acknowledged_bytes
+    };
+    let kinds = [
+        (
+            retained.topic_bytes - retained.acknowledged_bytes,
+            "topic messages that no consumer has acknowledged: consume them, give the source the payload 'key'",
+        ),
+        (
+            retained.acknowledged_bytes - ignored,
+            "acknowledged topic messages, which count because the disk is low: shorten the topic's retention",
+        ),
+        (
+            retained.response_bytes,
+            "stored responses: return fewer columns with RETURNING, wait for `retention.request_hours`",
+        ),
+        (
+            retained.deleted_file_bytes,
+            "deleted files: wait for `storage.keep_replaced_hours`",
+        ),
+    ];
+    let (_, cause) = kinds.into_iter().max().expect("the array is not empty");
+    (retained.total_bytes() - ignored, cause)
 }
