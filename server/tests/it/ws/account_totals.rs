@@ -113,14 +113,14 @@ async fn an_account_has_a_limited_number_of_requests_in_flight() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_subscriptions_of_all_accounts_share_a_quarter_of_the_memory() {
     let node = start(&[
-        ("KALAMDB_LIMITS_MEMORY_BYTES", "16000000"),
-        ("KALAMDB_LIMITS_LIVE_MEMORY_PER_USER_BYTES", "4000000"),
+        ("KALAMDB_LIMITS_MEMORY_BYTES", "68000000"),
+        ("KALAMDB_LIMITS_LIVE_MEMORY_PER_USER_BYTES", "17000000"),
         ("KALAMDB_LIMITS_REQUEST_MEMORY_BYTES", "100000000"),
         ("KALAMDB_LIMITS_QUERY_MEMORY_BYTES", "100000000"),
     ])
     .await;
     for user in ["alice", "bob"] {
-        insert(&node, user, 0, 1_500_000).await;
+        insert(&node, user, 0, 6_000_000).await;
     }
     let window = "SELECT * FROM app.notes ORDER BY id LIMIT 10";
     let mut first = Client::open(&node, "alice").await;
