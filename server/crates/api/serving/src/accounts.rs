@@ -11,6 +11,7 @@ mod upkeep;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use kalam_engine::audited;
 use kalam_engine::users::{CredentialChange, random_account_name};
 use kalam_executor::{Executor, RequestMeta};
@@ -51,10 +52,14 @@ impl Accounts {
             limits: HourlyLimits::new(&config.accounts),
             mailer: Mailer::new(&config.mail)?,
         });
-        accounts
-            .auth
-            .accounts
-            .get_or_init(|| Arc::downgrade(&accounts));
+        // The accounts own the authenticator, so its reference to them is weak.
+        let weak = Arc::downgrade(&accounts);
+        accounts.auth.sign_in_hook.get_or_init(|| {
+            Box::new(move |user| {
+                let own = weak.upgrade()?;
+                Some(async move { own.run_sign_in_hook(&user).await }.boxed())
+            })
+        });
         accounts.log_open_objects();
         Ok(accounts)
     }
@@ -65,7 +70,7 @@ impl Accounts {
         Ok(session)
     }
 
-    pub(crate) async fn run_sign_in_hook(&self, user: &UserRecord) -> Result<(), RequestError> {
+    async fn run_sign_in_hook(&self, user: &UserRecord) -> Result<(), RequestError> {
         self.run_hook(&self.config.on_sign_in, user).await
     }
 

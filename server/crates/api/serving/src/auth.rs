@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use kalam_engine::{Engine, LAST_SEEN_RESOLUTION_MS};
 use kalam_link_core::ErrorCode;
 use kalam_model::{ApiKey, Caller, Role, Timestamp, UserId, UserRecord};
@@ -30,7 +31,6 @@ use kalam_store::system_records;
 use parking_lot::RwLock;
 use quick_cache::sync::Cache;
 
-use crate::accounts::Accounts;
 use crate::config::Config;
 use crate::response::RequestError;
 use credentials::Authorization;
@@ -98,6 +98,11 @@ impl Authenticated {
     }
 }
 
+/// A function that runs `accounts.on_sign_in` for an account. It returns `None` during a shutdown.
+type SignInHook = Box<
+    dyn Fn(Arc<UserRecord>) -> Option<BoxFuture<'static, Result<(), RequestError>>> + Send + Sync,
+>;
+
 /// The authenticator for all requests. It verifies credentials and manages sessions.
 pub struct Auth {
     pub(crate) engine: Arc<Engine>,
@@ -107,8 +112,8 @@ pub struct Auth {
     /// Whether `accounts.on_sign_in` is set. A self-registered account must not avoid it by sending its password instead of a
     /// token.
     has_sign_in_hook: bool,
-    /// The runner of that procedure, which is created later and owns this authenticator.
-    pub(crate) accounts: OnceLock<Weak<Accounts>>,
+    /// The runner of that procedure. It is set later, because it needs the executor.
+    pub(crate) sign_in_hook: OnceLock<SignInHook>,
     /// The start of the names that services may create. It is empty if they may create none.
     service_sign_up_prefix: String,
     providers: Providers,
@@ -133,7 +138,7 @@ impl Auth {
             tokens,
             guest_seconds: config.guest_seconds(),
             has_sign_in_hook: !config.accounts.on_sign_in.is_empty(),
-            accounts: OnceLock::new(),
+            sign_in_hook: OnceLock::new(),
             service_sign_up_prefix: config.accounts.service_sign_up_prefix.clone(),
             providers,
             verified: Cache::new(capacity),

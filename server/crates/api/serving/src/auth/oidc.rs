@@ -13,10 +13,9 @@ mod key_cache;
 mod rejection_log;
 mod token;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
 
-use futures::FutureExt as _;
 use futures::future::join_all;
 use kalam_engine::{Credential, Engine, NewUser};
 use kalam_link_core::ErrorCode;
@@ -179,10 +178,11 @@ impl Auth {
             ));
         }
         if !verified.is_admitted.load(Ordering::Relaxed) && self.has_sign_in_hook {
-            let accounts = self.accounts.get().and_then(Weak::upgrade).ok_or_else(|| {
+            let running = (self.sign_in_hook.get()).and_then(|hook| hook(Arc::clone(&user)));
+            let running = running.ok_or_else(|| {
                 RequestError::new(ErrorCode::ShuttingDown, "the server is shutting down")
             })?;
-            accounts.run_sign_in_hook(&user).boxed().await?;
+            running.await?;
             verified.is_admitted.store(true, Ordering::Relaxed);
         }
         self.engine.users().record_activity(&user.id, now);
