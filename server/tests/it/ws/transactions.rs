@@ -91,7 +91,7 @@ async fn no_statement_with_a_transaction_id_commits_on_its_own() {
         assert_eq!(response["error"]["code"], "INVALID_INPUT");
     }
     client
-        .send(json!({"type": "query", "id": "q", "sql": INSERT, "transaction": 7}))
+        .send_unchecked(json!({"type": "query", "id": "q", "sql": INSERT, "transaction": 7}))
         .await;
     assert_eq!(client.code_of("protocol").await, "PROTOCOL");
 

@@ -222,6 +222,7 @@ fn i11_families_of_the_first_release_are_laid_out_the_same() {
             rows: 1,
         };
         idempotent_requests::put(batch, &request, Timestamp(77), outcome);
+        system_records::put_format_version(batch, 1);
         system_records::next_number(batch, system_records::TABLE_COUNTER).unwrap();
         system_records::LAST_SEQ.put(batch, &GroupId::LOCAL, &seq);
         system_records::AT_RISK.put(

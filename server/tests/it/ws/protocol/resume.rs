@@ -68,7 +68,7 @@ async fn i6_a_checksum_avoids_the_deletes_of_other_rows() {
         let load = client.load("s").await;
         assert_eq!((load.column("id"), deleted(&load)), (ids([6, 0]), deletes));
     }
-    client.send(message(json!(sum.to_string()))).await;
+    client.send_unchecked(message(json!(sum.to_string()))).await;
     assert_eq!(client.code_of("s").await, "INVALID_SQL");
     node.stop().await;
 }
