@@ -40,6 +40,7 @@ use kalam_query::request::input_rows::InputRows;
 use kalam_query::request::long_polls;
 use kalam_query::request::routine_context::CatalogQueries;
 use kalam_query::request::script_handle::ScriptHandle;
+use kalam_query::request::serial_budget::SerialBudget;
 use kalam_query::request::statement_env::{
     ExecutorState, FallbackNote, Freshness, RequestMeta, StatementEnv,
 };
@@ -124,6 +125,7 @@ impl Executor {
                 engine,
                 row_locks: Arc::default(),
                 new_writers: NewWriters::new(limits.writers_per_hour),
+                serial_budget: SerialBudget::default(),
                 limits,
                 runner,
                 ids,

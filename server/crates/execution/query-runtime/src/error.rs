@@ -57,6 +57,10 @@ pub enum Error {
     WriterConflict,
     #[error("more than {writers_max} new durable writers per hour")]
     TooManyWriters { writers_max: u32 },
+    #[error(
+        "a user can draw {numbers_max} serial numbers per table and hour, unless the column is a BIGINT"
+    )]
+    TooManySerials { numbers_max: u32 },
     #[error("invalid request id: it must be 1 to {bytes_max} bytes long")]
     RequestId { bytes_max: usize },
     #[error("invalid Arrow input: {reason}")]
@@ -511,7 +515,9 @@ impl Error {
             | Self::NullsPresent { .. }
             | Self::NoValueForRows { .. }
             | Self::ConflictTwice { .. } => ErrorCode::ConstraintViolation,
-            Self::TooManyWriters { .. } | Self::CpuShareUsed => ErrorCode::RateLimitExceeded,
+            Self::TooManyWriters { .. } | Self::TooManySerials { .. } | Self::CpuShareUsed => {
+                ErrorCode::RateLimitExceeded
+            }
             Self::RequestReused { .. }
             | Self::WriterConflict
             | Self::Conflict

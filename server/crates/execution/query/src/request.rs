@@ -12,6 +12,7 @@ pub mod rounded_parameters;
 pub mod routine_context;
 pub mod row_locks;
 pub mod script_handle;
+pub mod serial_budget;
 pub mod statement_env;
 pub mod transaction_counters;
 pub mod write_batch;

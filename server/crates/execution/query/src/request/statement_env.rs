@@ -38,6 +38,7 @@ use super::request_settings::RequestSettings;
 use super::routine_context::{CatalogQueries, RoutineContext};
 use super::row_locks::{LockTable, LockWait};
 use super::script_handle::ScriptHandle;
+use super::serial_budget::SerialBudget;
 use super::write_batch::NewWriters;
 use crate::request::transaction_counters::TransactionCounters;
 
@@ -155,6 +156,7 @@ pub struct ExecutorState {
     pub transactions: TransactionCounters,
     pub impersonations: RecentImpersonations,
     pub new_writers: NewWriters,
+    pub serial_budget: SerialBudget,
     pub row_locks: Arc<LockTable>,
     pub routines: RoutineCache,
     /// Unset until the server has supplied the interpreter, which in turn needs the executor.

@@ -31,6 +31,13 @@ pub(super) async fn fill(
             continue;
         }
         let values = if column.is_serial() {
+            let budget = &env.state.serial_budget;
+            budget.charge(
+                env.caller,
+                table.def.number,
+                column.data_type,
+                omitted.len(),
+            )?;
             let numbers = env
                 .read_with_deadline(env.ids.serials(&table.def, column, omitted.len()))
                 .await?;
