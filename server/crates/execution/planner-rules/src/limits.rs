@@ -33,8 +33,8 @@ use datafusion::logical_expr::Expr;
 /// The maximum number of rows in a batch.
 pub const BATCH_ROWS: usize = 8_192;
 
-/// The maximum number of bytes that one function call may return for one batch. Batches are sized against the same
-/// limit.
+/// The maximum number of bytes that one function call may return for one batch. Batches are sized against
+/// [`memory::batch_bytes_max`], which is at most this limit.
 pub(crate) const VALUES_BYTES_MAX: usize = kalam_sql::TEXT_BYTES_MAX;
 
 /// Wraps a function call so that its size limit applies.

@@ -2,7 +2,8 @@
 //!
 //! An upper bound on the result of each row is estimated before the function is called. If a single row may exceed the
 //! limit, the call fails. If only the whole batch may exceed it, the batch is evaluated in parts, and the call fails if
-//! the parts together turn out too large. [`memory`] accounts for the results of all calls in all queries.
+//! the parts together turn out too large. The estimate is reserved before each call.
+//! [`memory`] accounts for the results of all calls in all queries.
 
 use arrow::array::{Array as _, ArrayRef, AsArray as _};
 use arrow::compute::{cast, concat};
@@ -42,7 +43,9 @@ pub(crate) fn has_size_limit(name: &str) -> bool {
 /// The way in which the result of a function grows with its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Growth {
-    /// `repeat(text, n)`, `array_repeat(value, n)`
+    /// `repeat(text, n)`
+    RepeatText,
+    /// `array_repeat(value, n)`
     Repeat,
     /// `lpad(text, n)`, `array_resize(array, n)`
     Pad,
@@ -65,7 +68,8 @@ enum Growth {
 impl Growth {
     fn of(name: &str) -> Option<Self> {
         Some(match name {
-            "repeat" | "array_repeat" => Self::Repeat,
+            "repeat" => Self::RepeatText,
+            "array_repeat" => Self::Repeat,
             "lpad" | "rpad" | "array_resize" => Self::Pad,
             "replace" => Self::Replace,
 
@@ -92,6 +96,7 @@ impl Growth {
         let bytes = |index: usize| args.get(index).map_or(0, |arg| arg.bytes(row));
         let number = |index: usize| args.get(index).map_or(0, |arg| arg.number(row));
         match self {
+            Self::RepeatText => bytes(0).max(1).saturating_mul(number(1)),
             Self::Repeat => bytes(0).max(8).saturating_mul(number(1)),
             Self::Pad => bytes(0).saturating_add(number(1).saturating_mul(bytes(2).clamp(4, 16))),
             Self::Replace => match args {
@@ -240,10 +245,11 @@ impl SizeLimitedFunction {
         )
     }
 
-    /// Splits the batch into parts that each stay within the limit, and returns the end row of each part.
-    fn parts(&self, args: &ScalarFunctionArgs) -> Result<Vec<usize>> {
+    /// Splits the batch into parts that each stay within the limit. Returns the end row of each part, and the memory to
+    /// reserve for its result.
+    fn parts(&self, args: &ScalarFunctionArgs) -> Result<Vec<(usize, usize)>> {
         if self.growth == Growth::Copy {
-            return Ok(vec![args.number_rows]);
+            return Ok(vec![(args.number_rows, 0)]);
         }
         let scalars = args
             .args
@@ -255,6 +261,12 @@ impl SizeLimitedFunction {
             .iter()
             .map(|arg| Argument::new(arg, rows))
             .collect::<Result<Vec<_>>>()?;
+        let (part_bytes_max, is_size) = match self.growth {
+            // These estimates are far above the size of the result.
+            Growth::Quadratic | Growth::Join => (VALUES_BYTES_MAX, false),
+            _ => (memory::batch_bytes_max(), true),
+        };
+        let reserved = |bytes: u64| if is_size { bytes as usize } else { 0 };
         let mut ends = Vec::new();
         let mut bytes = 0_u64;
         for row in 0..rows {
@@ -262,16 +274,16 @@ impl SizeLimitedFunction {
             if more > VALUES_BYTES_MAX as u64 {
                 return self.too_large();
             }
-            if bytes + more > VALUES_BYTES_MAX as u64 {
+            if bytes > 0 && bytes + more > part_bytes_max as u64 {
                 if self.growth == Growth::Quadratic {
                     return self.too_large();
                 }
-                ends.push(row);
+                ends.push((row, reserved(bytes)));
                 bytes = 0;
             }
             bytes += more;
         }
-        ends.push(args.number_rows);
+        ends.push((args.number_rows, reserved(bytes)));
         Ok(ends)
     }
 }
@@ -289,11 +301,16 @@ impl ScalarUDFImpl for SizeLimitedFunction {
         cancellation::check()?;
 
         let (ends, rows) = (self.parts(&args)?, args.number_rows);
-        if ends.len() == 1 {
-            return memory::track_result(self.inner.invoke_with_args(args)?, rows);
+        let mut scratch = memory::Scratch::default();
+        if let [(_, estimate)] = ends[..] {
+            scratch.reserve(estimate)?;
+            let result = self.inner.invoke_with_args(args)?;
+            drop(scratch);
+            return memory::track_result(result, rows);
         }
-        let (mut parts, mut bytes, mut start) = (Vec::with_capacity(ends.len()), 0, 0);
-        for end in ends {
+        let (mut parts, mut bytes, mut start) = (Vec::with_capacity(ends.len()), 0_usize, 0);
+        for (end, estimate) in ends {
+            scratch.reserve(bytes + estimate)?;
             let slice = |arg: &ColumnarValue| match arg {
                 ColumnarValue::Array(array) => {
                     ColumnarValue::Array(array.slice(start, end - start))
@@ -317,7 +334,9 @@ impl ScalarUDFImpl for SizeLimitedFunction {
             cancellation::check()?;
         }
         let parts = parts.iter().map(AsRef::as_ref).collect::<Vec<_>>();
-        memory::track_result(ColumnarValue::Array(concat(&parts)?), rows)
+        let result = concat(&parts)?;
+        drop(scratch);
+        memory::track_result(ColumnarValue::Array(result), rows)
     }
 }
 

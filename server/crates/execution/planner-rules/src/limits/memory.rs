@@ -14,9 +14,13 @@ use arrow::buffer::Buffer;
 use bytes::Bytes;
 use datafusion::common::runtime::{JoinSetTracer, set_join_set_tracer};
 use datafusion::common::{DataFusionError, Result};
-use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
+use datafusion::execution::memory_pool::{
+    MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation,
+};
 use datafusion::logical_expr::ColumnarValue;
 use futures::future::{BoxFuture, poll_fn};
+
+use super::VALUES_BYTES_MAX;
 
 /// The size up to which a scalar result is not accounted for, measured after repeating it for every row of a batch.
 const UNCOUNTED_BYTES_MAX: usize = 64 << 10;
@@ -160,6 +164,32 @@ pub(crate) fn track_result(value: ColumnarValue, rows: usize) -> Result<Columnar
 /// Returns an empty reservation in the query memory pool, or `None` if this thread does not run queries.
 pub(crate) fn empty_reservation() -> Option<MemoryReservation> {
     POOL.with_borrow(|pool| pool.as_ref().map(reservation))
+}
+
+/// Returns the size that batches should stay below. Batches between operators have no reservation, so they shrink with the
+/// query memory.
+pub(crate) fn batch_bytes_max() -> usize {
+    match POOL.with_borrow(|pool| pool.as_ref().map(|pool| pool.memory_limit())) {
+        Some(MemoryLimit::Finite(bytes)) => (bytes / 4).clamp(1, VALUES_BYTES_MAX),
+        _ => VALUES_BYTES_MAX,
+    }
+}
+
+/// A reservation for a result that is still being built. Drop it before [`track_result`] reserves the finished result.
+#[derive(Default)]
+pub(crate) struct Scratch(Option<MemoryReservation>);
+
+impl Scratch {
+    /// Makes room for a total of `bytes`. Call it before the allocation. It counts whole steps, so most calls take no lock.
+    pub fn reserve(&mut self, bytes: usize) -> Result<()> {
+        const STEP_BYTES: usize = 256 << 10;
+        let held = self.0.as_ref().map_or(0, MemoryReservation::size);
+        if bytes < held + STEP_BYTES {
+            return Ok(());
+        }
+        self.0 = self.0.take().or_else(empty_reservation);
+        (self.0.as_ref()).map_or(Ok(()), |memory| memory.try_grow(bytes - held))
+    }
 }
 
 /// A buffer that releases its reservation when the last reference to it is dropped.

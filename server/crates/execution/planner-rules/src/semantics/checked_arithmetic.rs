@@ -388,6 +388,8 @@ fn concat(args: &[ColumnarValue], rows: usize) -> Result<ArrayRef> {
     if bytes > VALUES_BYTES_MAX {
         return exec_err!("the result of || exceeds {VALUES_BYTES_MAX} bytes");
     }
+    let mut scratch = memory::Scratch::default();
+    scratch.reserve(bytes)?;
     let mut joined = StringBuilder::with_capacity(rows, bytes);
     for row in 0..rows {
         if a.is_null(row) || b.is_null(row) {

@@ -296,6 +296,34 @@ async fn i13_function_results_count_towards_the_memory_limit() {
 }
 
 #[tokio::test]
+async fn i13_a_function_reserves_memory_before_it_builds_its_result() {
+    let db = limited(Limits {
+        query_memory_bytes: 32 << 20,
+        ..Limits::default()
+    })
+    .await;
+    let insert = "INSERT INTO t SELECT value, repeat('x', 1000000) FROM generate_series(1, 4)";
+    db.run(&root(), insert).await;
+    let joined =
+        |sum: &str| format!("SELECT sum(length({sum}))::INT FROM t, generate_series(1, 4) s(v)");
+    // Built completely, this result would reach the size limit of a function.
+    let error = db.error(&root(), &joined("repeat(x, 30) || v::text")).await;
+    assert_eq!(error.code, ErrorCode::ResultTooLarge, "{error:?}");
+    assert!(error.message.contains("memory"), "{error:?}");
+    assert_eq!(
+        db.rows(&root(), &joined("x || v::text")).await,
+        "[[16000016]]"
+    );
+}
+
+#[tokio::test]
+async fn the_size_limit_of_repeat_counts_the_bytes_of_its_result() {
+    let db = limited(Limits::default()).await;
+    let sql = "SELECT length(repeat('x', 9000000 + value))::INT FROM generate_series(1, 1)";
+    assert_eq!(db.rows(&root(), sql).await, "[[9000001]]");
+}
+
+#[tokio::test]
 async fn i13_repeated_matches_of_a_joined_write_take_no_memory() {
     let db = limited(Limits {
         query_memory_bytes: 4 << 20,

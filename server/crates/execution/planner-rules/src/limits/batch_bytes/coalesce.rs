@@ -13,7 +13,7 @@ use futures::stream::{self, Fuse};
 use futures::{StreamExt as _, TryStreamExt as _};
 
 use super::value_sizes::batch_bytes;
-use crate::limits::VALUES_BYTES_MAX;
+use crate::limits::memory::batch_bytes_max;
 
 /// Coalesces `input` into batches of `rows` rows, or of fewer rows if the rows are large.
 pub(super) fn coalesce_batches(
@@ -53,7 +53,7 @@ impl Coalescer {
                 return Ok(self.batches.next_completed_batch());
             };
             let bytes = batch_bytes(&batch);
-            if self.bytes + bytes > VALUES_BYTES_MAX {
+            if self.bytes + bytes > batch_bytes_max() {
                 self.batches.finish_buffered_batch()?;
                 self.bytes = 0;
             }

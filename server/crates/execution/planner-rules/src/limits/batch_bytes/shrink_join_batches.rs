@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 
 use super::value_sizes::row_bytes;
 use crate::common::plan_inspection::join_type;
-use crate::limits::VALUES_BYTES_MAX;
+use crate::limits::memory::batch_bytes_max;
 
 /// The right shift that each lane applies to the default batch size, which gives 8,192, 256, 16 and 1 rows.
 const LANE_SHIFTS: [u32; 4] = [0, 5, 9, 13];
@@ -292,7 +292,7 @@ impl ProbePartition {
             }
         };
         let joined = bytes + self.subquery_bytes + self.build.load(Ordering::Relaxed);
-        if !is_last && joined.saturating_mul(rows) > VALUES_BYTES_MAX {
+        if !is_last && joined.saturating_mul(rows) > batch_bytes_max() {
             self.pending = Some((batch, bytes));
             return Poll::Ready(None);
         }

@@ -15,7 +15,7 @@ use datafusion::physical_plan::unnest::ListUnnest;
 use futures::{TryStreamExt as _, stream};
 
 use super::value_sizes::{largest_value_bytes, lists};
-use crate::limits::VALUES_BYTES_MAX;
+use crate::limits::memory::batch_bytes_max;
 
 /// Returns the total size of the values of scalar subqueries. Expressions repeat such a value for every row.
 pub(super) fn subquery_bytes(subqueries: &[Arc<dyn PhysicalExpr>]) -> usize {
@@ -32,7 +32,7 @@ pub(super) fn for_added_bytes(
     bytes: usize,
     input: SendableRecordBatchStream,
 ) -> SendableRecordBatchStream {
-    by_row_count((VALUES_BYTES_MAX / bytes.max(1)).max(1), input)
+    by_row_count((batch_bytes_max() / bytes.max(1)).max(1), input)
 }
 
 /// Splits batches into batches of at most `rows` rows.
@@ -78,12 +78,16 @@ fn split_with(
 fn halve(unnested: &[ListUnnest], batch: RecordBatch, parts: &mut Vec<RecordBatch>) -> Result<()> {
     let rows = batch.num_rows();
     let row_bytes = repeated_bytes(unnested, &batch);
-    if row_bytes.saturating_mul(items(unnested, &batch).max(rows)) <= VALUES_BYTES_MAX {
+    if row_bytes.saturating_mul(items(unnested, &batch).max(rows)) <= batch_bytes_max() {
         parts.push(batch);
         return Ok(());
     }
     if rows == 1 {
-        parts.extend(by_items(unnested, &batch, VALUES_BYTES_MAX / row_bytes)?);
+        parts.extend(by_items(
+            unnested,
+            &batch,
+            (batch_bytes_max() / row_bytes).max(1),
+        )?);
         return Ok(());
     }
     halve(unnested, batch.slice(0, rows / 2), parts)?;

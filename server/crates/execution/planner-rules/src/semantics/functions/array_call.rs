@@ -162,6 +162,7 @@ impl ScalarUDFImpl for ArrayCall {
         } else {
             args.number_rows
         };
+        let mut scratch = memory::Scratch::default();
         let mut results = (0..rows).map(|row| {
             cancellation::check()?;
             let values = match self.apply(&element, &mut operands, &columns, row)? {
@@ -178,6 +179,7 @@ impl ScalarUDFImpl for ArrayCall {
                     "the result of an array function exceeds {VALUES_BYTES_MAX} bytes"
                 );
             }
+            scratch.reserve(bytes)?;
             Ok(Some(values))
         });
         let column = if self.operation.returns_array() {
@@ -188,6 +190,7 @@ impl ScalarUDFImpl for ArrayCall {
             let values: Vec<_> = values.collect::<Result<_>>()?;
             collect_values(values.iter(), self.result_type()).map_err(sql_error)?
         };
+        drop(scratch);
         memory::track_result(shaped_like(&args.args, column)?, args.number_rows)
     }
 }

@@ -12,6 +12,7 @@ use kalam_sql::functions::{Datum, Type};
 use super::columns::type_of;
 use crate::common::scalar_values::scalar_of;
 use crate::limits::VALUES_BYTES_MAX;
+use crate::limits::memory::Scratch;
 use crate::semantics::functions::date_time::interval_scalar;
 use crate::semantics::functions::scalar_function::{sql_error, strict_cast};
 
@@ -21,6 +22,7 @@ pub(super) struct ResultBuilder {
     arrow_type: ArrowType,
     function: &'static str,
     values: Values,
+    scratch: Scratch,
 }
 
 /// The collected values. The common types have their own builder, which is faster than a list of scalars.
@@ -48,6 +50,7 @@ impl ResultBuilder {
             arrow_type: field.data_type().clone(),
             function,
             values,
+            scratch: Scratch::default(),
         }
     }
 
@@ -55,12 +58,20 @@ impl ResultBuilder {
         match (&mut self.values, datum) {
             (Values::Strings(strings), Datum::Null) => strings.append_null(),
             (Values::Strings(strings), Datum::Text(text) | Datum::Json(text)) => {
-                check_size(strings.values_slice().len() + text.len(), self.function)?;
+                make_room(
+                    strings.values_slice().len() + text.len(),
+                    self.function,
+                    &mut self.scratch,
+                )?;
                 strings.append_value(text);
             }
             (Values::Bytes(values), Datum::Null) => values.append_null(),
             (Values::Bytes(values), Datum::Bytes(bytes)) => {
-                check_size(values.values_slice().len() + bytes.len(), self.function)?;
+                make_room(
+                    values.values_slice().len() + bytes.len(),
+                    self.function,
+                    &mut self.scratch,
+                )?;
                 values.append_value(bytes);
             }
             (Values::Integers(numbers), Datum::Null) => numbers.append_null(),
@@ -91,11 +102,11 @@ impl ResultBuilder {
     }
 }
 
-fn check_size(bytes: usize, function: &str) -> Result<()> {
+fn make_room(bytes: usize, function: &str, scratch: &mut Scratch) -> Result<()> {
     if bytes > VALUES_BYTES_MAX {
         return exec_err!("the result of {function}() exceeds {VALUES_BYTES_MAX} bytes");
     }
-    Ok(())
+    scratch.reserve(bytes)
 }
 
 fn scalar(datum: Datum<'_>, ty: Type) -> Result<ScalarValue> {
