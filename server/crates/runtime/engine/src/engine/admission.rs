@@ -13,8 +13,8 @@ use std::time::Duration;
 use kalam_live::{CpuShare, Ledgers};
 use kalam_model::TableId;
 use kalam_model::{
-    ApplyResult, Command, Mutation, Quota, RaftGroup, Role, Scope, TableWrite, UserId, UserRecord,
-    WriteCommand,
+    ApplyResult, Command, Mutation, Quota, RaftGroup, Role, Scope, SeqRange, TableWrite, UserId,
+    UserRecord, WriteCommand,
 };
 use kalam_state::Error;
 use kalam_state::cluster::UserRows;
@@ -22,7 +22,7 @@ use kalam_state::concurrency::run_blocking;
 use kalam_state::disk_reserve::DiskPermit;
 use kalam_state::usage_cache::retained::is_large_quota;
 use kalam_state::usage_cache::{Reservation, UsageCache, UserUsage, added_bytes, old_version};
-use kalam_store::{Slice, Store, idempotent_requests, storage_usage};
+use kalam_store::{Slice, Store, cold_tier, idempotent_requests, storage_usage};
 
 use super::Engine;
 use retained_data::CreditPermit;
@@ -439,8 +439,12 @@ impl Engine {
         run_blocking(move || {
             let (snapshot, mut removed) = (store.cluster_snapshot(), RemovedRows::default());
             for (slice, user, seq) in included {
+                let seqs = SeqRange {
+                    first: seq,
+                    last: seq,
+                };
                 if !removed.cold_users.contains(&user)
-                    && storage_usage::hot_row_bytes(&snapshot, &slice, seq)?.is_none()
+                    && !cold_tier::segments(&snapshot, &slice, seqs)?.is_empty()
                 {
                     removed.cold_users.insert(user);
                 }
