@@ -44,13 +44,14 @@ const SCHEMA: &str = "
     CREATE USER TABLE attachments (id INT PRIMARY KEY, f FILE);
     CREATE TOPIC edits; ALTER TOPIC edits ADD SOURCE drafts ON UPDATE WITH (payload = 'full')";
 
-const STATEMENTS: [&str; 6] = [
+const STATEMENTS: [&str; 7] = [
     "UPDATE drafts SET body = body WHERE id = 0 RETURNING body AS b1, body AS b2, body AS b3",
     "UPDATE drafts SET body = reverse(body) WHERE id < 4",
     "INSERT INTO drafts SELECT max(id) + 1, repeat('ab', {length}) FROM drafts",
     "DELETE FROM drafts WHERE id = -1",
     "SELECT a.body, b.body FROM drafts a, drafts b ORDER BY 1, 2",
     "SELECT count(DISTINCT md5(CAST(value AS TEXT))) FROM generate_series(1, 20000)",
+    "SELECT sum(length(repeat(body, 30) || v::text)) FROM drafts, generate_series(1, 4) t(v)",
 ];
 
 /// Each `{n}` is replaced, so that subscriptions share no feed.
