@@ -68,7 +68,7 @@ async fn a_commit_that_loses_an_insert_race_is_a_conflict() {
 }
 
 #[tokio::test]
-async fn a_journal_above_its_limit_makes_the_first_conflict_final() {
+async fn a_replay_list_above_its_limit_makes_the_first_conflict_final() {
     let node = start(SETUP).await;
     let mut a = begin(&node, "root").await;
     a.ok("INSERT INTO log (note) SELECT 'scanned' FROM counter WHERE n >= 0")

@@ -201,7 +201,7 @@ impl CurrentTransaction {
             let limit_ms = env.state.limits.transaction_timeout_ms;
             return Err(TransactionError::Timeout { limit_ms });
         }
-        // The settings of a connection can change at any time, and the journal records them for each statement.
+        // The settings of a connection can change at any time, and the replay list records them for each statement.
         let (now, first) = (env.caller, &self.caller);
         if (&now.user, now.role, &now.actor) != (&first.user, first.role, &first.actor) {
             let user = self.caller.user.to_string();

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::engine::Engine;
 
-/// The maximum number of ids of one kind that are recorded for a statement. So many exceed the size of a journal.
+/// The maximum number of ids of one kind that are recorded for a statement. So many exceed the size of a replay list.
 const RECORDED_IDS_MAX: usize = 1 << 20;
 
 /// The generator behind `SNOWFLAKE_ID()`, `UUID_V7()`, `GEN_RANDOM_UUID()`, `ULID()` and serial columns on this server.

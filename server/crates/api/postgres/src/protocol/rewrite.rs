@@ -1,6 +1,6 @@
 //! Rewrites the SQL that has another meaning on a PostgreSQL connection than over HTTP.
 //!
-//! The text is changed, and not the syntax tree, because caches, journals and other nodes identify a statement by its text.
+//! The text is changed, and not the syntax tree, because caches, replay lists and other nodes identify a statement by its text.
 
 use std::borrow::Cow;
 

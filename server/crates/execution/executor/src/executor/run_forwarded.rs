@@ -81,9 +81,9 @@ impl Executor {
                 let (steps, modes) = (&steps[..], call.modes);
                 (CommitUnit::Request { steps, modes }, key)
             }
-            ForwardedAction::Replay { key, journal } => {
+            ForwardedAction::Replay { key, replay_list } => {
                 let cache = &*self.cache;
-                (CommitUnit::Session { journal, cache }, key)
+                (CommitUnit::Session { replay_list, cache }, key)
             }
         };
         Box::pin(commit::run(&first.env, unit, Some(key), None)).await

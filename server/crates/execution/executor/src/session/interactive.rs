@@ -1,11 +1,11 @@
-//! A transaction that spans requests: it journals its statements, so that it can be replayed after a conflict.
+//! A transaction that spans requests: it records its statements, so that it can be replayed after a conflict.
 
 use std::collections::BTreeMap;
 
 use kalam_engine::DrawnIds;
 use kalam_link_core::{ErrorCode, Role, UserId};
 use kalam_query::prepared::statement_cache::{Prepared, StatementCache};
-use kalam_query::request::journal::{Journal, StatementOutcome};
+use kalam_query::request::replay_list::{ReplayList, StatementOutcome};
 use kalam_query::request::row_locks::{LockWait, RowLocks};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -23,10 +23,10 @@ use crate::statements::{read_barrier, users};
 /// The number of times that a statement runs again after taking locks. Each run can find other keys.
 const RERUNS_MAX: usize = 32;
 
-/// The snapshot, writes and journal of a session's transaction. Dropping it is the rollback.
+/// The snapshot, writes and replay list of a session's transaction. Dropping it is the rollback.
 pub(super) struct InteractiveTransaction {
     transaction: Transaction,
-    journal: Journal,
+    replay_list: ReplayList,
     /// The users that statements have impersonated, each with the role that the account had first.
     impersonated: BTreeMap<UserId, Role>,
     registration: Registration,
@@ -39,7 +39,7 @@ impl InteractiveTransaction {
     pub fn new(modes: TransactionModes, registration: Registration) -> Self {
         Self {
             transaction: Transaction::interactive(modes),
-            journal: Journal::new(modes),
+            replay_list: ReplayList::new(modes),
             impersonated: BTreeMap::new(),
             registration,
             locks: None,
@@ -53,12 +53,12 @@ impl InteractiveTransaction {
 
     /// Counts the transaction's current size towards the memory limits.
     pub fn reserve_memory(&mut self) -> Result<(), TransactionError> {
-        let bytes = self.transaction.memory_bytes() + self.journal.memory_bytes();
+        let bytes = self.transaction.memory_bytes() + self.replay_list.memory_bytes();
         let locks = self.locks.as_ref().map_or(0, RowLocks::memory_bytes);
         self.registration.resize(bytes + locks)
     }
 
-    /// Runs a statement other than COMMIT and ROLLBACK, and journals it.
+    /// Runs a statement other than COMMIT and ROLLBACK, and adds it to the replay list.
     pub async fn run(
         &mut self,
         env: &StatementEnv<'_>,
@@ -94,15 +94,15 @@ impl InteractiveTransaction {
         if let (Statement::TransactionControl(control), Ok(_)) = (statement, &result) {
             self.follow_savepoints(control);
         }
-        let is_journaled = if is_control {
+        let is_recorded = if is_control {
             result.is_ok()
         } else {
             self.transaction.kept_catalog().is_some() && !is_explain
         };
-        if is_journaled && let Some(outcome) = StatementOutcome::of(&result) {
+        if is_recorded && let Some(outcome) = StatementOutcome::of(&result) {
             let parameters = prepared.parsed.parameters;
-            self.journal.record(&env, parameters, outcome);
-            (self.journal.truncations).clone_from(&self.transaction.truncations);
+            self.replay_list.record(&env, parameters, outcome);
+            (self.replay_list.truncations).clone_from(&self.transaction.truncations);
         }
         result
     }
@@ -123,8 +123,8 @@ impl InteractiveTransaction {
                     .acquire(keys, env.meta.lock_wait, env.deadline)
                     .await?;
             }
-            let journal = &self.journal;
-            let unit = CommitUnit::Session { journal, cache };
+            let replay_list = &self.replay_list;
+            let unit = CommitUnit::Session { replay_list, cache };
             committed = commit::run(env, unit, None, Some(first)).await.map(drop);
         }
         env.state.transactions.count_commit(committed)
@@ -154,7 +154,7 @@ impl InteractiveTransaction {
                 return Ok(result);
             }
             Box::pin(read_barrier::catch_up_now(env)).await?;
-            self.transaction = match Box::pin(replay::replay(env, &self.journal, cache)).await {
+            self.transaction = match Box::pin(replay::replay(env, &self.replay_list, cache)).await {
                 // The client has seen results of the old snapshot, so the transaction keeps it, and COMMIT decides.
                 Err(error) if error.code() == ErrorCode::Conflict => return Ok(result),
                 replayed => replayed?,
@@ -186,7 +186,7 @@ impl InteractiveTransaction {
         };
         if schema_changes::affect(kept, &env.state.engine.catalog(), env) {
             env.state.transactions.count_replay();
-            self.transaction = Box::pin(replay::replay(env, &self.journal, cache)).await?;
+            self.transaction = Box::pin(replay::replay(env, &self.replay_list, cache)).await?;
         }
         Ok(())
     }

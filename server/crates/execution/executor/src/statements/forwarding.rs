@@ -114,9 +114,9 @@ pub(crate) async fn write(
                 ..ForwardedCall::new(env, action, statements.collect())
             }
         }
-        CommitUnit::Session { journal, .. } => {
-            let journal = journal.clone();
-            ForwardedCall::new(env, ForwardedAction::Replay { key, journal }, own())
+        CommitUnit::Session { replay_list, .. } => {
+            let replay_list = replay_list.clone();
+            ForwardedCall::new(env, ForwardedAction::Replay { key, replay_list }, own())
         }
     };
     match send(env, Target::LeaderOf(group), &call).await {

@@ -16,7 +16,7 @@ use kalam_engine::{Catalog, ConstraintChecks, Overlay, ReadView};
 use kalam_link_core::{Role, SeqId};
 use kalam_model::{OnDelete, Policy, TableWrite};
 use kalam_query::read;
-use kalam_query::request::journal::Truncation;
+use kalam_query::request::replay_list::Truncation;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::OldRows;
 use kalam_query::write_set::{FoldedWrites, WriteBudget, WriteSet};

@@ -14,7 +14,7 @@ use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
 use super::idempotency::RequestKey;
-use super::journal::Journal;
+use super::replay_list::ReplayList;
 use super::request_settings::RequestSettings;
 use super::statement_env::StatementEnv;
 
@@ -48,7 +48,10 @@ pub enum ForwardedAction {
     /// Waits for the index of a CREATE INDEX that the sender has run.
     WaitForIndex { table: TableId, index: IndexDef },
     /// Replays and commits an interactive transaction. The only statement of the call is its COMMIT.
-    Replay { key: RequestKey, journal: Journal },
+    Replay {
+        key: RequestKey,
+        replay_list: ReplayList,
+    },
 }
 
 /// One statement of a call. The sender has already checked and audited any EXECUTE AS USER in `sql`, so `caller` is the

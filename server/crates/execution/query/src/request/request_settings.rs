@@ -7,7 +7,7 @@ use super::routine_context::WritingCalls;
 
 /// The choices of a client or a listener on which a statement's result depends.
 ///
-/// Every call between nodes, journal entry and stored job has the whole struct, so that a result does not depend on the
+/// Every call between nodes, replay entry and stored job has the whole struct, so that a result does not depend on the
 /// node. An older stored job lacks some fields, so the default of each field must be the behaviour without it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

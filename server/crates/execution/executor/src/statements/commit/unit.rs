@@ -6,7 +6,7 @@ use kalam_model::connector::SourceStep;
 use kalam_model::{JobStep, Read, TableDef};
 use kalam_query::prepared::statement_cache::StatementCache;
 use kalam_query::request::idempotency::WriteResult;
-use kalam_query::request::journal::Journal;
+use kalam_query::request::replay_list::ReplayList;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::{SealedWrites, WriteBudget, WriteSet};
 use kalam_query_runtime::Error;
@@ -51,9 +51,9 @@ pub(crate) enum CommitUnit<'a> {
     Run(&'a Step<'a>),
     /// Autocommit statements that share a commit. An attempt may have the results of only the first ones.
     Merged(&'a [Step<'a>]),
-    /// A transaction that spanned requests. A retry replays its journal, and must reproduce every result.
+    /// A transaction that spanned requests. A retry runs its replay list, and must reproduce every result.
     Session {
-        journal: &'a Journal,
+        replay_list: &'a ReplayList,
         cache: &'a StatementCache,
     },
 }
@@ -158,8 +158,8 @@ impl<'a> CommitUnit<'a> {
                 let (transaction, results) = Box::pin(merged::evaluate(env, steps)).await?;
                 transaction.into_attempt(env, results)
             }
-            Self::Session { journal, cache } => {
-                let transaction = Box::pin(replay::replay(env, journal, cache)).await?;
+            Self::Session { replay_list, cache } => {
+                let transaction = Box::pin(replay::replay(env, replay_list, cache)).await?;
                 transaction.into_attempt(env, Vec::new())
             }
         }

@@ -6,7 +6,7 @@ use std::time::Instant;
 use kalam_engine::cluster::UserRows;
 use kalam_engine::{Catalog, Engine, Overlay, ReadView};
 use kalam_model::{Mutation, TableWrite};
-use kalam_query::request::journal::Truncation;
+use kalam_query::request::replay_list::Truncation;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_store::{LastSeqs, ReadLog, ReadTracking, Slice, Snapshot};

@@ -1,4 +1,4 @@
-//! Runs the statements of an interactive transaction, and runs its journal again on a newer snapshot.
+//! Runs the statements of an interactive transaction, and runs its replay list again on a newer snapshot.
 //!
 //! A replay succeeds only if every statement has the outcome that the client saw, including every SELECT. Otherwise
 //! `UPDATE … SET n = n + 1; SELECT n` could hand out one number twice.
@@ -7,7 +7,7 @@ use kalam_engine::{InjectedBug, ReadView};
 use kalam_link_core::SeqId;
 use kalam_model::ErrorCode;
 use kalam_query::prepared::statement_cache::StatementCache;
-use kalam_query::request::journal::{Journal, StatementOutcome};
+use kalam_query::request::replay_list::{ReplayList, StatementOutcome};
 use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use kalam_query::write_set::SealedWrites;
 use kalam_query_runtime::Error;
@@ -36,17 +36,17 @@ pub(crate) async fn run_interactive(
     }
 }
 
-/// Runs the journal in a new transaction, within the deadline of `env`.
+/// Runs the replay list in a new transaction, within the deadline of `env`.
 pub(crate) async fn replay(
     env: &StatementEnv<'_>,
-    journal: &Journal,
+    replay_list: &ReplayList,
     cache: &StatementCache,
 ) -> Result<Transaction, Error> {
-    let entries = journal.entries().ok_or(Error::Conflict)?;
-    let mut transaction = Transaction::interactive(journal.modes);
+    let entries = replay_list.entries().ok_or(Error::Conflict)?;
+    let mut transaction = Transaction::interactive(replay_list.modes);
     for entry in entries {
         env.check_time()?;
-        // Key lookups never wait, so a long journal would occupy the thread.
+        // Key lookups never wait, so a long replay list would occupy the thread.
         tokio::task::coop::consume_budget().await;
         let script = cache.script(
             &entry.namespace,
@@ -56,7 +56,7 @@ pub(crate) async fn replay(
             &entry.params,
         )?;
         let [prepared] = script.statements.as_slice() else {
-            return Err(Error::internal("a journal entry is not one statement"));
+            return Err(Error::internal("a replay entry is not one statement"));
         };
         let ids = env.state.ids.recording(entry.ids.clone());
         let entry_env = StatementEnv {
@@ -88,7 +88,7 @@ pub(crate) async fn replay(
         }
     }
     let ReadView { snapshot, catalog } = ReadView::now(&env.state.engine);
-    for truncated in &journal.truncations {
+    for truncated in &replay_list.truncations {
         let slice = Slice::new(truncated.table, &truncated.scope);
         if catalog.table_by_number(truncated.table).is_none()
             || has_changes_after(&snapshot, &slice, truncated.as_of)?

@@ -1,4 +1,4 @@
-//! The journal of an interactive transaction: everything that is needed to run its statements again, on any node.
+//! The replay list of an interactive transaction: everything that is needed to run its statements again, on any node.
 
 use std::hash::Hasher as _;
 use std::sync::Arc;
@@ -18,16 +18,16 @@ use super::input_rows::InputRows;
 use super::request_settings::RequestSettings;
 use super::statement_env::StatementEnv;
 
-/// The size above which a journal is discarded. The first conflict is then final.
-const JOURNAL_BYTES_MAX: usize = 16 << 20;
+/// The size above which a replay list is discarded. The first conflict is then final.
+const LIST_BYTES_MAX: usize = 16 << 20;
 
 /// The statements that ran on a transaction's kept snapshot, and all of its savepoint statements.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Journal {
+pub struct ReplayList {
     /// The modes of BEGIN.
     pub modes: TransactionModes,
-    /// `None` after the journal has outgrown its limit.
-    entries: Option<Vec<JournalEntry>>,
+    /// `None` after the replay list has outgrown its limit.
+    entries: Option<Vec<ReplayEntry>>,
     bytes: usize,
     /// The slices that the statements have truncated, even if that was rolled back.
     pub truncations: Vec<Truncation>,
@@ -43,7 +43,7 @@ pub struct Truncation {
 
 /// One statement with its inputs and its outcome.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct JournalEntry {
+pub struct ReplayEntry {
     /// The impersonated caller, if the statement is EXECUTE AS USER.
     pub caller: Caller,
     pub namespace: Namespace,
@@ -67,7 +67,7 @@ pub enum StatementOutcome {
     Failure(ErrorCode),
 }
 
-impl Journal {
+impl ReplayList {
     pub const fn new(modes: TransactionModes) -> Self {
         Self {
             modes,
@@ -78,7 +78,7 @@ impl Journal {
     }
 
     /// Returns the entries, or `None` if the transaction cannot be replayed.
-    pub fn entries(&self) -> Option<&[JournalEntry]> {
+    pub fn entries(&self) -> Option<&[ReplayEntry]> {
         self.entries.as_deref()
     }
 
@@ -104,16 +104,16 @@ impl Journal {
             .flat_map(|own| own.iter())
             .map(|(name, value)| 2 * size_of::<String>() + name.len() + value.len())
             .sum();
-        self.bytes += size_of::<JournalEntry>()
+        self.bytes += size_of::<ReplayEntry>()
             + settings_bytes
             + env.input_bytes()
             + params.iter().map(json_bytes).sum::<usize>()
             + ids.memory_bytes();
-        if self.bytes > JOURNAL_BYTES_MAX {
+        if self.bytes > LIST_BYTES_MAX {
             (self.entries, self.bytes) = (None, 0);
             return;
         }
-        entries.push(JournalEntry {
+        entries.push(ReplayEntry {
             caller: env.caller.clone(),
             namespace: env.namespace.clone(),
             sql: env.sql.to_owned(),
