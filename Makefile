@@ -42,7 +42,7 @@ ui/dist/index.html.gz: $(UI_SOURCES) | setup-ui
 	@npm run --silent --workspace ui build
 
 # The shell embeds the npm package, which `kalam init` copies into a new project. The package includes the manual.
-MANUAL := link-ts/README.md $(filter-out docs/internals/%,$(wildcard docs/*.md docs/*/*.md))
+MANUAL := link-ts/README.md cli/templates/assistant/README.md $(filter-out docs/internals/%,$(wildcard docs/*.md docs/*/*.md))
 
 cli/dist/kalam-link.tgz: $(LINK) link-ts/agent/migration.sql link-ts/ai/migration.sql link-ts/ai/branches.sql $(MANUAL) | setup-ui
 	@mkdir -p $(@D)
@@ -79,9 +79,9 @@ shell: setup-rust
 	@$(BUILD) --quiet
 	@exec "$(CARGO_TARGET_DIR)/debug/kalam" $(ARGS)
 
-# Runs an app of docs/examples in place, with its own server.
+# Runs a template of cli/templates in place, with its own server.
 assistant chat notes editor sensors: setup-js build
-	@cd docs/examples/$@ && exec "$(CARGO_TARGET_DIR)/debug/kalam" dev $(ARGS)
+	@cd cli/templates/$@ && exec "$(CARGO_TARGET_DIR)/debug/kalam" dev $(ARGS)
 
 # The tests that test-rust and test-js run: fast, slow or all.
 TIER := fast
@@ -183,7 +183,7 @@ $(PYTHON_LINT)/bin/mypy:
 	$(PYTHON_LINT)/bin/pip install --quiet --disable-pip-version-check ruff==$(RUFF) mypy==$(MYPY)
 
 .PHONY: check-python
-check-python: OTHERS := --config link-core/python/pyproject.toml link-core/python docs/examples/assistant scripts/convert-model.py scripts/compare-sources.py
+check-python: OTHERS := --config link-core/python/pyproject.toml link-core/python cli/templates/assistant scripts/convert-model.py scripts/compare-sources.py
 check-python: $(PYTHON_LINT)/bin/mypy setup-clients
 	$(PYTHON_LINT)/bin/ruff format --no-cache --check bench/scripts
 	$(PYTHON_LINT)/bin/ruff format --no-cache --check $(OTHERS)

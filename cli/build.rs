@@ -1,10 +1,9 @@
-//! Embeds the files that `kalam init` writes: the example apps, and the npm package that `make ui` packs.
+//! Embeds the files that `kalam init` writes: the templates, and the npm package that `make ui` packs.
 //! Also embeds the Python package that `kalam dev` installs.
 
 use std::path::Path;
 use std::{env, fs, io};
 
-const EXAMPLES: &str = "../docs/examples";
 const TEMPLATES: [&str; 6] = ["chat", "notes", "editor", "sensors", "assistant", "ai-sdk"];
 const PACKAGE: &str = "dist/kalam-link.tgz";
 const PYTHON: &str = "../link-core/python";
@@ -17,7 +16,7 @@ const SKIPPED: [&str; 4] = ["node_modules", "dist", "__pycache__", "_native.abi3
 fn main() -> io::Result<()> {
     let mut files = String::new();
     for template in TEMPLATES {
-        embed_directory(EXAMPLES, template, &mut files)?;
+        embed_directory("templates", template, &mut files)?;
     }
     // A missing path would count as changed in every build.
     let (package, watched) = match Path::new(PACKAGE).exists() {
@@ -49,7 +48,7 @@ fn embed_python() -> io::Result<String> {
     ))
 }
 
-/// Appends the path and content of each file. Symbolic links are followed, because the examples share files through them.
+/// Appends the path and content of each file. Symbolic links are followed, because the templates share files through them.
 fn embed_directory(root: &str, directory: &str, code: &mut String) -> io::Result<()> {
     let mut names = Vec::new();
     for entry in fs::read_dir(format!("{root}/{directory}"))? {

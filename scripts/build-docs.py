@@ -16,6 +16,7 @@ INDEX = DOCS / "README.md"
 EXTERNAL_PAGES = {
     ROOT / "CHANGELOG.md": "reference/changelog.md",
     ROOT / "CONTRIBUTING.md": "internals/contributing.md",
+    ROOT / "cli/templates/assistant/README.md": "examples/assistant/index.md",
     ROOT / "link-ts/README.md": "sdk/kalam-link.md",
 }
 INDEX_ROW = re.compile(r"^\| \[(.+?)\]\((.+?\.md)\) \|(?: (.+) \|)?$", re.MULTILINE)

@@ -17,8 +17,11 @@ const ONLINE = `${repository.url.replace(/^git\+|\.git$/g, "")}/blob/main`;
 /** The target of a relative link, without its fragment. Code blocks are matched too, so that they stay unchanged. */
 const LINK = /^```.*?^```$|(?<=\]\()(?!\w+:)([^)#\s]+)/gms;
 
+/** Returns a file's path in the package. The manual includes the files of templates that it links to. */
+const placeOf = (path) => path.replace(/^cli\/templates\//, "docs/examples/");
+
 const isShipped = (path) =>
-  /^docs\/(?!internals\/|images\/)/.test(path) &&
+  /^docs\/(?!internals\/|images\/)/.test(placeOf(path)) &&
   statSync(join(root, path), { throwIfNoEntry: false })?.isFile();
 
 rmSync(target, { recursive: true, force: true });
@@ -29,13 +32,13 @@ for (const path of paths) {
     if (!link) return match;
     const linked = join(dirname(path), link);
     if (linked === "link-ts/README.md")
-      return relative(dirname(path), "README.md");
+      return relative(dirname(placeOf(path)), "README.md");
     if (!isShipped(linked)) return `${ONLINE}/${linked}`;
     paths.add(linked);
-    return link;
+    return relative(dirname(placeOf(path)), placeOf(linked));
   };
   const text = readFileSync(join(root, path), "utf8");
-  const copy = join(target, "..", path);
+  const copy = join(target, "..", placeOf(path));
   mkdirSync(dirname(copy), { recursive: true });
   writeFileSync(
     copy,

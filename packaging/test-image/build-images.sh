@@ -75,7 +75,7 @@ build_assistant() {
     mkdir "$project"
     (cd "$project" && "$programs/kalam" init assistant)
     # The shell can be older than the clone.
-    cp --recursive docs/examples/assistant/{docker-compose.yml,deploy,worker} "$project"
+    cp --recursive cli/templates/assistant/{docker-compose.yml,deploy,worker} "$project"
     printf '%s\n' DOMAIN=localhost ROOT_PASSWORD=first-password-of-root SMTP_URL=smtp://127.0.0.1:2525 MAIL_FROM=no-reply@example.com >"$project/.env"
     build_stand_ins
     for service in worker site; do

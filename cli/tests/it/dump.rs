@@ -22,9 +22,9 @@ fn copy_schema(source: &Server) -> (String, Server) {
 #[ignore = "slow"]
 fn the_chat_example_survives_a_round_trip() {
     let source = Server::start();
-    let migrations = repository_path("docs/examples/chat/migrations");
+    let migrations = repository_path("cli/templates/chat/migrations");
     source.out(&["migrate", "up", "--dir", &migrations]);
-    source.out(&["-f", &repository_path("docs/examples/chat/seed.sql")]);
+    source.out(&["-f", &repository_path("cli/templates/chat/seed.sql")]);
     let (dump, target) = copy_schema(&source);
     assert_eq!(target.out(&["dump", "--schema"]), dump);
     for (part, count) in [

@@ -1,4 +1,4 @@
-// Runs docs/examples/assistant in Chromium, with each of its workers. The tests are imported into one file, so that they
+// Runs cli/templates/assistant in Chromium, with each of its workers. The tests are imported into one file, so that they
 // share one build of the example and one browser.
 // @tier slow
 import "./assistant-example/workers.js";

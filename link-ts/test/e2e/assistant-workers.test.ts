@@ -1,4 +1,4 @@
-// Checks that both workers of docs/examples/assistant handle a model's replies, and build their prompts, in the same way.
+// Checks that both workers of cli/templates/assistant handle a model's replies, and build their prompts, in the same way.
 // @tier slow
 import { randomUUID } from "node:crypto";
 import { join } from "node:path";

@@ -1,4 +1,4 @@
-// Runs docs/examples/chat as its README describes, with two participants and an outsider.
+// Runs cli/templates/chat as its README describes, with two participants and an outsider.
 // @tier slow
 import { spawn } from "node:child_process";
 import { readFileSync } from "node:fs";

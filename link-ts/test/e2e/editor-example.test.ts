@@ -1,4 +1,4 @@
-// Runs docs/examples/editor, which uses `kalam-link/yjs` with an offline client.
+// Runs cli/templates/editor, which uses `kalam-link/yjs` with an offline client.
 // @tier slow
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -14,7 +14,7 @@ import { launch, newProfile, serveBeside } from "../support/pages.js";
 import { FaultyProxy } from "../support/proxy.js";
 import { TestServer, until } from "../support/server.js";
 
-const example = join(import.meta.dirname, "../../../docs/examples/editor");
+const example = join(import.meta.dirname, "../../../cli/templates/editor");
 const dist = mkdtempSync(join(tmpdir(), "kalam-editor-"));
 const people = { anna: "Wonderland-1865", ben: "Builder-1999" };
 

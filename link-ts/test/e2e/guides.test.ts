@@ -25,7 +25,7 @@ test("the agent's SQL runs in a project from the assistant template", async () =
   onTestFinished(() => server.dispose());
   const migrations = join(
     import.meta.dirname,
-    "../../../docs/examples/assistant/migrations",
+    "../../../cli/templates/assistant/migrations",
   );
   for (const name of readdirSync(migrations).sort())
     server.shell("-f", join(migrations, name));

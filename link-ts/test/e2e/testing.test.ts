@@ -16,7 +16,7 @@ import { blocksOf } from "../support/doc-examples.js";
 import { binary, until } from "../support/server.js";
 
 const binaryDirectory = dirname(binary);
-const EXAMPLES = join(import.meta.dirname, "../../../docs/examples");
+const TEMPLATES = join(import.meta.dirname, "../../../cli/templates");
 
 function temporaryDirectory(files: Record<string, string> = {}): string {
   const directory = mkdtempSync(join(tmpdir(), "kalam-link-testing-"));
@@ -123,7 +123,7 @@ test("a failed start explains its cause, and leaves no directory", async () => {
 describe.each(["assistant", "chat", "editor", "notes", "sensors"])(
   "the %s template",
   async (template) => {
-    const example = join(EXAMPLES, template);
+    const example = join(TEMPLATES, template);
     beforeAll(() => {
       const before = process.cwd();
       process.chdir(example);
@@ -140,6 +140,6 @@ describe.each(["assistant", "chat", "editor", "notes", "sensors"])(
 test("the guide quotes the test of the notes template", () => {
   const [quoted] = blocksOf("docs/sdk/testing.md", "ts");
   expect(
-    readFileSync(join(EXAMPLES, "notes/test/schema.test.ts"), "utf8"),
+    readFileSync(join(TEMPLATES, "notes/test/schema.test.ts"), "utf8"),
   ).toContain(quoted);
 });

@@ -20,7 +20,7 @@ const PAGE = readFileSync(
   "utf8",
 );
 /** Where the workspace has installed the template's packages and the AI SDK. */
-const PACKAGES = ["docs/examples/notes/node_modules", "node_modules"];
+const PACKAGES = ["cli/templates/notes/node_modules", "node_modules"];
 const WAIT = { timeout: 90_000 };
 
 let browser: Browser;

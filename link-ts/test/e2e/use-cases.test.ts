@@ -36,7 +36,7 @@ const pathOf = (page: string) =>
 const codeOf = (page: string) =>
   page === "chat" ? "link-ts/test/e2e/chat-use-case.md" : pathOf(page);
 const migrationsOf = (template: string) =>
-  join(import.meta.dirname, "../../../docs/examples", template, "migrations");
+  join(import.meta.dirname, "../../../cli/templates", template, "migrations");
 
 test.each(Object.entries(TEMPLATES))(
   "the page %s quotes the template %s",

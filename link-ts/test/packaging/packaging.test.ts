@@ -531,7 +531,7 @@ test.each(["jest", "vitest"])(
   "the notes template's test passes under %s, also with jsdom",
   (runner) => {
     const app = join(directory, `${runner}-notes`);
-    const notes = join(repository, "docs/examples/notes");
+    const notes = join(repository, "cli/templates/notes");
     for (const name of ["migrations", "server.toml"])
       cpSync(join(notes, name), join(app, name), {
         recursive: true,

@@ -1,4 +1,4 @@
-// Deploys docs/examples/assistant, and operates its page.
+// Deploys cli/templates/assistant, and operates its page.
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { appendFileSync } from "node:fs";
@@ -11,7 +11,7 @@ import { TestCluster } from "./cluster.js";
 import { binary, TestServer, until } from "./server.js";
 
 export const REPOSITORY = join(import.meta.dirname, "../../..");
-export const EXAMPLE = join(REPOSITORY, "docs/examples/assistant");
+export const EXAMPLE = join(REPOSITORY, "cli/templates/assistant");
 export const PASSWORD = "Analytical-1843";
 export const PYTHON = join(homedir(), ".cache/kalamdb/python/bin/python");
 const WORKERS = {

@@ -1,4 +1,4 @@
-// Starts docs/examples/chat with its server, its assistant and a browser.
+// Starts cli/templates/chat with its server, its assistant and a browser.
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { createHash, X509Certificate } from "node:crypto";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -10,7 +10,7 @@ import { Auth, createClient } from "../../dist/node.js";
 import { launch, Pages } from "./pages.js";
 import { TestServer } from "./server.js";
 
-export const example = join(import.meta.dirname, "../../../docs/examples/chat");
+export const example = join(import.meta.dirname, "../../../cli/templates/chat");
 const link = join(import.meta.dirname, "../../dist/browser.js");
 export const dist = mkdtempSync(join(tmpdir(), "kalam-chat-"));
 export const people = {

@@ -24,7 +24,7 @@ async fn assert_denied(node: &TestNode, sql: &str) {
 #[ignore = "slow"]
 async fn invitations_do_not_lock_a_user_out_of_the_chat_example() {
     let node = TestNode::start().await;
-    let example = crate::package_dir().join("../docs/examples/chat");
+    let example = crate::package_dir().join("../cli/templates/chat");
     for file in [
         "migrations/0001_tables.sql",
         "migrations/0002_policies.sql",
