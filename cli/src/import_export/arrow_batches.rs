@@ -8,7 +8,7 @@ use arrow::ipc::writer::StreamWriter;
 use kalam_link::core::cell::value_from_cell;
 use kalam_link::{DataType, Field, Json, Value};
 
-use super::row_source::Params;
+use super::target_columns::Params;
 use super::value_encoding::arrow_type;
 
 /// Returns the rows as an IPC stream, or `None` if they need SQL: a row uses a default, or a column has bytes, embeddings,

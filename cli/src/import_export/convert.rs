@@ -1,8 +1,5 @@
 //! Converts a value from any input format to a statement parameter, using the format that was inferred for its column.
 
-pub mod date;
-pub mod number;
-mod numeric_time;
 mod time;
 mod typed_values;
 
@@ -13,9 +10,7 @@ use kalam_link::core::cell::value_from_cell;
 use kalam_link::core::decimal::Decimal;
 use kalam_link::{DataType, Json, Value};
 
-pub use self::date::DateOrder;
-pub use self::number::{DecimalMark, PointMeaning};
-pub use self::numeric_time::{Magnitude, NumericTime, Origin, TimeUnit, is_mistakable};
+use super::conventions::{Convention, DateOrder, DecimalMark, TimeUnit, number};
 use super::print_warnings::excerpt;
 use super::reader::{Cell, nan_as_null};
 use super::row_error::BadValue;
@@ -28,18 +23,6 @@ const FALSE_WORDS: [&str; 7] = ["false", "f", "0", "no", "n", "off", "0.0"];
 const NULL_WORDS: [&str; 11] = [
     "n/a", "#n/a", "na", "nan", "nat", "null", "none", "nil", "-", "?", "\\n",
 ];
-
-/// A formatting convention that an option selects, such as the decimal mark or the date order.
-pub trait Convention: clap::ValueEnum + Copy + PartialEq + 'static {
-    const OPTION: &str;
-
-    /// Describes the values of a column that follows this convention.
-    fn description(self) -> &'static str;
-
-    fn all() -> impl Iterator<Item = Self> {
-        Self::value_variants().iter().copied()
-    }
-}
 
 /// The format of a column's values.
 #[derive(Clone, Copy, Debug, Default)]

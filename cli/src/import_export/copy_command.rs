@@ -11,10 +11,12 @@ use kalam_link::core::quote;
 
 use super::error::Error;
 use super::export::{self, export};
-use super::file_format::{self, CsvOptions, Format};
+use super::file_format::Format;
+use super::file_options::{self, CsvOptions};
 use super::import::{self, import};
 use super::input_options::{ForColumn, ReadOptions};
-use super::{Report, target_table};
+use super::report::Report;
+use super::target_table;
 
 /// A parsed `\copy` command.
 #[derive(Clone, Debug)]
@@ -198,7 +200,7 @@ impl Options {
                 self.format = Some(format);
             }
             "header" => self.csv.no_header = !flag(name, value.as_deref())?,
-            "delimiter" => self.csv.delimiter = Some(file_format::delimiter(&needed()?)?),
+            "delimiter" => self.csv.delimiter = Some(file_options::delimiter(&needed()?)?),
             "null" => self.csv.null = needed()?,
             "excel" => self.csv.excel = flag(name, value.as_deref())?,
             "encoding" => self.reading.encoding = Some(needed()?),

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use arrow::error::ArrowError;
 use parquet::errors::ParquetError;
 
+use super::ambiguity::Ambiguity;
 use super::file_format::Format;
-use super::format_inference::Ambiguity;
 use super::print_warnings::format_list;
 use crate::error::SubcommandError;
 

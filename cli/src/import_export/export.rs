@@ -14,12 +14,14 @@ use kalam_link::{Client, DataType, Error as LinkError, SqlRequest, StreamFormat}
 
 use super::array_columns::arrays_as_json;
 use super::error::Error;
-use super::file_format::{CsvOptions, Format, Location};
+use super::file_format::Format;
+use super::file_options::{CsvOptions, Location};
 use super::file_writer::{ExportTarget, FileWriter, is_written_atomically};
 use super::print_warnings::Notices;
 use super::progress_tracker::bar;
+use super::report::{Completion, Direction, Report, print_summary};
 use super::target_table::table_name;
-use super::{Completion, Direction, Report, value_encoding};
+use super::value_encoding;
 use crate::error::INTERRUPTED;
 use crate::error::SubcommandError as _;
 
@@ -63,7 +65,7 @@ pub struct Args {
 pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
     match export(args, client).await {
         Ok(report) => {
-            super::print_summary(&report);
+            print_summary(&report);
             Ok(match report.end {
                 Completion::Complete => ExitCode::SUCCESS,
                 Completion::Interrupted { .. } => ExitCode::from(INTERRUPTED),

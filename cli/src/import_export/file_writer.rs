@@ -15,7 +15,8 @@ use tempfile::NamedTempFile;
 
 use self::text::TextWriter;
 use super::error::Error;
-use super::file_format::{CsvOptions, Format, Location};
+use super::file_format::Format;
+use super::file_options::{CsvOptions, Location};
 
 /// Paths of descriptors that the process already has open. They are appended to, because the caller may already have
 /// written to them.

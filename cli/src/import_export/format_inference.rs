@@ -8,14 +8,13 @@ mod time_unit;
 
 use kalam_link::Field;
 
-pub use self::candidates::{Ambiguity, SampleValue};
 use self::candidates::{Evidence, Verdict, agreed};
 use self::decimal_mark::DecimalMarkInference;
 use self::time_unit::TimeUnitInference;
-use super::convert::date::{ParsedDateTime, begins_as_iso};
-use super::convert::{
-    self, ColumnFormat, Convention, DateOrder, DecimalMark, NumericTime, PointMeaning,
-};
+use super::ambiguity::{Ambiguity, SampleValue};
+use super::conventions::date::{ParsedDateTime, begins_as_iso};
+use super::conventions::{Convention, DateOrder, DecimalMark, NumericTime, PointMeaning};
+use super::convert::{self, ColumnFormat};
 use super::input_options::{ReadOptions, given_for};
 use super::print_warnings::Notices;
 use super::reader::Cell;

@@ -21,16 +21,17 @@ use self::advance_serials::advance_serials;
 use self::drop_new_table::{NewTable, drop_table};
 use self::prepare::{PreparedImport, prepare};
 use super::error::Error;
-use super::file_format::{CsvOptions, Format, Location};
+use super::file_format::Format;
+use super::file_options::{CsvOptions, Location};
 use super::input_options::ReadOptions;
 use super::insert_batches::{Batch, BatchWriter, split_into_batches};
 use super::print_warnings::Notices;
 use super::progress_tracker::{Progress, bar, style};
 use super::reader::{Input, ReadMonitor};
+use super::report::{Completion, Direction, Report, print_summary};
 use super::row_source::RowSource;
 use super::state_file::ImportState;
 use super::target_table::OnConflict;
-use super::{Completion, Direction, Report};
 use crate::error::{FAILED, INTERRUPTED};
 use crate::output::pluralize;
 
@@ -142,7 +143,7 @@ impl Args {
 
 pub async fn run(args: Box<Args>, client: &Client) -> Result<ExitCode, Error> {
     let report = import(*args, client).await?;
-    super::print_summary(&report);
+    print_summary(&report);
     Ok(match report.end {
         Completion::Interrupted { .. } => ExitCode::from(INTERRUPTED),
         Completion::Complete if report.rejected > 0 => ExitCode::from(FAILED),

@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use encoding_rs::Encoding;
 use serde::{Deserialize, Serialize};
 
-use super::convert::{DateOrder, DecimalMark, TimeUnit};
+use super::conventions::{DateOrder, DecimalMark, TimeUnit, word_for};
 use super::error::Error;
 use super::file_format::Format;
 
@@ -94,10 +94,4 @@ pub fn given_for<T: Copy>(given: &[ForColumn<T>], column: &str) -> Option<T> {
     let own = given.iter().rfind(|given| given.names(column));
     let for_all = || given.iter().rfind(|given| given.column.is_none());
     own.or_else(for_all).map(|given| given.value)
-}
-
-/// Returns a value's spelling on the command line.
-pub fn word_for(value: &impl ValueEnum) -> String {
-    let word = value.to_possible_value().expect("no value is hidden");
-    word.get_name().to_owned()
 }

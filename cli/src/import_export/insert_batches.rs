@@ -14,8 +14,9 @@ use super::arrow_batches;
 use super::error::Error;
 use super::ordered_rows::OrderedRows;
 use super::progress_tracker::{BatchOutcome, Progress, RejectedRow};
-use super::row_source::{Params, Row, RowSource};
+use super::row_source::{Row, RowSource};
 use super::state_file::ImportState;
+use super::target_columns::Params;
 use super::target_table::{OnConflict, TargetTable};
 
 /// The server's limit on parameters per statement.

@@ -10,7 +10,8 @@ use std::os::unix::fs::FileExt as _;
 use kalam_link::core::parents_first::{ParentsFirst, SelfReferences};
 
 use super::error::Error;
-use super::row_source::{Params, Row, RowSource};
+use super::row_source::{Row, RowSource};
+use super::target_columns::Params;
 
 /// The rows of a source in insertion order. The order is deterministic, which resuming relies on.
 pub struct OrderedRows {

@@ -20,9 +20,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use kalam_link::{DataType, Field, Value};
 
 pub use self::nan_and_infinity::nan_as_null;
-use super::convert::PointMeaning;
+use super::conventions::PointMeaning;
 use super::error::Error;
-use super::file_format::{CsvOptions, Format, Location};
+use super::file_format::Format;
+use super::file_options::{CsvOptions, Location};
 use super::input_options::ReadOptions;
 use super::print_warnings::Notices;
 use super::row_error::Rejection;

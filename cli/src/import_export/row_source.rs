@@ -5,14 +5,14 @@
 //! Format inference sees every row before it is yielded. A file is scanned completely first. A pipe is scanned one
 //! batch ahead, or further while its format is still ambiguous.
 
-use kalam_link::{Field, Json};
+use kalam_link::Field;
 
 use super::column_mapping::ColumnMapping;
 use super::error::Error;
 use super::print_warnings::Notices;
 use super::reader::{Input, InputMetadata, Reader};
 use super::row_error::Rejection;
-use super::target_columns::TargetColumns;
+use super::target_columns::{Params, TargetColumns};
 
 /// The maximum number of bytes in one inference step on a pipe, regardless of the row count.
 const STEP_BYTES_MAX: usize = 4 << 20;
@@ -26,9 +26,6 @@ pub struct Row {
     /// The row's original text.
     pub input: String,
 }
-
-/// One parameter for each column filled so far. `None` selects the column's default.
-pub type Params = Vec<Option<Json>>;
 
 /// An opened input that yields converted rows.
 pub struct RowSource {

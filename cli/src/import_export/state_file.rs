@@ -11,7 +11,8 @@ use kalam_link::core::parents_first::SelfReferences;
 use serde::{Deserialize, Serialize};
 
 use super::error::Error;
-use super::file_format::{CsvOptions, Format, Location};
+use super::file_format::Format;
+use super::file_options::{CsvOptions, Location};
 use super::input_options::ReadOptions;
 use super::target_table::OnConflict;
 use crate::connection::split_urls;

@@ -7,7 +7,8 @@ use kalam_link::core::value::FieldFlag;
 use kalam_link::{DataType, Field, Json};
 
 use super::column_mapping::ColumnMapping;
-use super::convert::{self, Converter, PointMeaning};
+use super::conventions::{Convention, PointMeaning};
+use super::convert::{self, Converter};
 use super::error::Error;
 use super::file_format::Format;
 use super::format_inference::{FormatInference, InputConventions};
@@ -15,7 +16,9 @@ use super::input_options::ForColumn;
 use super::print_warnings::Notices;
 use super::reader::{Cells, Input, RawRow};
 use super::row_error::Rejection;
-use super::row_source::Params;
+
+/// One parameter for each column filled so far. `None` selects the column's default.
+pub type Params = Vec<Option<Json>>;
 
 /// The per-column state of an import.
 pub struct TargetColumns {
@@ -265,7 +268,7 @@ impl TargetColumns {
 }
 
 /// Checks that every column named in an option exists and has a type that the option applies to.
-fn check_named<T: convert::Convention>(
+fn check_named<T: Convention>(
     given: &[ForColumn<T>],
     fields: &[Field],
     is_suitable: fn(DataType) -> bool,

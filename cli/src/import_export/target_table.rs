@@ -8,7 +8,7 @@ use kalam_link::core::value::FieldFlag;
 use kalam_link::{Client, Field, Json, json};
 
 use super::error::Error;
-use super::row_source::Params;
+use super::target_columns::Params;
 use crate::catalog::name_pattern::NamePattern;
 use crate::catalog::real_namespace;
 

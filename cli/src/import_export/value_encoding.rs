@@ -17,7 +17,7 @@ use kalam_link::core::cell::{append_cell, parse_uuid};
 use kalam_link::core::decimal::Decimal;
 use kalam_link::{DataType, Json, Value};
 
-use super::convert::is_mistakable;
+use super::conventions::is_mistakable;
 use super::error::Error;
 
 const TYPE_METADATA: &str = "kalam:type";

@@ -4,12 +4,16 @@
 use chrono::NaiveDate;
 use kalam_link::{DataType, Json, Value};
 
-use super::date::{DateOrder, DateParts, ParsedDateTime, begins_as_iso};
-use super::numeric_time::{DAY_MICROS, DAYS, Magnitude, NumericTime};
-use super::{ConversionWarning, Converter, Origin, TimeUnit, format_mismatch, shown};
+use super::{ConversionWarning, Converter, format_mismatch, shown};
+use crate::import_export::conventions::date::{
+    DateOrder, DateParts, ParsedDateTime, begins_as_iso,
+};
+use crate::import_export::conventions::numeric_time::{
+    DAY_MICROS, DAYS, Magnitude, NumericTime, Origin, TimeUnit,
+};
 use crate::import_export::reader::Cell;
 use crate::import_export::row_error::BadValue;
-use crate::import_export::value_encoding::{has_mistakable_number, json_of, time_text};
+use crate::import_export::value_encoding::{has_mistakable_number, json_of, text_of, time_text};
 
 impl Converter {
     pub(super) fn time(&mut self, cell: &Cell<'_>) -> Result<Json, BadValue> {
@@ -136,4 +140,20 @@ impl Converter {
 /// Returns the time as an ISO 8601 string, or as the protocol's number if its year is outside the range of ISO 8601.
 fn parameter(time: &Value) -> Json {
     time_text(time).map_or_else(|| json_of(time), Json::String)
+}
+
+impl NumericTime {
+    /// Parses a value as a numeric time. Returns `None` if it is not a number.
+    pub fn from_cell(cell: &Cell<'_>) -> Option<Self> {
+        match cell {
+            Cell::Text(text) if text.starts_with('+') => Self::read(text, Origin::Signed),
+            Cell::Text(text) => Self::read(text.trim(), Origin::Other),
+            Cell::Number(digits) => Self::read(digits, Origin::Json),
+            Cell::SpreadsheetNumber(number) => Self::read(&number.to_string(), Origin::Spreadsheet),
+            Cell::Typed(value) if value.data_type().is_some_and(super::is_number) => {
+                Self::read(&text_of(value)?, Origin::Other)
+            }
+            _ => None,
+        }
+    }
 }

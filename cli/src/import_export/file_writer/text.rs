@@ -11,7 +11,8 @@ use kalam_link::core::cell::{append_cell, append_text};
 use super::ExportTarget;
 use crate::import_export::csv::{append_field, append_quoted};
 use crate::import_export::error::Error;
-use crate::import_export::file_format::{CsvOptions, Format};
+use crate::import_export::file_format::Format;
+use crate::import_export::file_options::CsvOptions;
 use crate::import_export::formula_escape;
 use crate::import_export::value_encoding::{self, Column};
 

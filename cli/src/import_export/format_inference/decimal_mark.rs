@@ -3,10 +3,12 @@
 use kalam_link::DataType;
 
 use super::InputConventions;
-use super::candidates::{Ambiguity, Evidence, SampleValue, Verdict};
-use crate::import_export::convert::DecimalMark::{self, Comma, Point};
-use crate::import_export::convert::number::{are_digits, plain_number};
-use crate::import_export::convert::{PointMeaning, is_integer};
+use super::candidates::{Evidence, Verdict};
+use crate::import_export::ambiguity::{Ambiguity, SampleValue};
+use crate::import_export::conventions::DecimalMark::{self, Comma, Point};
+use crate::import_export::conventions::PointMeaning;
+use crate::import_export::conventions::number::{are_digits, plain_number};
+use crate::import_export::convert::is_integer;
 
 /// The evidence for a column's decimal mark.
 pub struct DecimalMarkInference {

@@ -3,9 +3,10 @@
 use kalam_link::DataType;
 
 use super::InputConventions;
-use super::candidates::{Ambiguity, SampleValue};
-use crate::import_export::convert::{Convention as _, Magnitude, NumericTime, Origin, TimeUnit};
-use crate::import_export::input_options::word_for;
+use crate::import_export::ambiguity::{Ambiguity, SampleValue};
+use crate::import_export::conventions::{
+    Convention as _, Magnitude, NumericTime, Origin, TimeUnit, word_for,
+};
 use crate::import_export::print_warnings::Notices;
 
 /// The evidence for the unit of a column's numeric times.

@@ -12,7 +12,7 @@ use super::Args;
 use super::drop_new_table::NewTable;
 use crate::import_export::column_mapping::ColumnMapping;
 use crate::import_export::error::Error;
-use crate::import_export::file_format::{CsvOptions, Location};
+use crate::import_export::file_options::{CsvOptions, Location};
 use crate::import_export::insert_batches::rows_that_fit;
 use crate::import_export::print_warnings::Notices;
 use crate::import_export::reader::{ExpectedColumns, Input};

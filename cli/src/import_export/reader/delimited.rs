@@ -11,10 +11,10 @@ use super::header::{self, HeadRow, HeaderMatch};
 use super::rewind::{Replay, records_from};
 use super::text_stream::{self, TextStream};
 use super::{Cell, Cells, ExpectedColumns, Input, InputMetadata, RawRow, Reader};
-use crate::import_export::convert::PointMeaning;
+use crate::import_export::conventions::PointMeaning;
 use crate::import_export::csv::{self, Dialect, Field};
 use crate::import_export::error::Error;
-use crate::import_export::file_format::{self, CsvOptions};
+use crate::import_export::file_options::{self, CsvOptions};
 use crate::import_export::formula_escape;
 use crate::import_export::line_reader::{LineEnd, Lines, Record};
 use crate::import_export::print_warnings::Notices;
@@ -258,7 +258,7 @@ fn records_of_head(head: &[u8], layout: Layout) -> impl Iterator<Item = Record> 
 fn declared_delimiter(head: &[u8]) -> Option<char> {
     let line = head.split(|byte| matches!(byte, b'\r' | b'\n')).next()?;
     let line = str::from_utf8(line).ok()?.trim_matches('"');
-    file_format::delimiter(line.strip_prefix("sep=")?).ok()
+    file_options::delimiter(line.strip_prefix("sep=")?).ok()
 }
 
 impl Reader for DelimitedReader {

@@ -9,7 +9,7 @@ use encoding_rs_io::DecodeReaderBytesBuilder;
 
 use super::{Input, ReadMonitor};
 use crate::import_export::error::Error;
-use crate::import_export::file_format::Location;
+use crate::import_export::file_options::Location;
 use crate::import_export::line_reader::Record;
 
 const READ_BUFFER_BYTES: usize = 256 << 10;

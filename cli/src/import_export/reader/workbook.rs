@@ -11,7 +11,7 @@ use kalam_link::{Json, Value, json};
 use super::header::{self, HeadRow};
 use super::rewind::RecordSpool;
 use super::{Cell, ExpectedColumns, Input, InputMetadata, RawRow, Reader};
-use crate::import_export::convert::PointMeaning;
+use crate::import_export::conventions::PointMeaning;
 use crate::import_export::error::Error;
 use crate::import_export::line_reader::{RECORD_BYTES_MAX, Record};
 use crate::import_export::print_warnings::{Notices, format_list};

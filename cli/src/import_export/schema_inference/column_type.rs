@@ -6,9 +6,10 @@ use kalam_link::core::cell::parse_uuid;
 use kalam_link::core::decimal::Decimal;
 use kalam_link::{DataType, Value};
 
-use crate::import_export::convert::date::ParsedDateTime;
-use crate::import_export::convert::number::{not_finite, plain_number};
-use crate::import_export::convert::{Convention as _, DecimalMark, is_among};
+use crate::import_export::conventions::date::ParsedDateTime;
+use crate::import_export::conventions::number::{not_finite, plain_number};
+use crate::import_export::conventions::{Convention as _, DecimalMark};
+use crate::import_export::convert::is_among;
 use crate::import_export::file_format::Format;
 use crate::import_export::reader::Cell;
 

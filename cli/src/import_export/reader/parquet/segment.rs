@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use super::file::ParquetFile;
 use crate::import_export::error::Error;
-use crate::import_export::file_format::Location;
+use crate::import_export::file_options::Location;
 
 /// The last column of every segment. It is not part of the table.
 pub const SEQ_COLUMN: &str = "_seq";

@@ -9,8 +9,6 @@ use serde::{Deserialize, Serialize};
 use super::Convention;
 use super::date::parse_compact_date;
 use super::number::{DecimalMark, plain_number};
-use crate::import_export::reader::Cell;
-use crate::import_export::value_encoding::text_of;
 
 pub const DAY_MICROS: i128 = 86_400_000_000;
 /// Excel's serial number for 1970-01-01.
@@ -122,21 +120,7 @@ pub enum Magnitude {
 }
 
 impl NumericTime {
-    /// Parses a value as a numeric time. Returns `None` if it is not a number.
-    pub fn from_cell(cell: &Cell<'_>) -> Option<Self> {
-        match cell {
-            Cell::Text(text) if text.starts_with('+') => Self::read(text, Origin::Signed),
-            Cell::Text(text) => Self::read(text.trim(), Origin::Other),
-            Cell::Number(digits) => Self::read(digits, Origin::Json),
-            Cell::SpreadsheetNumber(number) => Self::read(&number.to_string(), Origin::Spreadsheet),
-            Cell::Typed(value) if value.data_type().is_some_and(super::is_number) => {
-                Self::read(&text_of(value)?, Origin::Other)
-            }
-            _ => None,
-        }
-    }
-
-    fn read(text: &str, origin: Origin) -> Option<Self> {
+    pub fn read(text: &str, origin: Origin) -> Option<Self> {
         // Accept a decimal comma, but not in `45,365`, where it may be a thousands separator.
         let with_comma = || {
             plain_number(text, DecimalMark::Comma)
