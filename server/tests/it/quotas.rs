@@ -348,6 +348,21 @@ async fn compressed_cold_rows_do_not_expand_beyond_twice_the_limits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_user_far_above_a_lowered_quota_can_update_cold_rows() {
+    let node = TestNode::start().await;
+    prepare(&node).await;
+    // The keys alone count 1.28 MB.
+    let fill = "INSERT INTO t SELECT n, 'a' FROM generate_series(1, 40000) AS numbers(n)";
+    node.sql_ok("alice", fill).await;
+    let lower = "STORAGE FLUSH TABLE t; ALTER USER alice SET QUOTA 0";
+    node.sql_ok("root", lower).await;
+    let update = "UPDATE t SET body = 'b' WHERE id = 1";
+    assert_eq!(run(&node, "alice", update).await, "OK");
+    assert_eq!(run(&node, "alice", &insert("t", 0)).await, "QUOTA_EXCEEDED");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleted_files_are_limited() {
     let node = start_with_large_row().await;
     let table = "CREATE USER TABLE docs (id INT PRIMARY KEY, f FILE)";

@@ -193,6 +193,7 @@ impl UsageCache {
         let measured = StorageUsage::measure(&snapshot, &tables, user, Timestamp::now())?;
         let mut counts = usage.counts.lock();
         counts.used_bytes += measured.total_bytes() as i64;
+        counts.cold_and_file_bytes = measured.cold_bytes + measured.file_bytes;
         counts.valid_until = Some(valid_until(started));
         Ok(())
     }
@@ -215,6 +216,8 @@ pub struct UserUsage {
 #[derive(Default)]
 struct Counts {
     used_bytes: i64,
+    /// The part of the measurement that is not hot rows.
+    cold_and_file_bytes: u64,
     /// The size of the writes that this node has admitted and that have no result yet.
     in_flight_bytes: u64,
     /// The last sequence numbers that the measurement includes, of the main group and of the user's group.
@@ -227,6 +230,10 @@ struct Counts {
 }
 
 impl UserUsage {
+    pub fn cold_and_file_bytes(&self) -> u64 {
+        self.counts.lock().cold_and_file_bytes
+    }
+
     /// Reserves space for a write, if the user is measured and stays within `quota_bytes`. Otherwise returns the usage.
     pub fn reserve(self: &Arc<Self>, bytes: u64, quota_bytes: u64) -> Result<Reservation, u64> {
         let mut counts = self.counts.lock();

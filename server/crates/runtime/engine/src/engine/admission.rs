@@ -86,13 +86,19 @@ impl UserQuota {
     }
 
     /// Reserves space for rows that replace cold ones. Those count compressed, so rewriting them grows the usage until the next
-    /// flush. It may reach twice the quota, so that a user at the quota can still edit.
+    /// flush. The hot rows may reach twice the quota, so that a user at or above the quota can still edit.
     async fn reserve_beyond(&self, bytes: u64) -> Result<Reservation, Error> {
-        let doubled = Self {
+        let mut doubled = Self {
             bytes: (self.bytes).saturating_add(self.bytes.max(REWRITE_ALLOWANCE_BYTES_MIN)),
             ..self.clone()
         };
         let mut reserved = doubled.reserve(bytes).await;
+        if matches!(reserved, Err(Error::QuotaExceeded { .. })) {
+            // The user has just been measured.
+            let not_hot_bytes = self.usage.cold_and_file_bytes();
+            doubled.bytes = doubled.bytes.saturating_add(not_hot_bytes);
+            reserved = doubled.reserve(bytes).await;
+        }
         if let Err(Error::QuotaExceeded { quota_bytes, .. }) = &mut reserved {
             *quota_bytes = self.bytes;
         }
