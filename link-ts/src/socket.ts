@@ -15,6 +15,7 @@ export interface SocketListener {
 const IDLE_MS_MAX = 1_000;
 
 const ABNORMAL_CLOSURE = 1006;
+const CLOSING = 2;
 
 /** A WebSocket that can be opened before it has a listener. Earlier events are buffered and replayed. */
 export class Socket {
@@ -77,6 +78,8 @@ export class Socket {
   /** Reports an exception as a lost connection. The core's call is on the stack, and would not survive it. */
   send(text: string): void {
     try {
+      // Before its close event, a closing socket discards the text, and a browser logs an error.
+      if ((this.#socket?.readyState ?? 0) >= CLOSING) return;
       this.#socket?.send(text);
     } catch (error) {
       queueMicrotask(() => {

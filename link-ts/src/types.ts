@@ -382,10 +382,11 @@ export interface ReconnectOptions {
  *
  * @example
  * ```ts
- * const isOpen = (socket: SocketLike & { readyState: number }) => socket.readyState === 1;
+ * const isOpen = (socket: SocketLike) => socket.readyState === 1;
  * ```
  */
 export interface SocketLike {
+  readonly readyState?: number;
   onopen: ((event: never) => void) | null;
   onclose: ((event: { code: number; reason: string }) => void) | null;
   onmessage: ((event: { data: unknown }) => void) | null;
