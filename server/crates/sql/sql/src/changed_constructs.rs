@@ -1,5 +1,5 @@
-//! Finds the constructs in a stored expression whose result has changed since the expression was written. `kalam-state` decides
-//! what follows from that for each type of definition.
+//! Finds the constructs in a stored expression whose result has changed since the expression was written. `kalam-state` handles
+//! each type of affected definition.
 //!
 //! To correct a result, add a [`SqlVersion`] and an entry in `CONSTRUCTS`. An entry may match too much, but never too little,
 //! because an unlisted change can make a policy show more rows. A change from a value to an error needs no entry: a policy
