@@ -86,27 +86,31 @@ async fn i6_builds_of_one_protocol_upgrade_node_by_node_under_load() {
     cluster[0].assert_replicas_agree(3).await;
 }
 
-/// Definitions, accounts and messages that one node applies only after its upgrade.
-const MISSED: &str = "
-    CREATE SHARED TABLE posts (id SERIAL PRIMARY KEY, body TEXT DEFAULT md5('a') CHECK (length(body) < 99));
-    CREATE INDEX ON posts USING fulltext (body);
-    CREATE POLICY early ON posts FOR SELECT USING (id < 100);
-    CREATE TOPIC news; ALTER TOPIC news ADD SOURCE posts ON INSERT WHERE body <> 'quiet';
-    INSERT INTO posts (body) VALUES ('loud'), ('quiet');
-    CREATE USER gone WITH INTERNAL ROLE user; DROP USER gone PURGE";
+/// Returns the statements that one node applies only after its upgrade. That node catches up between two rounds, so each
+/// round has its own objects.
+fn missed_statements(round: u32) -> String {
+    format!(
+        "CREATE SHARED TABLE posts{round} (id SERIAL PRIMARY KEY, body TEXT DEFAULT md5('a') CHECK (length(body) < 99));
+        CREATE INDEX ON posts{round} USING fulltext (body);
+        CREATE POLICY early ON posts{round} FOR SELECT USING (id < 100);
+        CREATE TOPIC news{round}; ALTER TOPIC news{round} ADD SOURCE posts{round} ON INSERT WHERE body <> 'quiet';
+        INSERT INTO posts{round} (body) VALUES ('loud'), ('quiet');
+        CREATE USER gone{round} WITH INTERNAL ROLE user; DROP USER gone{round} PURGE"
+    )
+}
 
 async fn check_stopped_cluster(groups: &str, table_type: &str) {
     let mut cluster = start_older(groups).await;
     let mut workload = Workload::with_table_type(&cluster, table_type).await;
     flush(&cluster[0]).await;
+    let mut round = 0;
     eventually("an unapplied log entry", async || {
+        round += 1;
         workload.wait_for_progress().await;
         transfer_leadership(&cluster[0]).await;
         cluster[2].kill();
         workload.wait_for_progress().await;
-        if cluster[0].sql("SELECT 1 FROM posts").await["status"] != "success" {
-            cluster[0].sql_ok(MISSED).await;
-        }
+        cluster[0].sql_ok(&missed_statements(round)).await;
         cluster[1].kill();
         cluster[0].kill();
         if cluster.nodes[..2].iter().any(has_unapplied_entries) {
@@ -124,9 +128,10 @@ async fn check_stopped_cluster(groups: &str, table_type: &str) {
     start_all(&mut cluster).await;
     workload.wait_for_progress().await;
     workload.finish().await;
-    let found = "SELECT body FROM text_search('posts', 'body', 'loud')";
-    assert_eq!(cluster[2].rows(found).await, json!([["loud"]]));
-    let consumed = cluster[2].sql_ok("CONSUME FROM news FROM 0").await;
+    let found = format!("SELECT body FROM text_search('posts{round}', 'body', 'loud')");
+    assert_eq!(cluster[2].rows(&found).await, json!([["loud"]]));
+    let consume = format!("CONSUME FROM news{round} FROM 0");
+    let consumed = cluster[2].sql_ok(&consume).await;
     assert_eq!(consumed["results"][0]["row_count"], 1, "{consumed}");
     cluster[0].assert_replicas_agree(3).await;
     cluster[0].stop().await;

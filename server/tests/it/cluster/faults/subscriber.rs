@@ -46,8 +46,10 @@ impl Subscriber {
     async fn follow(&mut self, node: &Session) -> Option<()> {
         let url = format!("{}/v1/ws", node.url.replace("http://", "ws://"));
         let (mut socket, _) = timeout(PATIENCE, connect_async(url)).await.ok()?.ok()?;
+        // The server from which `rolling_upgrade` starts sends `seq` and `resync` only on request.
+        let protocol = json!({"features": ["seq", "resync"]});
         let mut outgoing = vec![
-            json!({"type": "authenticate", "method": "jwt", "token": node.token}),
+            json!({"type": "authenticate", "method": "jwt", "token": node.token, "protocol": protocol}),
             json!({"type": "subscribe", "subscription": {"id": "s", "sql": "SELECT * FROM events", "options": {"from": self.from}}}),
         ];
         for _ in 0..MESSAGES_PER_SOCKET + self.index {
