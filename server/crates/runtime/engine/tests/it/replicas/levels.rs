@@ -152,7 +152,9 @@ fn i11_each_recorded_log_produces_its_recorded_state() {
     if std::env::var("KALAMDB_RECORD_PROTOCOL") == Ok(PROTOCOL.to_string()) {
         record(PROTOCOL);
     }
-    for protocol in 1..=21 {
+    // The current protocol can change until its log is recorded.
+    let current = path(PROTOCOL, "").exists().then_some(PROTOCOL);
+    for protocol in (1..PROTOCOL).chain(current) {
         let log = fs::read(path(protocol, "commands.bin")).unwrap();
         let expected = fs::read_to_string(path(protocol, "checksums.txt")).unwrap();
         assert_eq!(checksums(protocol, &log), expected, "protocol {protocol}");
