@@ -11,7 +11,7 @@ use super::Engine;
 const SHORTENED_ROWS_MAX: u64 = 1_024;
 
 impl Engine {
-    /// Lets `apply` store appends, if that can save work and every member supports it.
+    /// Lets `apply` store appends, if that can save work.
     pub(super) fn prepare_appends(&self, command: &mut WriteCommand) {
         command.detects_appends = command
             .writes

@@ -11,7 +11,7 @@ use kalam_store::{Batch, raft_groups};
 use super::ApplyError;
 use super::ddl::missing;
 
-/// Up to this protocol, members of different releases shared a cluster, so one member's upgrade did not move the cluster.
+/// Up to this protocol, members of different releases shared a cluster, so one member's `Update` did not raise its protocol.
 const LAST_MIXED_PROTOCOL: u32 = 21;
 
 pub(super) fn apply(batch: &mut Batch, command: MemberCommand) -> Result<ApplyResult, ApplyError> {
