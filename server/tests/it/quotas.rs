@@ -4,7 +4,7 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 
 use crate::disk_space::small_disk::SmallDisk;
-use crate::harness::{TestNode, TestResponse, eventually};
+use crate::harness::{PgClient, TestNode, TestResponse, eventually};
 
 const SETTINGS: [(&str, &str); 1] = [("KALAMDB_STORAGE_USER_QUOTA_BYTES", "10500")];
 
@@ -412,7 +412,8 @@ async fn rows_without_an_owner_count_against_their_writer() {
     node.create_user("bob", "user").await;
     let tables = "
         CREATE SHARED TABLE board (id BIGINT PRIMARY KEY, body TEXT) WITH (ACCESS_LEVEL = 'PUBLIC', WRITE_LEVEL = 'PUBLIC');
-        CREATE STREAM TABLE news (id BIGINT, body TEXT) WITH (TTL_SECONDS = 3600, ACCESS_LEVEL = 'PUBLIC', WRITE_LEVEL = 'PUBLIC')";
+        CREATE STREAM TABLE news (id BIGINT, body TEXT) WITH (TTL_SECONDS = 3600, ACCESS_LEVEL = 'PUBLIC', WRITE_LEVEL = 'PUBLIC');
+        CREATE STREAM TABLE online (id BIGINT, body TEXT) WITH (TTL_SECONDS = 3600, ACCESS_LEVEL = 'PUBLIC', ON_DISCONNECT = 'DELETE')";
     node.sql_ok("root", tables).await;
     // Three of these rows exceed the limit of 16 MiB.
     let large = |table: &str| format!("INSERT INTO {table} VALUES (1, repeat('x', 6000000))");
@@ -435,5 +436,9 @@ async fn rows_without_an_owner_count_against_their_writer() {
     assert_eq!(rows(&node, "alice", sql).await, json!([["12"]]));
     assert_eq!(run(&node, "alice", &large("board")).await, "QUOTA_EXCEEDED");
     assert_eq!(run(&node, "bob", &insert("board", 1)).await, "OK");
+    let mut connection = PgClient::open(&node, "alice").await;
+    connection.ok(&insert("online", 1)).await;
+    assert_eq!(connection.code(&large("online")).await, "53400");
+    drop(connection);
     node.stop().await;
 }

@@ -83,14 +83,18 @@ impl Presence {
         &self.worker
     }
 
-    /// Runs [`Engine::write`] in a separate task, so that rows that are written while the connection closes are deleted
+    /// Runs [`Engine::write_for`] in a separate task, so that rows that are written while the connection closes are deleted
     /// too.
-    pub async fn write(self: Arc<Self>, command: WriteCommand) -> Result<ApplyResult, Error> {
+    pub async fn write(
+        self: Arc<Self>,
+        user: UserId,
+        command: WriteCommand,
+    ) -> Result<ApplyResult, Error> {
         let written = self.runtime.clone().spawn(async move {
             if let Some(cluster) = self.engine.cluster() {
-                return self.write_in_cluster(cluster, command).await;
+                return self.write_in_cluster(cluster, &user, command).await;
             }
-            let applied = self.engine.write(command.clone()).await?;
+            let applied = self.engine.write_for(&user, command.clone()).await?;
             if let ApplyResult::Written(outcome) = &applied {
                 self.track_rows(command, outcome.first_seq);
             }
@@ -102,6 +106,7 @@ impl Presence {
     async fn write_in_cluster(
         &self,
         cluster: &dyn Cluster,
+        user: &UserId,
         command: WriteCommand,
     ) -> Result<ApplyResult, Error> {
         let socket = SocketId {
@@ -112,7 +117,7 @@ impl Presence {
         // The socket is marked first, because a write with an unknown outcome may still be applied.
         self.engine.sockets.local.add_row_owner(socket.number);
         let wrap = move |write| Command::Presence(PresenceCommand::Write { socket, write });
-        self.engine.write_as(command, wrap).await
+        self.engine.write_for_as(user, command, wrap).await
     }
 
     fn track_rows(&self, command: WriteCommand, first_seq: SeqId) {

@@ -389,12 +389,12 @@ async fn propose(
     command: WriteCommand,
     writes_presence: bool,
 ) -> Result<ApplyResult, Error> {
-    let engine = &env.state.engine;
+    let (engine, user) = (&env.state.engine, &env.caller.user);
     env.meta.mark_committing();
     let write = async {
         Ok::<_, Error>(match env.meta.presence.filter(|_| writes_presence) {
-            Some(presence) => Arc::clone(presence).write(command).await?,
-            None => engine.write_for(&env.caller.user, command).await?,
+            Some(presence) => Arc::clone(presence).write(user.clone(), command).await?,
+            None => engine.write_for(user, command).await?,
         })
     };
     match env.pending_audit {

@@ -169,10 +169,21 @@ impl Engine {
 
     /// Works like [`write`](Self::write), and charges the write to the user whose statement has made it.
     #[inline]
-    pub async fn write_for(
+    pub fn write_for(
         &self,
         user: &UserId,
         command: WriteCommand,
+    ) -> impl Future<Output = Result<ApplyResult, Error>> {
+        self.write_for_as(user, command, Command::Write)
+    }
+
+    /// Works like [`write_for`](Self::write_for), but proposes the command that `wrap` returns.
+    #[inline]
+    pub(crate) async fn write_for_as(
+        &self,
+        user: &UserId,
+        command: WriteCommand,
+        wrap: impl FnOnce(WriteCommand) -> Command,
     ) -> Result<ApplyResult, Error> {
         let bytes = command.encoded_bytes();
         if CpuShare::is_large_commit(bytes) {
@@ -180,7 +191,7 @@ impl Engine {
         }
         let reserved = self.reserve_unowned(user, &command);
         let growth = reserved.inspect_err(|error| self.rejected_writes.count(error))?;
-        let applied = self.write_as(command, Command::Write).await;
+        let applied = self.write_as(command, wrap).await;
         let outcome = match &applied {
             Ok(ApplyResult::Written(_)) => Outcome::Written,
             _ => Outcome::NotWritten,
