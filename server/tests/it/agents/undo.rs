@@ -550,6 +550,30 @@ async fn i25_a_flushed_journal_is_undone_at_the_quota() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i25_a_run_is_undone_at_the_limit_on_retained_data() {
+    let node = start(
+        "CREATE USER TABLE notes (id INT PRIMARY KEY, body TEXT); CREATE TOPIC added;
+        ALTER TOPIC added ADD SOURCE notes ON INSERT WITH (payload = 'full')",
+    )
+    .await;
+    node.sql_ok("root", "ALTER USER ann SET QUOTA '3 MB'").await;
+    let insert = |id: u32| format!("INSERT INTO notes VALUES ({id}, repeat('x', 1000000))");
+    node.sql_ok("ann", &insert(0)).await;
+    let token = token_for_all(&node, &["notes"]).await;
+    run_ok(&node, &token, "DELETE FROM notes WHERE id = 0").await;
+    // The messages of 17 such rows reach the limit of 16 MiB.
+    for _ in 0..20 {
+        node.sql("ann", &insert(1)).await;
+        node.sql_ok("ann", "DELETE FROM notes WHERE id = 1").await;
+    }
+    let rejected = node.sql("ann", &insert(1)).await;
+    assert_fails(&rejected, "QUOTA_EXCEEDED", "retained data");
+    node.sql_ok("ann", "UNDO RUN 'r'").await;
+    assert_eq!(rows(&node, "SELECT id FROM notes").await, json!([[0]]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i25_a_restart_keeps_what_a_backfill_or_a_reused_parent_key_would_lose() {
     let node = start(
         "CREATE USER TABLE lists (id INT PRIMARY KEY); CREATE USER TABLE notes (id INT PRIMARY KEY, rating TEXT, old TEXT DEFAULT 'x');

@@ -109,8 +109,8 @@ impl Engine {
 
     fn parts(&self, command: &WriteCommand, response_bytes: u64) -> BTreeMap<UserId, Part> {
         let mut parts = BTreeMap::new();
-        // One user's limit must not block a source or a schedule for all users.
-        if command.source_step.is_some() {
+        // One user's limit must not block a source or a schedule for all users. An undo's messages are bounded by its journal.
+        if command.source_step.is_some() || command.is_quota_exempt {
             return parts;
         }
         let mut add = |user: &UserId, part: Part| {
