@@ -58,7 +58,7 @@ pub enum Error {
     #[error("more than {writers_max} new durable writers per hour")]
     TooManyWriters { writers_max: u32 },
     #[error(
-        "a user can draw {numbers_max} serial numbers per table and hour, unless the column is a BIGINT"
+        "a user can generate at most {numbers_max} serial values per hour in one table: retry later, or use BIGSERIAL"
     )]
     TooManySerials { numbers_max: u32 },
     #[error("invalid request id: it must be 1 to {bytes_max} bytes long")]

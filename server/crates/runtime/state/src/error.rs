@@ -54,8 +54,8 @@ pub enum Error {
         bytes_max: u64,
     },
     #[error(
-        "storage quota exceeded: user '{user}' has added {bytes_max} bytes of shared rows without an owner; delete such rows, \
-         or have an administrator raise the quota"
+        "storage quota exceeded: user '{user}' has added {bytes_max} bytes of public STREAM rows and of SHARED rows without \
+         an owner; wait for the STREAM rows to expire, delete the SHARED rows, or have an administrator raise the quota"
     )]
     UnownedLimitExceeded { user: UserId, bytes_max: u64 },
     /// The writer need not be the owner, so the message shows neither the owner nor the usage (I16).
