@@ -237,7 +237,7 @@ impl RetainedUsage {
                     let mut is_acknowledged = !groups.is_empty();
                     for group in &groups {
                         is_acknowledged &= group.has_acknowledged(&local, offset)?
-                            && (group.failed == 0 || !group.has_failed(&local, offset)?);
+                            && !group.has_failed(&local, offset)?;
                     }
                     usage.topic_bytes += bytes;
                     usage.acknowledged_bytes += if is_acknowledged { bytes } else { 0 };

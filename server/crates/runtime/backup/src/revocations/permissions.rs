@@ -158,14 +158,12 @@ impl TablePermissions {
 impl TableVersions {
     fn read(restored: &Snapshot, later: &Snapshot, shared_until: Timestamp) -> Result<Self, Error> {
         // A rewrite gives a table a new number.
-        let origin =
-            |def: &TableDef| (def.options.rewrites.as_ref()).map_or(def.number, |own| own.origin);
         let is_current = |def: &TableDef| def.options.replaces.is_none();
         let later = TABLES.all(later)?.into_iter().filter(is_current);
-        let mut later = BTreeMap::from_iter(later.map(|def| (origin(&def), def)));
+        let mut later = BTreeMap::from_iter(later.map(|def| (def.origin(), def)));
         let restored = TABLES.all(restored)?.into_iter().filter(is_current);
         let shared = restored.filter(|old| old.created_at <= shared_until);
-        let pairs = shared.filter_map(|old| later.remove(&origin(&old)).map(|new| (old, new)));
+        let pairs = shared.filter_map(|old| later.remove(&old.origin()).map(|new| (old, new)));
         Ok(Self(pairs.collect()))
     }
 
