@@ -97,7 +97,7 @@ export type CoreEvent =
   | { type: "disconnected"; message: string; retry_at?: number }
   | { type: "failed"; code: string; message: string }
   | { type: "refused"; code: string; message: string }
-  /** The highest complete `sync`. There is no number if the server does not support it. */
+  /** The highest complete `sync`. */
   | { type: "synced"; number: number }
   /** An event of offline mode, which `offline/events.ts` declares. */
   | { type: "outbox" }

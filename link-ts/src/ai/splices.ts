@@ -28,7 +28,7 @@ export function draftKey(chunk: UIMessageChunk): string | undefined {
 
 /** Returns whether the chunk removes the parts of its step. */
 export function isResetStep({ type }: UIMessageChunk): boolean {
-  return String(type) === "reset-step";
+  return type === "reset-step";
 }
 
 /** Returns the edits that turn one JSON value into another. */
