@@ -25,7 +25,8 @@ type Usage = Record<
   | "connections"
   | "subscription_bytes"
   | "queued_bytes"
-  | "filter_ms",
+  | "filter_ms"
+  | "unowned_bytes",
   string
 > &
   Record<"quota_bytes" | "retained_limit_bytes", string | null>;
@@ -72,7 +73,6 @@ export function UserActivity({
         <QueryContent query={usage}>
           {(items) => (
             <>
-              {" "}
               <List
                 label="Storage usage"
                 items={items}
@@ -108,6 +108,7 @@ export function UserActivity({
                   subscriptions: (row) => bytes(row.subscription_bytes),
                   "send queues": (row) => bytes(row.queued_bytes),
                   "filter time": (row) => `${row.filter_ms} ms`,
+                  "rows without an owner": (row) => bytes(row.unowned_bytes),
                 }}
               />
             </>
