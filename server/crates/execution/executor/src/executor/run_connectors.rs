@@ -65,15 +65,13 @@ impl Executor {
             }
             calls.push((shape, Vec::from_iter(values.into_values())));
         }
+        let mut meta = RequestMeta::default();
+        // A source writes its owner's rows, and a tombstone may name a row that does not exist.
+        meta.settings.uses_own_rows = true;
         // A node that loses the leadership leaves the records to the next leader.
         let env = StatementEnv {
             is_forwarded: true,
-            ..StatementEnv::new(
-                &self.state,
-                &batch.owner,
-                table.id.namespace.clone(),
-                RequestMeta::default(),
-            )
+            ..StatementEnv::new(&self.state, &batch.owner, table.id.namespace.clone(), meta)
         };
         let steps = Vec::from_iter(calls.iter().map(|(shape, params)| {
             let (prepared, sql) = &statements[shape];

@@ -29,6 +29,7 @@ use kalam_query_runtime::names::table_lookup;
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::statement::{Statement, TableRef, Write};
 
+use super::all_users::own_rows::{self, KeyCheck};
 use super::commit::{self, CommitUnit};
 pub(crate) use pending_result::PendingResult;
 
@@ -75,7 +76,7 @@ pub(crate) async fn evaluate_step(
     step: &Step<'_>,
     write_set: &mut WriteSet,
 ) -> Result<PendingResult, Error> {
-    super::all_users::own_rows::check(&step.env, step.prepared, step.statement)?;
+    own_rows::check(&step.env, step.prepared, step.statement)?;
     if let Statement::CteWrites(_) = step.statement {
         return Box::pin(cte_writes::evaluate(step, write_set)).await;
     }
@@ -111,7 +112,19 @@ async fn evaluate_write(step: &Step<'_>, write_set: &mut WriteSet) -> Result<Pen
     let plan = step
         .prepared
         .plan(&table, || compile(step.statement, &table))?;
-    match (&plan.kind, step.statement) {
+    let checks_keys = env.caller.role.is_admin() && !table.def.has_one_scope();
+    if checks_keys && may_change_several_rows(&plan.kind) {
+        let (writes, moment) = ((&mut *write_set, id), KeyCheck::BeforeWrite);
+        Box::pin(own_rows::check_keys(
+            env,
+            step.statement,
+            &table.def,
+            writes,
+            moment,
+        ))
+        .await?;
+    }
+    let result = match (&plan.kind, step.statement) {
         (PlanKind::Insert(plan), Statement::Insert(statement)) => {
             insert::evaluate(env, statement, &table, plan, write_set, id).await
         }
@@ -122,7 +135,29 @@ async fn evaluate_write(step: &Step<'_>, write_set: &mut WriteSet) -> Result<Pen
             update_delete::delete(env, statement, &table, plan, write_set, id).await
         }
         _ => Err(Error::internal("the plan does not match its statement")),
+    }?;
+    if checks_keys && result.row_count == 0 {
+        let (writes, moment) = ((write_set, id), KeyCheck::AfterEmptyWrite);
+        Box::pin(own_rows::check_keys(
+            env,
+            step.statement,
+            &table.def,
+            writes,
+            moment,
+        ))
+        .await?;
     }
+    Ok(result)
+}
+
+/// Returns whether a plan is an UPDATE or DELETE other than of a single primary key.
+fn may_change_several_rows(plan: &PlanKind) -> bool {
+    let key = match plan {
+        PlanKind::Update(plan) => &plan.key,
+        PlanKind::Delete(plan) => &plan.key,
+        _ => return false,
+    };
+    key.as_ref().is_none_or(|key| !key.has_one_key())
 }
 
 #[deny(clippy::wildcard_enum_match_arm)]

@@ -6,9 +6,11 @@
 use std::collections::BTreeSet;
 
 use kalam_engine::{Catalog, ReadView};
-use kalam_model::{Namespace, Scope, TableDef, TableId, TableKind, UserRecord};
+use kalam_model::{Namespace, RowKey, Scope, TableDef, TableId, TableKind, UserRecord};
 use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::request::long_polls;
 use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::write_set::{SliceId, WriteSet};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::names::table_references::visit_table_references;
 use kalam_query_runtime::names::{table_lookup, visibility};
@@ -16,8 +18,16 @@ use kalam_sql::statement::{Cell, InsertSource, Statement, TableRef, Write, Write
 use kalam_sql::text_search_call::searched_tables;
 use kalam_sql::{ast, primary_key_lookup, walk};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
-use kalam_store::stream_table;
 use kalam_store::system_records::USERS;
+use kalam_store::{key_encoding, stream_table};
+
+/// The moment at which [`check_keys`] runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum KeyCheck {
+    BeforeWrite,
+    /// The statement has changed no row. A row that cannot be looked up by key therefore counts as missing.
+    AfterEmptyWrite,
+}
 
 /// Fails if the caller is an administrator who has not chosen whose rows `statement` uses, and the choice matters.
 pub(crate) fn check(
@@ -48,27 +58,55 @@ pub(crate) fn check_query(env: &StatementEnv<'_>, prepared: &Prepared) -> Result
     }
 }
 
+/// Like [`check`], for an UPDATE or DELETE by key of a per-user table. It fails if the caller lacks one of the rows, because
+/// the key then probably comes from another account's row.
+pub(crate) async fn check_keys(
+    env: &StatementEnv<'_>,
+    statement: &Statement,
+    table: &TableDef,
+    (write_set, id): (&mut WriteSet, SliceId),
+    moment: KeyCheck,
+) -> Result<(), Error> {
+    let (filter, alias) = match statement {
+        Statement::Update(update) => (update.filter.as_ref(), update.alias.as_deref()),
+        Statement::Delete(delete) => (delete.filter.as_ref(), delete.alias.as_deref()),
+        _ => (None, None),
+    };
+    let Some(filter) = filter else {
+        return Ok(());
+    };
+    if has_chosen(env) || account_has_chosen(env)? || !has_other_owner(env, &table.id, |_| true)? {
+        return Ok(());
+    }
+    let keys = named_keys(env, filter, table, alias);
+    let mut is_missing = keys.is_none() && moment == KeyCheck::AfterEmptyWrite;
+    let mut keys = keys.unwrap_or_default().into_iter();
+    while !is_missing && let Some(key) = keys.next() {
+        long_polls::yield_between_keys(keys.len()).await;
+        env.check_time()?;
+        let found = write_set.find(id, &key, keys.as_slice());
+        is_missing = env.read_with_deadline(found).await?.is_none();
+    }
+    if is_missing {
+        return Err(Error::OtherUsersRows {
+            table: table.id.to_string(),
+        });
+    }
+    Ok(())
+}
+
 /// Returns the per-user tables of a statement, unless the caller can only mean their own rows.
 pub(super) fn unchosen_tables(
     env: &StatementEnv<'_>,
     prepared: &Prepared,
     statement: &Statement,
 ) -> Result<BTreeSet<TableId>, Error> {
-    let caller = env.caller;
-    // A trigger works on the rows of the user who fires it, and an agent on those of its user.
-    let has_chosen = !caller.role.is_admin()
-        || caller.actor.is_some()
-        || caller.agent.is_some()
-        || env.routines.is_in_trigger
-        || env.meta.settings.uses_own_rows;
-    if has_chosen {
+    if has_chosen(env) {
         return Ok(BTreeSet::new());
     }
     let catalog = env.catalog();
     let tables = || per_user_tables(&catalog, &env.namespace, statement);
-    if !prepared.uses_private_rows(&catalog, || !tables().is_empty())
-        || (env.state.engine.users().get(&caller.user)?).is_some_and(|own| own.uses_own_rows)
-    {
+    if !prepared.uses_private_rows(&catalog, || !tables().is_empty()) || account_has_chosen(env)? {
         return Ok(BTreeSet::new());
     }
     Ok(tables())
@@ -126,6 +164,21 @@ pub(super) fn has_other_owner(
     Ok(false)
 }
 
+/// Returns whether the request can only mean the caller's own rows.
+fn has_chosen(env: &StatementEnv<'_>) -> bool {
+    // A trigger works on the rows of the user who fires it, and an agent on those of its user.
+    !env.caller.role.is_admin()
+        || env.caller.actor.is_some()
+        || env.caller.agent.is_some()
+        || env.routines.is_in_trigger
+        || env.meta.settings.uses_own_rows
+}
+
+fn account_has_chosen(env: &StatementEnv<'_>) -> Result<bool, Error> {
+    let account = env.state.engine.users().get(&env.caller.user)?;
+    Ok(account.is_some_and(|own| own.uses_own_rows))
+}
+
 /// The tables in which a statement may be meant to reach the rows of all users.
 struct AccessedTables<'a> {
     catalog: &'a Catalog,
@@ -177,7 +230,7 @@ impl AccessedTables<'_> {
         }
     }
 
-    /// Adds the table of an UPDATE or DELETE. Keys are per user, so a write by primary key is meant for the caller's own rows.
+    /// Adds the table of an UPDATE or DELETE. [`check_keys`] covers a write by key.
     fn add_target(&mut self, table: &TableRef, alias: Option<&str>, filter: Option<&ast::Expr>) {
         if let Some(id) = table_lookup::table_id(self.namespace, table)
             && let Some(table) = self.catalog.table(&id)
@@ -239,6 +292,36 @@ fn names_rows(filter: &ast::Expr, table: &TableDef, alias: Option<&str>) -> bool
             !walk::any_expression(&**right, |part| matches!(part, ast::Expr::Identifier(_)))
         }
         _ => primary_key_lookup(filter, table, alias).is_some(),
+    }
+}
+
+/// Returns the primary keys that a filter names, or `None` if only a scan can find its rows.
+fn named_keys(
+    env: &StatementEnv<'_>,
+    filter: &ast::Expr,
+    table: &TableDef,
+    alias: Option<&str>,
+) -> Option<Vec<RowKey>> {
+    match filter {
+        _ if table.kind == TableKind::Stream => None,
+        ast::Expr::Nested(inner) => named_keys(env, inner, table, alias),
+        ast::Expr::BinaryOp {
+            left,
+            op: ast::BinaryOperator::Or,
+            right,
+        } => {
+            let mut keys = named_keys(env, left, table, alias)?;
+            keys.extend(named_keys(env, right, table, alias)?);
+            Some(keys)
+        }
+        _ => {
+            let lookup = primary_key_lookup(filter, table, alias)?;
+            // The statement itself reports an invalid constant.
+            let keys = lookup.keys(&env.eval()).ok().flatten()?;
+            keys.iter()
+                .map(|values| key_encoding::encode_key(&Vec::from_iter(values)))
+                .collect()
+        }
     }
 }
 
