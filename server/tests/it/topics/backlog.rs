@@ -88,7 +88,7 @@ async fn an_overtaken_backlog_omits_acknowledged_and_cleared_messages() {
     write_many(&node, "ann", 0, 1_000).await;
     let worker = connect(&node).await;
     assert_eq!(consume_offsets(&worker, "ONE PER USER").await, [0]);
-    report(&worker, "ACK", "UPTO OFFSET 599").await;
+    acknowledge(&worker, &Vec::from_iter(0..600)).await;
     acknowledge(&worker, &[601, 602]).await;
     assert_eq!(consume_offsets(&worker, "LIMIT 2").await, [600, 603]);
 

@@ -74,6 +74,24 @@ async fn i17_a_late_ack_is_ignored_after_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i17_an_ack_up_to_an_offset_from_before_a_restart_skips_no_message() {
+    let node = start().await;
+    write(&node, 0, &["ann", "bob", "bob"]).await;
+    let one = format!("{CONSUME} LIMIT 1");
+    for _ in 0..3 {
+        node.sql_ok("bot", &one).await;
+    }
+    let node = node.restart().await;
+    assert_eq!(post(&node, "bot", "ack", &ack(2)).await.1["success"], false);
+    let worker = connect(&node).await;
+    assert_eq!(consume_offsets(&worker, "LIMIT 1").await, [0]);
+    report(&worker, "ACK", "UPTO OFFSET 2").await;
+    assert_eq!(group_columns(&node, "lag").await, json!(["3"]));
+    assert_eq!(consume_offsets(&worker, "").await, [1, 2]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i17_a_late_ack_neither_restores_nor_advances_a_dropped_group() {
     let node = start().await;
     write(&node, 0, &["ann", "bob", "ann"]).await;

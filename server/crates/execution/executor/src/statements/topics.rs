@@ -26,8 +26,7 @@ const ATTEMPTS_MAX: u32 = 8;
 
 /// The message for a stale acknowledgement. It is not an error, because a worker stops on errors and should survive
 /// DROP GROUP.
-const STALE_ACK: &str =
-    "Ignored offsets that were not delivered since the topic or group was last dropped";
+const STALE_ACK: &str = "Ignored offsets that were not delivered since the last restart, failover, or drop of the topic or group";
 
 pub(super) const MESSAGE_COLUMNS: &[(&str, DataType)] = &[
     ("topic_id", DataType::Text),

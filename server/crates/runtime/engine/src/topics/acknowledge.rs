@@ -12,7 +12,7 @@ use kalam_model::topic::{AckedOffsets, Incarnation, TopicCommand, TopicDef, Topi
 use kalam_sql::parse::topic::{Report, ReportTarget};
 use kalam_state::consumers::Worker;
 use kalam_state::{Error, partition_of};
-use kalam_store::topic::{consumer_progress, dropped_group_fence};
+use kalam_store::topic::{consumer_progress, dropped_group_fence, extent};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -22,7 +22,7 @@ use crate::engine::Engine;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReportOutcome {
     Acknowledged,
-    /// Some or all offsets of an ACK were ignored, because they refer to a dropped topic or group.
+    /// Some or all offsets of an ACK were ignored, because they refer to a dropped topic or group, or to an unknown delivery.
     Stale,
     /// The number of messages in a NACK that the worker had leased.
     Nacked(usize),
@@ -200,9 +200,20 @@ impl Engine {
                 let messages = AckedOffsets::Offsets(own.unwrap_or_else(|| vec![last]));
                 Ok(Some(ack(messages, ReportOutcome::Acknowledged)))
             }
-            &AckedOffsets::UpTo(last) => {
-                Ok((last >= fence_end).then(|| ack(messages.clone(), ReportOutcome::Acknowledged)))
+            &AckedOffsets::UpTo(last) if last < fence_end => Ok(None),
+            // The delivery may precede a restart, so the earlier messages may be another worker's.
+            &AckedOffsets::UpTo(last)
+                if let Some(position) = position.as_ref().filter(|own| !own.has_only_acks) =>
+            {
+                // `apply` rejects an offset beyond the end.
+                let end = extent(&snapshot, position.partition)?.end;
+                let alone = ack(
+                    AckedOffsets::Offsets(vec![last]),
+                    ReportOutcome::Acknowledged,
+                );
+                Ok((last == position.next || last >= end).then_some(alone))
             }
+            AckedOffsets::UpTo(_) => Ok(Some(ack(messages.clone(), ReportOutcome::Acknowledged))),
             AckedOffsets::Offsets(offsets) => {
                 let mut kept = Vec::new();
                 for &offset in offsets {
