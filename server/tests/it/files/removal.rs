@@ -114,6 +114,22 @@ async fn files_survive_a_rename_and_keep_their_storage_from_being_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_purge_deletes_the_files_of_lost_rows() {
+    let (node, ann, bob) = start(USER_TABLE, &[]).await;
+    ann.insert(1, b"ann").await;
+    // An older copy of the database has no record of such files.
+    let known = stored(&node.data()).remove(0);
+    for name in ["7", "8.tmp"] {
+        std::fs::write(known.with_file_name(name), "lost").unwrap();
+    }
+    bob.insert(1, b"bob").await;
+    node.sql_ok("root", "DROP USER 'ann' PURGE").await;
+    wait_for_stored(&node.data(), 1).await;
+    assert_eq!(bob.contents().await, [b"bob"]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_user_has_at_most_100_unattached_files() {
     let (node, ann, bob) = start(USER_TABLE, &[]).await;
     let files = join_all((0..100).map(|_| ann.upload("a", b""))).await;

@@ -50,6 +50,13 @@ pub fn upload(location: &StorageLocation, id: UploadId) -> String {
     format!("{}/{UPLOADS}/{}", location.folder, id.0)
 }
 
+/// Returns the id of the finished or unfinished upload with this file name.
+#[must_use]
+pub fn upload_of(file: &str) -> Option<UploadId> {
+    let digits = file.strip_suffix(UNFINISHED).unwrap_or(file);
+    digits.parse().ok().map(UploadId)
+}
+
 /// Returns the path to which a file is moved when it is replaced.
 #[must_use]
 pub fn replaced(path: &str) -> String {

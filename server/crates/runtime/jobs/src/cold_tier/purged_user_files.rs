@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use kalam_model::{
-    FileRecordChange, FileTask, ReplacedFile, Scope, StorageLocation, TableKind, Timestamp, UserId,
+    FileRecordChange, FileTask, ReplacedFile, Scope, SeqId, StorageLocation, TableKind, Timestamp,
+    UserId,
 };
 use kalam_segment::{block_on, file_names};
 use kalam_state::Error;
 use kalam_store::cold_tier::directories;
 use kalam_store::cold_tier::file_records::Maintainer;
-use kalam_store::system_records::EmptyKey;
+use kalam_store::system_records::{DIRECTORIES, EmptyKey, STORAGES};
 
 use super::handles::{ColdTierHandles, keep_replaced_ms_min};
 use super::reconcile::{delete_record, reconcile_slices_as, replaced_files};
@@ -64,8 +65,8 @@ pub(super) fn current_locations(
         .collect()
 }
 
-/// Expires every replaced file of a directory. A database that was restored from a backup has no record of the files
-/// that were replaced after the backup, so the directory is listed.
+/// Expires every replaced file and upload of a directory. A database that was restored or recovered has no record of some
+/// of these files, so the directory is listed.
 pub(super) fn expire_listed(
     handles: &ColdTierHandles,
     maintainer: Maintainer,
@@ -74,15 +75,23 @@ pub(super) fn expire_listed(
 ) -> Result<(), Error> {
     let storage = handles.storage(&location.storage)?;
     let files = block_on(storage.list(&file_names::replaced(&location.folder)))?;
+    let uploads = if is_only_of(handles, user, location)? {
+        block_on(storage.list(&format!("{}/{}", location.folder, file_names::UPLOADS)))?
+    } else {
+        Vec::new()
+    };
+    let segments = (files.iter()).filter_map(|file| Some((file_names::segment_of(file)?, false)));
+    let uploads =
+        (uploads.iter()).filter_map(|file| Some((SeqId(file_names::upload_of(file)?.0), true)));
     let mut changes = Vec::new();
-    for name in files.iter().filter_map(|file| file_names::segment_of(file)) {
+    for (name, is_upload) in segments.chain(uploads) {
         let file = ReplacedFile {
             name,
             place: location.clone(),
             user: Some(user.clone()),
             at: Timestamp::default(),
             sequence: handles.replaced_sequence(maintainer),
-            is_upload: false,
+            is_upload,
         };
         changes.push(FileRecordChange::PutReplaced(file));
     }
@@ -155,6 +164,19 @@ pub(super) fn expire_shared(
     }
     handles.commit(maintainer, &changes)?;
     Ok(failures.into_values().next())
+}
+
+/// Returns whether a directory of a user can have no files of other users or of shared tables.
+fn is_only_of(
+    handles: &ColdTierHandles,
+    user: &UserId,
+    location: &StorageLocation,
+) -> Result<bool, Error> {
+    let snapshot = handles.store.snapshot();
+    let storage = STORAGES.get(&snapshot, &location.storage)?;
+    let owner = DIRECTORIES.get(&snapshot, location)?;
+    Ok(storage.is_none_or(|def| def.templates.separate_scopes())
+        && owner.is_none_or(|owner| owner.scope == Scope::User(user.clone())))
 }
 
 /// Removes the table number that follows the name of a directory if that name was taken.
