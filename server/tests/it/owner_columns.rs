@@ -444,6 +444,33 @@ async fn a_flush_or_compaction_changes_no_usage_of_an_owner() {
     node.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_owner_column_erases_the_rows_of_users_who_are_already_purged() {
+    let node = TestNode::start().await;
+    node.create_user("ann", "user").await;
+    let root = FileClient::of(&node, "root").await.0;
+    let setup = format!(
+        "CREATE SHARED TABLE posts (id INT PRIMARY KEY, who TEXT, body TEXT);
+        CREATE SHARED TABLE votes (id INT PRIMARY KEY, who TEXT);
+        INSERT INTO posts VALUES (1, 'ann', '{HOT}'), (2, 'root', 'kept');
+        INSERT INTO votes VALUES (1, 'ann')"
+    );
+    run(&root, &setup).await;
+    run(&root, "DROP USER 'ann' PURGE").await;
+    wait_for_erasure(&root, 1).await;
+    let own = "ALTER TABLE posts SET TBLPROPERTIES (OWNER_COLUMN = 'who', ON_PURGE = 'DELETE');
+        ALTER TABLE votes SET TBLPROPERTIES (OWNER_COLUMN = 'who', ON_PURGE = 'SET NULL')";
+    run(&root, own).await;
+    wait_for_rows(&root, "SELECT who FROM posts", json!([["root"]])).await;
+    wait_for_rows(&root, "SELECT who FROM votes", json!([[null]])).await;
+    let data = node.data();
+    eventually("the deleted row is in no file", async || {
+        canaries(&data).is_empty().then_some(())
+    })
+    .await;
+    node.stop().await;
+}
+
 /// Returns the statements that create `profiles`, and four tables whose owner columns reference it with different actions.
 fn referencing_tables(namespace: &str, is_parent_older: bool) -> String {
     let create = |table: &str, columns: &str, on_purge: &str| {

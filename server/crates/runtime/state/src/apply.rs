@@ -447,6 +447,7 @@ impl Applier {
         let key = (self.group.data(), number);
         let floors = store_meta::TABLE_FLOORS.get(batch, &key)?;
         self.follow_new_key(batch, &table)?;
+        self.repeat_purges_for_new_owner(batch, &table)?;
         store_meta::SCHEMAS.put(batch, &(key.0, number, table.schema_version), &table);
         self.schemas.insert(number, Arc::new(layouts));
         self.refresh_foreign_keys();

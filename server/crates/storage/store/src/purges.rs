@@ -11,6 +11,10 @@ pub const PENDING: Space<UserId, UserId> = Space::new(151, "pending purge");
 /// How often the nodes were asked to erase their files while a user's purge was blocked.
 pub const PARTIAL_ERASURES: Space<UserId, u64> = Space::new(171, "partial erasures");
 
+/// The value in [`PARTIAL_ERASURES`] of a purge during which a table has gained an owner column. The purge may have missed
+/// that table, so it stays pending when it finishes.
+pub const MUST_REPEAT: u64 = 0;
+
 /// Returns the purged users whose writes a group rejects. The main group has all of them, and a user group has its own.
 #[must_use]
 pub const fn markers(group: RaftGroup) -> Space<UserId, UserId> {

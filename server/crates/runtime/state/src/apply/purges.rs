@@ -3,17 +3,21 @@
 use std::collections::BTreeSet;
 
 use kalam_model::{
-    ApplyResult, FileTask, Mutation, RaftGroup, Rejection, Scope, Slot, TableWrite, Timestamp,
-    UserId, WriteCommand,
+    ApplyResult, FileTask, Mutation, RaftGroup, Rejection, Scope, Slot, TableDef, TableWrite,
+    Timestamp, UserId, WriteCommand,
 };
 use kalam_store::system_records::USERS;
 use kalam_store::{
-    Batch, Layouts, Slice, Snapshot, erased_users, idempotent_requests, owned_rows, purges, uploads,
+    Batch, Layouts, Slice, Snapshot, cluster_records, erased_users, idempotent_requests,
+    owned_rows, purges, uploads,
 };
 
 use super::ddl::missing;
 use super::{Applier, ApplyError, purge_result};
 use crate::usage_cache::{new_row, old_version};
+
+/// The first protocol in which a new owner column repeats the purges.
+const REPEATED_PURGES_PROTOCOL: u32 = 22;
 
 pub(super) fn has_markers(
     snapshot: &Snapshot,
@@ -61,6 +65,31 @@ impl Applier {
         Ok(ApplyResult::Done)
     }
 
+    /// Makes all purges pending again if the next version of a table has a new owner column, which may name purged users.
+    pub(super) fn repeat_purges_for_new_owner(
+        &mut self,
+        batch: &mut Batch,
+        next: &TableDef,
+    ) -> Result<(), ApplyError> {
+        let owner = |table: &TableDef| table.options.on_purge.and(table.options.owner_column);
+        let is_new = owner(next).is_some()
+            && (self.schema_of(next.number)).is_some_and(|old| owner(old) != owner(next));
+        if !is_new
+            || !self.group.is_main()
+            || cluster_records::predates(batch, REPEATED_PURGES_PROTOCOL)?
+        {
+            return Ok(());
+        }
+        for user in purges::markers(self.group).all(batch)? {
+            if purges::PENDING.get(batch, &user)?.is_some() {
+                purges::PARTIAL_ERASURES.put(batch, &user, &purges::MUST_REPEAT);
+            }
+            purges::PENDING.put(batch, &user, &user);
+            self.effects.erasure_candidates.insert(user);
+        }
+        Ok(())
+    }
+
     /// Deletes stored responses. A snapshot may have brought them to this node after its erasure of the users, which is then repeated.
     pub(super) fn purge_requests_of(
         &mut self,
@@ -90,10 +119,17 @@ impl Applier {
             }
         }
         for user in &users {
-            if purges::PARTIAL_ERASURES.get(batch, user)?.is_some() {
+            let count = purges::PARTIAL_ERASURES.get(batch, user)?;
+            if count.is_some() {
                 purges::PARTIAL_ERASURES.delete(batch, user);
             }
-            purges::PENDING.delete(batch, user);
+            if count != Some(purges::MUST_REPEAT) {
+                purges::PENDING.delete(batch, user);
+            }
+            // A repeated purge follows an earlier erasure.
+            if erased_users::is_erased(batch, user)? {
+                erased_users::mark_unerased(batch, user);
+            }
         }
         for user in users.into_iter().chain(blocked) {
             self.effects.erasure_candidates.insert(user.clone());
