@@ -304,7 +304,8 @@ async fn only_unacknowledged_messages_block_a_user_and_only_from_more_messages()
         200
     );
 
-    let acknowledge = "CONSUME FROM edits GROUP 'g' LIMIT 1; ACK edits GROUP 'g' UPTO OFFSET 15";
+    let acknowledge = "CONSUME FROM edits GROUP 'g' LIMIT 1;
+        ACK edits GROUP 'g' OFFSETS (0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15)";
     node.sql_ok("root", acknowledge).await;
     eventually("the user can write again", async || {
         (node.sql_response("alice", &update).await.status == 200).then_some(())
