@@ -155,12 +155,14 @@ async fn a_restore_keeps_the_later_restrictions_of_tables_and_routines() {
         );
     }
     sql += "; CREATE SHARED TABLE members (name TEXT PRIMARY KEY); CREATE SHARED TABLE docs (id INT PRIMARY KEY);
+        CREATE SHARED TABLE opened (id INT PRIMARY KEY);
         CREATE POLICY p ON docs USING (EXISTS (SELECT 1 FROM members WHERE name = CURRENT_USER()))";
     server.sql_ok(&sql).await;
     let source = quoted(dir.path());
     back_up(&server.session(), &source).await;
     let restrict = "ALTER TABLE hidden SET ACCESS LEVEL PRIVATE; CREATE POLICY p ON filtered USING (id = 2);
         ALTER TABLE changed ADD COLUMN is_shown BOOLEAN; CREATE POLICY p ON changed USING (is_shown);
+        CREATE POLICY p ON opened USING (true);
         REVOKE UPDATE (n) ON protected FROM user; REVOKE EXECUTE ON FUNCTION f FROM user; DELETE FROM filtered";
     let restore = format!("{restrict}; RESTORE DATABASE FROM {source}");
     let response = server.sql_ok(&restore).await.to_string();
@@ -179,6 +181,7 @@ async fn a_restore_keeps_the_later_restrictions_of_tables_and_routines() {
     }
     for (sql, code) in [
         ("SELECT id FROM hidden", "TABLE_NOT_FOUND"),
+        ("SELECT id FROM opened", "TABLE_NOT_FOUND"),
         ("UPDATE protected SET n = 1", "PERMISSION_DENIED"),
         ("SELECT f()", "PERMISSION_DENIED"),
     ] {

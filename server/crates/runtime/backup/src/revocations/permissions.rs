@@ -206,8 +206,9 @@ impl TableVersions {
 /// Returns whether the later policies may hide a row that the restored definition shows.
 fn has_stricter_policies(old: &TableDef, new: &TableDef) -> bool {
     let has = |table: &TableDef, policy: &Policy| table.each_policy().any(|own| own == policy);
+    let is_private = old.has_one_scope() && old.options.access_level != AccessLevel::Public;
     new.policies.is_some()
-        && (old.policies.is_none()
+        && ((old.policies.is_none() && !is_private)
             || (old.each_policy()).any(|one| !one.is_restrictive && !has(new, one))
             || (new.each_policy()).any(|one| one.is_restrictive && !has(old, one)))
 }
