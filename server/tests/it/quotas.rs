@@ -432,6 +432,11 @@ async fn rows_without_an_owner_count_against_their_writer() {
     ] {
         assert_eq!(run(&node, "alice", &sql).await, expected, "{sql}");
     }
+    let orphan = "CREATE SHARED TABLE posts (id BIGINT PRIMARY KEY, author TEXT, n INT, body TEXT)
+            WITH (ACCESS_LEVEL = 'PUBLIC', WRITE_LEVEL = 'PUBLIC', OWNER_COLUMN = 'author', ON_PURGE = 'SET NULL');
+        INSERT INTO posts VALUES (1, NULL, 0, repeat('x', 6000000))";
+    node.sql_ok("root", orphan).await;
+    assert_eq!(run(&node, "alice", "UPDATE posts SET n = 1").await, "OK");
     let node = node.restart().await;
     let sql = "SELECT unowned_bytes / 1000000 FROM system.storage_usage";
     assert_eq!(rows(&node, "alice", sql).await, json!([["12"]]));

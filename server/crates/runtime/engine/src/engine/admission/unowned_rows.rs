@@ -5,7 +5,9 @@ use kalam_model::{Scope, TableKind, TableWrite, Timestamp, UserId, WriteCommand}
 use kalam_state::Error;
 use kalam_state::usage_cache::retained::{Counted, unowned_bytes_max};
 use kalam_state::usage_cache::{new_row, old_version};
-use kalam_store::storage_usage::{charged_user, encoded_rows_bytes, hot_row_bytes, row_bytes};
+use kalam_store::storage_usage::{
+    charged_user, encoded_rows_bytes, hot_charge, hot_row_bytes, row_bytes,
+};
 use kalam_store::{Layouts, Slice};
 
 use crate::engine::Engine;
@@ -85,13 +87,19 @@ impl Engine {
             }
         }
         let mut removed = write.mutations.iter().filter_map(old_version).peekable();
-        if is_stream || table.options.on_purge.is_some() || removed.peek().is_none() {
+        if is_stream || removed.peek().is_none() {
             return Ok(bytes);
         }
         let (snapshot, slice) = (self.store.snapshot(), Slice::new(write.table, &write.scope));
         for (seq, cold_row) in removed {
             bytes -= match cold_row {
+                Some(row) if charged_user(table, &Scope::Shared, row).is_some() => 0,
                 Some(row) => row_bytes(layouts, row),
+                None if table.options.on_purge.is_some()
+                    && hot_charge(&snapshot, layouts, &Scope::Shared, seq)?.is_some() =>
+                {
+                    0
+                }
                 None => hot_row_bytes(&snapshot, &slice, seq)?.unwrap_or(0),
             } as i64;
         }
