@@ -51,8 +51,8 @@ pub(super) fn check(
         return Ok(());
     }
     Err(Error::Unsupported {
-        what: "in a split cluster, writing atomically for several users, or to both shared and per-user tables, or elsewhere after a serializable read of a user's rows,".to_owned(),
-        hint: Some("use one transaction for the shared tables, and one for each user, or read at REPEATABLE READ".to_owned()),
+        what: "in a split cluster, a write transaction that spans several users, or a user and shared tables,".to_owned(),
+        hint: Some("write shared tables and each user's tables in separate transactions; to copy a user's rows elsewhere, use REPEATABLE READ".to_owned()),
     })
 }
 
