@@ -210,11 +210,11 @@ async fn a_used_number_and_a_malformed_batch_change_nothing() {
             &send(
                 &node,
                 "root",
-                &batch(1, &["DELETE FROM notes WHERE id = 1"])
+                &batch(1, &["INSERT INTO notes (id) VALUES (1)"])
             )
             .await
         ),
-        json!([0])
+        json!([1])
     );
     node.stop().await;
 }

@@ -243,8 +243,14 @@ async fn change_enum(stress: &Stress) -> Checked {
 }
 
 async fn change_other_objects(stress: &Stress) -> Checked {
+    // An administrator must say whose rows of a USER table to copy.
+    let table = stress.pick(&TABLES);
+    let source = match table {
+        "notes" => "all_users('default.notes')",
+        _ => "{n}.prices",
+    };
     let script = "CREATE NAMESPACE {n}; CREATE TYPE {n}.mood AS ENUM ('calm'); CREATE VIEW {n}.prices AS SELECT id, price FROM default.{t};
-        CREATE SHARED TABLE {n}.copy AS SELECT * FROM {n}.prices; ALTER TABLE {n}.copy RENAME TO renamed;
+        CREATE SHARED TABLE {n}.copy AS SELECT id, price FROM {source}; ALTER TABLE {n}.copy RENAME TO renamed;
         DROP VIEW {n}.prices; DROP TABLE {n}.renamed; DROP NAMESPACE {n} CASCADE";
-    change(stress, &TABLES, script).await
+    change(stress, &[table], &script.replace("{source}", source)).await
 }
