@@ -18,13 +18,16 @@ const QUOTA: &str = "200 KB";
 /// A regeneration that cannot restore a row of the user, because another row has its unique value.
 const REUSE: &str = "regenerated after a reused value";
 
+/// An undo that has a value of a dropped column to keep.
+const DROPPED: &str = "kept a dropped value";
+
 const COLUMNS: &str = "id, title, colour, parent, stamp, body";
 
 /// `PARENTS` and `CHILDREN` get names in either alphabetical order.
 const SCHEMA: &str = "
-    CREATE USER TABLE PARENTS (id INT PRIMARY KEY, title TEXT UNIQUE, colour TEXT, parent INT, stamp TEXT, body TEXT);
+    CREATE USER TABLE PARENTS (id INT PRIMARY KEY, title TEXT UNIQUE, colour TEXT, parent INT, stamp TEXT, body TEXT, rating TEXT DEFAULT 'r');
     CREATE USER TABLE CHILDREN (id INT PRIMARY KEY, title TEXT, colour TEXT, parent INT REFERENCES PARENTS ON DELETE CASCADE, stamp TEXT, body TEXT,
-        code TEXT GENERATED ALWAYS AS (upper(title)) STORED UNIQUE);
+        rating TEXT DEFAULT 'r', code TEXT GENERATED ALWAYS AS (upper(title)) STORED UNIQUE);
     CREATE USER TABLE audit (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), deleted INT)";
 
 /// Each trigger with its function's body, and one in how many schemas has it.
@@ -97,6 +100,7 @@ async fn i25_random_histories_are_undone_exactly_or_lose_nothing() {
         "conflict",
         "regenerated",
         "migrated",
+        DROPPED,
     ] {
         assert!(counts.contains_key(outcome), "{outcome}: {counts:?}");
     }
@@ -115,6 +119,8 @@ struct History<'a> {
     /// The names of the parents and the children.
     tables: [&'static str; 2],
     has_audit: bool,
+    /// The tables whose column `rating` was dropped.
+    dropped: BTreeSet<String>,
     last_id: u64,
     /// The rows that the user has inserted and not deleted, which no undo may lose.
     owned: BTreeSet<u64>,
@@ -162,6 +168,7 @@ impl<'a> History<'a> {
             user,
             tables,
             has_audit: schema.contains("INSERT INTO audit"),
+            dropped: BTreeSet::new(),
             last_id: 0,
             owned: BTreeSet::new(),
             titles: Default::default(),
@@ -191,7 +198,14 @@ impl<'a> History<'a> {
             return self.undo_in_any_order(snapshots.len() as u64).await;
         }
         for (run, earlier) in snapshots.iter().enumerate().rev() {
-            self.expect_success(&format!("UNDO RUN '{run}'")).await?;
+            let (run, undo) = (run as u64, format!("UNDO RUN '{run}'"));
+            if self.dropped_ratings(run).await.is_empty() {
+                self.expect_success(&undo).await?;
+            } else if is_success(&self.as_user(&undo).await).is_ok() {
+                return Err(format!("{undo} does not report a dropped value"));
+            } else {
+                self.undo_with(run, "SKIP CONFLICTS").await?;
+            }
             self.expect_rows(earlier).await?;
         }
         Ok(())
@@ -199,9 +213,7 @@ impl<'a> History<'a> {
 
     async fn regenerate(&mut self, run: u64) -> Checked {
         self.count("regenerated");
-        let sql = format!("UNDO RUN '{run}' RESTART");
-        let response = self.as_user(&sql).await;
-        self.note(&sql, &response);
+        let response = self.undo_with(run, "RESTART").await?;
         let rows = self.snapshot().await;
         let mut changes = response["results"][0]["rows"]
             .as_array()
@@ -217,7 +229,40 @@ impl<'a> History<'a> {
         if has_reuse {
             self.count(REUSE);
         }
-        is_success(&response)
+        Ok(())
+    }
+
+    /// Undoes a run, which must report each rating that it cannot restore, and keep it in the journal.
+    async fn undo_with(&mut self, run: u64, clause: &str) -> Result<Value, String> {
+        let sql = format!("UNDO RUN '{run}' {clause}");
+        let (before, response) = (self.dropped_ratings(run).await, self.as_user(&sql).await);
+        self.note(&sql, &response);
+        is_success(&response)?;
+        let after = self.dropped_ratings(run).await;
+        for key in before {
+            self.count(DROPPED);
+            let mut changes = response["results"][0]["rows"].as_array().unwrap().iter();
+            if !after.contains(&key) || !changes.any(|own| own[2] == key && own[3] == "kept") {
+                return Err(format!("the rating of row {key} is lost"));
+            }
+        }
+        Ok(response)
+    }
+
+    /// Returns the keys of the rows that a run has deleted but not inserted, and whose dropped rating is in its journal.
+    async fn dropped_ratings(&self, run: u64) -> Vec<Value> {
+        let sql = format!(
+            "SELECT table_name, row_key, old_values IS NULL, old_values->>'rating' FROM agent.changes WHERE run = '{run}' AND status <> 'undone'"
+        );
+        let journal = self.as_user(&sql).await["results"][0]["rows"].take();
+        let changes = journal.as_array().unwrap();
+        let is_inserted = |key: &Value| changes.iter().any(|own| own[1] == *key && own[2] == true);
+        let ratings = changes.iter().filter(|own| {
+            self.dropped.contains(own[0].as_str().unwrap())
+                && own[3] == "r"
+                && !is_inserted(&own[1])
+        });
+        ratings.map(|own| own[1].clone()).collect()
     }
 
     /// Runs the statements of one answer, between the user's edits and the migrations.
@@ -262,16 +307,18 @@ impl<'a> History<'a> {
 
     /// Undoes all runs repeatedly, because one undo can resolve the conflicts of another. Then accounts for every row.
     async fn undo_in_any_order(&mut self, runs: u64) -> Checked {
-        let marks_by_hand = self.random.one_in(2);
+        // A change that is marked by hand is not reversed in part.
+        let marks_by_hand = self.random.one_in(2) && self.dropped.is_empty();
         for run in (0..runs).chain((0..runs).rev().cycle().take(2 * runs as usize)) {
             if marks_by_hand {
                 self.undo_by_hand(run).await?;
             } else {
-                self.expect_success(&format!("UNDO RUN '{run}' SKIP CONFLICTS"))
-                    .await?;
+                self.undo_with(run, "SKIP CONFLICTS").await?;
             }
         }
-        let sql = "SELECT table_name, row_key, old_values, new_values FROM agent.changes WHERE status <> 'undone'";
+        // A change that has only its dropped values left excuses no missing row.
+        let sql = "SELECT table_name, row_key, old_values, new_values FROM agent.changes
+            WHERE status <> 'undone' AND table_version NOT LIKE '% reverted%'";
         let journal = self.as_user(sql).await["results"][0]["rows"].take();
         let object = |cell: &Value| {
             cell.as_str()
@@ -415,7 +462,11 @@ impl<'a> History<'a> {
         let (table, column) = (self.random.pick(&self.tables), self.last_id);
         let alter = format!("ALTER TABLE {}.{table}", self.user);
         let add = format!("{alter} ADD COLUMN c{column}");
-        let sql = match self.random.below(4) {
+        let (kind, name) = (self.random.below(8), format!("{}.{table}", self.user));
+        let drop = format!("{alter} DROP COLUMN rating");
+        let sql = match kind % 4 {
+            0 if kind == 4 && self.dropped.insert(name.clone()) => format!("{add} INT; {drop}"),
+            3 if kind == 7 && self.dropped.insert(name) => drop,
             0 => format!("{add} INT"),
             1 => format!("{add} INT NOT NULL DEFAULT 7"),
             2 => format!("{add} INT DEFAULT 7; {alter} RENAME COLUMN c{column} TO d{column}"),

@@ -589,9 +589,94 @@ async fn i25_a_restart_keeps_what_a_backfill_or_a_reused_parent_key_would_lose()
     let migration = "ALTER TABLE notes DROP COLUMN old; ALTER TABLE notes ADD COLUMN stars INT; ALTER TABLE notes DROP COLUMN rating";
     node.sql_ok("root", migration).await;
     node.sql_ok("ann", "UNDO RUN 'r' RESTART").await;
-    let kept = "SELECT row_key->>'id' FROM agent.changes ORDER BY 1";
-    assert_eq!(rows(&node, kept).await, json!([["1"], ["2"], ["3"]]));
-    let restored = "SELECT id FROM notes UNION ALL SELECT id FROM tasks";
-    assert_eq!(rows(&node, restored).await, json!([[4]]));
+    let kept = "SELECT row_key->>'id', old_values->>'rating', old_values->>'old' FROM agent.changes ORDER BY 1";
+    assert_eq!(
+        rows(&node, kept).await,
+        json!([
+            ["1", null, null],
+            ["2", null, null],
+            ["3", "5", "x"],
+            ["4", null, "x"]
+        ])
+    );
+    let restored = "SELECT id FROM notes UNION ALL SELECT id FROM tasks ORDER BY 1";
+    assert_eq!(rows(&node, restored).await, json!([[3], [4]]));
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i25_the_values_of_a_dropped_column_stay_in_the_journal() {
+    for clause in ["SKIP CONFLICTS", "RESTART"] {
+        let node = start(
+            "CREATE USER TABLE notes (id INT PRIMARY KEY, title TEXT, rating TEXT, stars INT)",
+        )
+        .await;
+        let insert = "INSERT INTO notes (id, title, rating) VALUES (1, 'a', '4'), (2, 'b', '5'), (3, 'c', NULL)";
+        node.sql_ok("ann", insert).await;
+        let token = token_for_all(&node, &["notes"]).await;
+        for sql in [
+            "DELETE FROM notes WHERE id = 1",
+            "UPDATE notes SET title = 'x', rating = '9' WHERE id = 2",
+            "DELETE FROM notes WHERE id = 3",
+            "INSERT INTO notes (id, rating) VALUES (4, '1')",
+            "DELETE FROM notes WHERE id = 4",
+        ] {
+            run_ok(&node, &token, sql).await;
+        }
+        let migration = "EXECUTE AS USER 'ann' (UPDATE notes SET stars = rating::int);
+            ALTER TABLE notes DROP COLUMN rating; ALTER TABLE notes RENAME TO memos";
+        node.sql_ok("root", migration).await;
+        let response = node.sql("ann", "UNDO RUN 'r'").await;
+        let words = "of `default.memos` can be restored only without the dropped column 'rating'";
+        assert_fails(&response, "CONSTRAINT_VIOLATION", words);
+        assert_eq!(response["error"]["details"], "UNDO_CONFLICT 1,2");
+        let reason = "was restored without the dropped column 'rating', whose value stays in `old_values` of `agent.changes`";
+        let kept = [1, 2].map(|id| {
+            json!([
+                id,
+                "default.memos",
+                format!("{{\"id\":{id}}}"),
+                "kept",
+                reason
+            ])
+        });
+        let undo = format!("UNDO RUN 'r' {clause}");
+        assert_eq!(rows(&node, &undo).await.as_array().unwrap()[..2], kept);
+        let memos = "SELECT id, title FROM memos ORDER BY id";
+        assert_eq!(
+            rows(&node, memos).await,
+            json!([[1, "a"], [2, "b"], [3, "c"]])
+        );
+        // A repeated undo reports the same changes, and writes no row.
+        let edits = "DELETE FROM memos WHERE id = 1; UPDATE memos SET title = 'x' WHERE id = 2";
+        node.sql_ok("ann", edits).await;
+        assert_eq!(rows(&node, &undo).await, json!(kept));
+        assert_eq!(rows(&node, memos).await, json!([[2, "x"], [3, "c"]]));
+        let values = "SELECT old_values->>'rating' FROM agent.changes WHERE status = 'kept' ORDER BY position";
+        assert_eq!(rows(&node, values).await, json!([["4"], ["5"]]));
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_default_or_a_trigger_completes_a_row_for_a_new_not_null_column() {
+    for remedy in [
+        "ALTER TABLE tasks ALTER COLUMN pri SET DEFAULT 7",
+        "CREATE FUNCTION fill() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.pri := 7; NEW.n := 0; RETURN NEW; END $$;
+        CREATE TRIGGER fill BEFORE INSERT ON tasks FOR EACH ROW EXECUTE FUNCTION fill()",
+    ] {
+        let node = start("CREATE USER TABLE tasks (id INT PRIMARY KEY, n INT)").await;
+        node.sql_ok("ann", "INSERT INTO tasks VALUES (1, 5)").await;
+        let token = token_for_all(&node, &["tasks"]).await;
+        run_ok(&node, &token, "DELETE FROM tasks WHERE id = 1").await;
+        let migration = "ALTER TABLE tasks ADD COLUMN pri INT; ALTER TABLE tasks ALTER COLUMN pri SET NOT NULL";
+        node.sql_ok("root", migration).await;
+        let words = "NOT NULL column 'pri': give the column a default and undo again";
+        assert_fails(&node.sql("ann", "UNDO RUN 'r'").await, "CONSTRAINT_VIOLATION", words);
+        node.sql_ok("ann", "UNDO RUN 'r' RESTART").await;
+        node.sql_ok("root", remedy).await;
+        node.sql_ok("ann", "UNDO RUN 'r'").await;
+        assert_eq!(rows(&node, "SELECT id, n, pri FROM tasks").await, json!([[1, 5, 7]]));
+        node.stop().await;
+    }
 }

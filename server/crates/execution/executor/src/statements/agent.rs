@@ -3,6 +3,7 @@
 //! The caller's [`AgentGrant`] already hides the unlisted tables. [`record_changes`] checks the writes, and [`undo`] reverts them.
 
 mod constraint_conflicts;
+mod dropped_values;
 pub(crate) mod grant;
 mod journal;
 mod record_changes;

@@ -100,7 +100,9 @@ impl AgentError {
             Self::Budget { .. } | Self::UndoTooLarge { .. } => {
                 "nothing was changed: change fewer rows, or tell the user"
             }
-            Self::Conflicts(_) => "to keep those rows and undo the rest, add SKIP CONFLICTS",
+            Self::Conflicts(_) => {
+                "to restore all that can be restored, add SKIP CONFLICTS; the rest stays in `agent.changes`"
+            }
             _ => return None,
         })
     }

@@ -1,5 +1,6 @@
 //! Reads and writes `agent.changes`. It is an ordinary table, so these are ordinary statements with the user's permissions.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kalam_engine::Catalog;
@@ -15,7 +16,7 @@ use kalam_query_runtime::error::agent::AgentError;
 use kalam_sql::statement::Statement;
 use serde_json::{Value as Json, json};
 
-use super::table_version::{Provenance, SKIPPED};
+use super::table_version::{Provenance, REVERTED, SKIPPED};
 use crate::statements::dml::Step;
 use crate::statements::transaction::{StepResult, Transaction};
 
@@ -49,6 +50,11 @@ impl Change {
         Provenance::parse(&self.table_version)
     }
 
+    /// Returns whether an undo has reversed all of the change that its table can still hold.
+    pub fn is_reverted(&self) -> bool {
+        self.table_version.split(' ').nth(1) == Some(REVERTED)
+    }
+
     /// Returns a number that the changes of one statement share.
     pub fn statement(&self) -> i64 {
         (self.provenance()).map_or(self.time_ms.cast_signed(), |own| own.time)
@@ -72,6 +78,9 @@ impl Entry {
         self.status == "kept" && !self.change.table_version.ends_with(SKIPPED)
     }
 }
+
+/// The changes that replace partly reversed ones, by their position.
+pub(super) type Remainders = BTreeMap<i32, Change>;
 
 /// The size of a run's journal.
 #[derive(Default)]
@@ -185,9 +194,14 @@ pub(super) async fn mark(
     run: &str,
     open: &[&Entry],
     is_skipped: impl Fn(&Entry) -> bool,
+    remainders: &Remainders,
 ) -> Result<(), Error> {
+    keep_remainders(env, transaction, run, remainders).await?;
     let (mut kept, mut retried, mut undone) = (Vec::new(), String::new(), 0);
     for entry in open {
+        if remainders.contains_key(&entry.position) {
+            continue;
+        }
         match (is_skipped(entry), entry.status == "applied") {
             (true, true) => kept.push(entry.position.to_string()),
             (false, false) => retried += &format!(", {}", entry.position),
@@ -219,11 +233,13 @@ pub(super) async fn restart(
     run: &str,
     entries: &[Entry],
     is_skipped: impl Fn(&Entry) -> bool,
+    remainders: &Remainders,
 ) -> Result<(), Error> {
     let mut kept = Vec::new();
     for entry in entries {
         if is_skipped(entry) || entry.is_kept_by_user() {
-            let mut change = entry.change.clone();
+            let remainder = remainders.get(&entry.position);
+            let mut change = remainder.unwrap_or(&entry.change).clone();
             if is_skipped(entry) && !change.table_version.ends_with(SKIPPED) {
                 change.table_version += SKIPPED;
             }
@@ -236,6 +252,32 @@ pub(super) async fn restart(
         return Ok(());
     }
     append(env, transaction, (run, 0), kept, "kept").await
+}
+
+async fn keep_remainders(
+    env: &StatementEnv<'_>,
+    transaction: &mut Transaction,
+    run: &str,
+    remainders: &Remainders,
+) -> Result<(), Error> {
+    let prepared = Prepared::of(
+        "UPDATE agent.changes SET status = 'kept', table_version = $3, old_values = $4, new_values = $5 \
+        WHERE run = $1 AND position = $2",
+    )?;
+    let mut env = env.clone();
+    env.routines.is_journal_write = true;
+    for (position, change) in remainders {
+        let params = [
+            json!(run),
+            json!(position),
+            json!(change.table_version),
+            json!(change.old_values),
+            json!(change.new_values),
+        ];
+        write_exactly(&env, transaction, &prepared, &params, 1).await?;
+        tokio::task::yield_now().await;
+    }
+    Ok(())
 }
 
 /// Changes `count` journal rows of a run.

@@ -21,6 +21,9 @@ const SCHEMA_CHANGED: &str = "belongs to an earlier definition of its table";
 
 type Values = Vec<(usize, Value)>;
 
+/// The shape of each change by its index, unless its table was dropped or rewritten.
+type Shapes = Vec<Option<Arc<Shape>>>;
+
 /// A journal row in terms of its table's current columns.
 pub(super) struct DecodedChange {
     /// The position among the changes of the undo.
@@ -62,6 +65,7 @@ pub(super) struct Reversal {
     pub rows: Vec<RowHistory>,
     /// The changes that belong to no current row, each with its index and the reason.
     undecodable: Vec<(usize, &'static str)>,
+    pub shapes: Shapes,
 }
 
 impl Reversal {
@@ -71,7 +75,7 @@ impl Reversal {
         view: &ReadView,
         changes: &[&Change],
     ) -> Result<Self, Error> {
-        let (tables, undecodable) = decode_all(env, view, changes);
+        let (tables, undecodable, shapes) = decode_all(env, view, changes);
         let mut rows = Vec::new();
         for (table, histories) in tables.into_values() {
             let keys = Vec::from_iter(histories.keys().cloned());
@@ -92,7 +96,11 @@ impl Reversal {
                 rows.push(history);
             }
         }
-        Ok(Self { rows, undecodable })
+        Ok(Self {
+            rows,
+            undecodable,
+            shapes,
+        })
     }
 
     /// Returns whether a row that the run has inserted has been deleted by someone else.
@@ -102,7 +110,7 @@ impl Reversal {
 
     /// Skips the inserted rows that one of the `deletes` of other runs has removed. Undoing that run would bring them back for good.
     pub fn skip_deleted(&mut self, env: &StatementEnv<'_>, view: &ReadView, deletes: &[&Change]) {
-        let (tables, _) = decode_all(env, view, deletes);
+        let (tables, ..) = decode_all(env, view, deletes);
         for row in &mut self.rows {
             if let Some(count) = row.gone_after
                 && let Some((_, deleted)) = tables.get(&row.table.def.number)
@@ -245,23 +253,20 @@ fn decode_all(
     env: &StatementEnv<'_>,
     view: &ReadView,
     changes: &[&Change],
-) -> (ChangesByRow, Vec<(usize, &'static str)>) {
+) -> (ChangesByRow, Vec<(usize, &'static str)>, Shapes) {
     let (mut tables, mut undecodable) = (ChangesByRow::new(), Vec::new());
-    let mut shapes = BTreeMap::new();
+    let (mut known, mut shapes) = (BTreeMap::new(), vec![None; changes.len()]);
     for (index, change) in changes.iter().enumerate().rev() {
         let version = change.table_version.split(' ').next();
-        let shape = shapes
+        let shape = known
             .entry((version, &change.table_name, change.statement()))
             .or_insert_with(|| Shape::of(&view.catalog, env.caller, change).map(Arc::new));
         let Some(shape) = shape else {
             undecodable.push((index, SCHEMA_CHANGED));
             continue;
         };
-        if (change.old_values.as_deref()).is_some_and(|old| shape.has_uncopied_value(old)) {
-            undecodable.push((
-                index,
-                "has a value in a column that a migration has replaced",
-            ));
+        shapes[index] = Some(Arc::clone(shape));
+        if change.is_reverted() {
             continue;
         }
         let Some((key, decoded)) = decode(shape, index, change) else {
@@ -273,7 +278,7 @@ fn decode_all(
             .or_insert_with(|| (Arc::clone(&shape.table), BTreeMap::new()));
         rows.entry(key).or_default().push(decoded);
     }
-    (tables, undecodable)
+    (tables, undecodable, shapes)
 }
 
 /// Omits the generated columns, which are neither compared nor written.

@@ -125,9 +125,18 @@ impl RowWriter<'_, '_> {
         changes: Range<usize>,
     ) -> Result<Option<String>, Error> {
         let checkpoint = self.transaction.checkpoint();
-        let reason = match self.reverse(row, changes).await {
+        let reason = match self.reverse(row, changes.clone()).await {
             Ok(true) => return Ok(None),
             Ok(false) => "is kept unchanged by a trigger".to_owned(),
+            Err(Error::NullColumn { column, .. }) => {
+                let remedy = match row.after(changes.start) {
+                    None => "give the column a default and undo again, or insert",
+                    Some(_) => "update",
+                };
+                format!(
+                    "has no value for the NOT NULL column '{column}': {remedy} the row with the `old_values` of `agent.changes`"
+                )
+            }
             Err(error) if rejects_row(&error) => {
                 let message = error.to_server_error().message;
                 format!("is blocked by a constraint or trigger: {message}")
@@ -161,6 +170,11 @@ impl RowWriter<'_, '_> {
         let updated = self.write_row(env, ordinary).await?;
         if is_exact {
             // The triggers have accepted the row, but may have replaced its values.
+            let completed = self.complete(write).await?;
+            let write = RowWrite {
+                to: completed.as_ref().or(write.to),
+                ..write
+            };
             self.transaction.roll_back_to(checkpoint);
             let mut env = env.clone();
             env.routines.skips_triggers = true;
@@ -170,14 +184,41 @@ impl RowWriter<'_, '_> {
         let Some(from) = write.from.filter(|_| !updated.is_empty()) else {
             return Ok(true);
         };
+        let written = self.read(history).await?;
+        Ok(written.is_none_or(|written| {
+            !(updated.iter()).all(|at| journal::is_same(&written.0[*at], &from.0[*at]))
+        }))
+    }
+
+    /// Returns the inserted row with the values that triggers have supplied for its NOT NULL columns, if it has lacked any.
+    async fn complete(&mut self, write: RowWrite<'_>) -> Result<Option<Row>, Error> {
+        let (None, Some(to)) = (write.from, write.to) else {
+            return Ok(None);
+        };
+        let columns = &write.history.table.def.columns;
+        let mut missing = Vec::from_iter(0..columns.len());
+        missing.retain(|at| to.0[*at].is_null() && !columns[*at].nullable);
+        if missing.is_empty() {
+            return Ok(None);
+        }
+        Ok(self.read(write.history).await?.map(|written| {
+            let mut row = to.clone();
+            for at in missing {
+                row.0[at] = written.0[at].clone();
+            }
+            row
+        }))
+    }
+
+    /// Returns the row as the transaction has written it.
+    async fn read(&mut self, history: &RowHistory) -> Result<Option<Row>, Error> {
+        let env = self.env;
         let view = self.transaction.read_view(env);
         let mut rows = Lookup::new((env.permissions(&view).reader(&history.table, env.now)).await?);
         let written = env
             .read_with_deadline(rows.by_key(&history.key, &[]))
             .await?;
-        Ok(written.is_none_or(|(_, written)| {
-            !(updated.iter()).all(|at| journal::is_same(&written.0[*at], &from.0[*at]))
-        }))
+        Ok(written.map(|(_, row)| row))
     }
 
     /// Returns the positions of the columns that an UPDATE has set.
@@ -212,10 +253,10 @@ impl RowWriter<'_, '_> {
             self.run(env, sql, from, &key).await?;
         }
         if let Some(to) = write.to {
-            // A column that was added after the deletion gets its default, unless its initial value applies.
+            // A column gets its default if it rejects NULL now, or if it was added later and its initial value does not apply.
             columns.retain(|at| {
-                !(shape.added.contains(at) && to.0[*at].is_null())
-                    || (def.columns[*at].nullable && !shape.is_backfilled(*at))
+                let is_backfilled = shape.added.contains(at) && shape.is_backfilled(*at);
+                !to.0[*at].is_null() || (def.columns[*at].nullable && !is_backfilled)
             });
             self.run(env, insert(def, &columns), to, &columns).await?;
         }

@@ -17,6 +17,9 @@ use super::journal::{self, Change};
 /// The suffix of a change that an undo has skipped. Later undos try it again, unlike a change that the user has marked as kept.
 pub(super) const SKIPPED: &str = " skipped";
 
+/// Replaces the provenance of a change that an undo has reversed except for its dropped columns.
+pub(super) const REVERTED: &str = "reverted";
+
 /// The second word of `table_version`. Only the server can write it, and an undo removes it. It therefore proves that a change
 /// has really happened, and has not been undone. The short names are stored in each journal row.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -122,23 +125,19 @@ impl Shape {
         Some(values)
     }
 
-    /// Returns whether an object has a value of a dropped column that a migration may have copied into a new one. The backfill
-    /// has missed that value.
-    pub fn has_uncopied_value(&self, object: &str) -> bool {
-        let def = &self.table.def;
-        let has_successor = |dropped: &ColumnDef| {
-            self.table.history.iter().any(|then| {
-                then.column(dropped.id).is_some()
-                    && (self.added.iter()).any(|at| then.column(def.columns[*at].id).is_some())
+    pub fn has_dropped_columns(&self) -> bool {
+        self.columns.iter().any(|(_, position)| position.is_none())
+    }
+
+    /// Returns the values that [`Self::decode`] omits, except the generated ones.
+    pub fn dropped_values(&self, object: &str) -> Map<String, Json> {
+        let mut values: Map<String, Json> = serde_json::from_str(object).unwrap_or_default();
+        values.retain(|name, _| {
+            self.columns.iter().any(|(former, position)| {
+                former.name == *name && position.is_none() && former.generation().is_none()
             })
-        };
-        self.columns.iter().any(|(former, position)| {
-            position.is_none()
-                && former.generation().is_none()
-                && has_successor(former)
-                && serde_json::from_str::<Json>(object)
-                    .is_ok_and(|old| !old[&former.name].is_null())
-        })
+        });
+        values
     }
 
     /// Returns whether the former columns of `row` have this [`row_hash`]. Without a dropped column's value, that is assumed.

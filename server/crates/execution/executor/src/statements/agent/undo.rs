@@ -12,7 +12,8 @@ use kalam_query_runtime::error::agent::{AgentError, UndoConflict};
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::statement::{RunId, UndoMode};
 
-use super::journal::{self, Change, Entry};
+use super::dropped_values::DroppedValues;
+use super::journal::{self, Change, Entry, Remainders};
 use super::reversal::Reversal;
 use super::row_writes;
 use crate::statements::commit::{self, Attempt, CommitUnit};
@@ -28,8 +29,16 @@ pub(crate) const COLUMNS: &[(&str, DataType)] = &[
     ("reason", DataType::Text),
 ];
 
-/// The reason for each skipped change, by its position in the journal.
-type Skipped<'a> = BTreeMap<i32, &'a str>;
+/// The outcome of an open change.
+struct Outcome {
+    /// The current name of the change's table.
+    table: String,
+    /// Why the change stays in the journal. `None` if it is undone.
+    reason: Option<String>,
+}
+
+/// The outcomes by the position of their changes.
+type Outcomes = BTreeMap<i32, Outcome>;
 
 pub(crate) async fn run(
     env: &StatementEnv<'_>,
@@ -84,28 +93,34 @@ pub(super) async fn evaluate(
     }
     reversal.skip_expired(env.now.unix_ms());
     row_writes::write(env, &mut transaction, &mut reversal).await?;
-    let conflicts = reversal.conflicts().into_iter();
-    let skipped: Skipped<'_> = conflicts
-        .map(|(at, reason)| (open[at].position, reason))
-        .collect();
-    let is_skipped = |entry: &Entry| skipped.contains_key(&entry.position);
-    let count = open.len() - skipped.len();
+    let (outcomes, remainders) = outcomes(&open, &reversal, mode);
+    let is_skipped =
+        |entry: &Entry| (outcomes.get(&entry.position)).is_some_and(|own| own.reason.is_some());
+    let count = outcomes.values().filter(|own| own.reason.is_none()).count();
     let mut result = match mode {
-        UndoMode::Whole if !skipped.is_empty() => return Err(conflict_error(&open, &skipped)),
+        UndoMode::Whole if count < open.len() => return Err(conflict_error(&open, &outcomes)),
         UndoMode::Whole => StatementResult {
             row_count: count as u64,
             ..env.message("")
         },
         UndoMode::SkipConflicts | UndoMode::Restart => {
-            env.rows(COLUMNS, &outcomes(&entries, &skipped, mode))
+            env.rows(COLUMNS, &result_rows(&entries, &outcomes, mode))
         }
     };
     result.message = Some(format!("Undid {count} change(s)"));
     match mode {
         UndoMode::Restart => {
-            journal::restart(env, &mut transaction, run, &entries, is_skipped).await?
+            journal::restart(
+                env,
+                &mut transaction,
+                run,
+                &entries,
+                is_skipped,
+                &remainders,
+            )
+            .await?
         }
-        _ => journal::mark(env, &mut transaction, run, &open, is_skipped).await?,
+        _ => journal::mark(env, &mut transaction, run, &open, is_skipped, &remainders).await?,
     }
     transaction.into_attempt(env, vec![PendingResult::from_result(result)])
 }
@@ -126,41 +141,73 @@ pub(super) async fn rehearse(
     written.map(|()| reversal.conflicts().is_empty())
 }
 
+/// Returns the outcome of each open change, and the remainders of those that this undo reverses in part.
+fn outcomes(open: &[&Entry], reversal: &Reversal, mode: UndoMode) -> (Outcomes, Remainders) {
+    let (conflicts, mut dropped) = (reversal.conflicts(), DroppedValues::default());
+    let (mut outcomes, mut remainders) = (Outcomes::new(), Remainders::new());
+    for (index, entry) in open.iter().enumerate() {
+        let (change, shape) = (&entry.change, reversal.shapes[index].as_deref());
+        let remainder = shape.and_then(|shape| dropped.remainder(shape, change));
+        let mut reason = conflicts.get(&index).map(|reason| (*reason).to_owned());
+        if let Some(remainder) = remainder.filter(|_| reason.is_none()) {
+            let verb = match mode {
+                UndoMode::Whole if !change.is_reverted() => "can be restored only",
+                _ => "was restored",
+            };
+            reason = Some(format!("{verb} without {}", remainder.describe()));
+            if !change.is_reverted() {
+                remainders.insert(entry.position, remainder.change);
+            }
+        }
+        let table = match shape {
+            Some(shape) => shape.table.def.id.to_string(),
+            None => change.table_name.clone(),
+        };
+        outcomes.insert(entry.position, Outcome { table, reason });
+    }
+    (outcomes, remainders)
+}
+
 /// Returns the rows of [`COLUMNS`]. A position is the one that the change has after the statement.
-fn outcomes(entries: &[Entry], skipped: &Skipped<'_>, mode: UndoMode) -> Vec<Vec<Value>> {
+fn result_rows(entries: &[Entry], outcomes: &Outcomes, mode: UndoMode) -> Vec<Vec<Value>> {
     let (mut rows, mut remaining) = (Vec::new(), 0);
     for entry in entries {
-        let reason = skipped.get(&entry.position);
+        let outcome = outcomes.get(&entry.position);
+        let reason = outcome.and_then(|own| own.reason.as_deref());
         remaining += i32::from(reason.is_some() || entry.is_kept_by_user());
-        if entry.is_open() {
+        if let Some(outcome) = outcome {
             rows.push(vec![
                 match (mode, reason) {
                     (UndoMode::Restart, None) => Value::Null,
                     (UndoMode::Restart, Some(_)) => Value::Int(remaining),
                     _ => Value::Int(entry.position),
                 },
-                Value::Text(entry.change.table_name.clone()),
+                Value::Text(outcome.table.clone()),
                 Value::Json(entry.change.row_key.clone()),
                 Value::Text(reason.map_or("undone", |_| "kept").to_owned()),
-                reason.map_or(Value::Null, |reason| Value::Text((*reason).to_owned())),
+                reason.map_or(Value::Null, |reason| Value::Text(reason.to_owned())),
             ]);
         }
     }
     rows
 }
 
-fn conflict_error(open: &[&Entry], skipped: &Skipped<'_>) -> Error {
+fn conflict_error(open: &[&Entry], outcomes: &Outcomes) -> Error {
     let mut rows = BTreeMap::new();
     for Entry {
         position, change, ..
     } in open.iter().copied()
     {
-        if let Some(reason) = skipped.get(position) {
-            let row = rows.entry((&change.table_name, &change.row_key));
+        if let Some(Outcome {
+            table,
+            reason: Some(reason),
+        }) = outcomes.get(position)
+        {
+            let row = rows.entry((table, &change.row_key));
             let conflict = row.or_insert_with(|| UndoConflict {
-                table: change.table_name.clone(),
+                table: table.clone(),
                 key: change.row_key.clone(),
-                reason: (*reason).to_owned(),
+                reason: reason.clone(),
                 positions: Vec::new(),
             });
             conflict.positions.push(*position);
