@@ -1,4 +1,5 @@
-//! Checks the values that a statement writes to an owner column, as the table's OWNER_CHECK demands.
+//! Checks the values that a statement writes to an owner column, as the table's OWNER_CHECK demands, and the owners of the
+//! rows that an isolated service deletes.
 
 use kalam_model::{OwnerCheck, Role, Row, TableDef, TableOptions, Value, user_column};
 use kalam_query::request::statement_env::StatementEnv;
@@ -27,6 +28,11 @@ impl<'a> OwnerColumn<'a> {
             position,
             is_isolated,
         })
+    }
+
+    /// Returns the column only if the caller may not delete the rows of other owners.
+    pub fn of_delete(env: &StatementEnv<'_>, table: &'a TableDef) -> Option<Self> {
+        Self::of(env, table).filter(|column| column.is_isolated && table.has_one_scope())
     }
 
     pub fn value(self, row: &Row) -> &Value {
@@ -68,6 +74,10 @@ impl<'a> OwnerColumn<'a> {
             OwnerCheck::Account if self.value(new) != old => self.require_account(env, new, 1),
             _ => self.require(self.value(new) == old, "not change"),
         }
+    }
+
+    pub fn check_deleted(self, env: &StatementEnv<'_>, row: &Row) -> Result<(), Error> {
+        self.require_no_other_owner(env, self.value(row))
     }
 
     fn require_no_other_owner(self, env: &StatementEnv<'_>, owner: &Value) -> Result<(), Error> {

@@ -7,6 +7,7 @@ use kalam_query::write_set::{SliceId, WriteSet};
 use kalam_query_runtime::Error;
 
 use super::PendingResult;
+use super::owner_column::OwnerColumn;
 
 pub(super) fn evaluate(
     env: &StatementEnv<'_>,
@@ -20,7 +21,9 @@ pub(super) fn evaluate(
             "TRUNCATE would bypass the policies of `{name}`, so use DELETE instead"
         )));
     }
-    if env.caller.deletes_only_own_rows(&table.def) {
+    if env.caller.deletes_only_own_rows(&table.def)
+        || OwnerColumn::of_delete(env, &table.def).is_some()
+    {
         return Err(Error::permission_denied(format!(
             "TRUNCATE would delete other users' rows of `{name}`, so use DELETE instead"
         )));

@@ -285,6 +285,7 @@ pub(crate) async fn delete(
     let required = &RequiredPolicies::of_delete(env, &table.def).await?;
     let limit = RowLimit::bind(env, statement.limit.as_ref())?;
     let mut triggers = RowTriggers::open(env, table, TriggerEvent::Delete, |_| true, write_set)?;
+    let owner = OwnerColumn::of_delete(env, &table.def);
     let (mut bytes, needs_rows) = (0, triggers.is_some() || !statement.returning.is_empty());
     let deleted = by_key(
         env,
@@ -294,6 +295,9 @@ pub(crate) async fn delete(
         write_set,
         id,
         |key, mut found| {
+            if let Some(owner) = owner {
+                owner.check_deleted(env, &found.row)?;
+            }
             if !needs_rows {
                 found.row = Row::default();
             }
@@ -326,7 +330,7 @@ pub(crate) async fn delete(
         filter: statement.filter.as_ref(),
         limit,
         required,
-        needed: if needs_rows {
+        needed: if needs_rows || owner.is_some() {
             NeededColumns::Rows
         } else {
             NeededColumns::Keys
@@ -349,6 +353,7 @@ async fn delete_by_scan(
     id: SliceId,
 ) -> Result<PendingResult, Error> {
     let table = scan.table;
+    let owner = OwnerColumn::of_delete(env, &table.def);
     let mut rows = scan.open(env).await?;
     let joined_returning = rows.joined_returning()?;
     let returning = joined_returning.as_ref().unwrap_or(&plan.returning);
@@ -356,6 +361,9 @@ async fn delete_by_scan(
     let (mut deleted, mut budget) = (Vec::new(), write_set.budget());
     while let Some(batch) = rows.next_batch(env).await? {
         for mut scanned in batch {
+            if let Some(owner) = owner {
+                owner.check_deleted(env, &scanned.row)?;
+            }
             if let Some(triggers) = &mut triggers
                 && !triggers.delete(env, write_set, &scanned.row).await?
             {
