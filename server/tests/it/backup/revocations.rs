@@ -148,37 +148,55 @@ async fn a_restore_keeps_the_later_restrictions_of_tables_and_routines() {
     let mut sql = "CREATE USER ada WITH INTERNAL; CREATE FUNCTION f() RETURNS INT RETURN 1;
         GRANT EXECUTE ON FUNCTION f TO user"
         .to_owned();
-    for table in ["hidden", "filtered", "changed", "protected", "kept"] {
+    for table in [
+        "hidden",
+        "filtered",
+        "changed",
+        "migrated",
+        "protected",
+        "kept",
+    ] {
         sql += &format!(
             "; CREATE SHARED TABLE {table} (id INT PRIMARY KEY, n INT) WITH (ACCESS_LEVEL='PUBLIC', WRITE_LEVEL='PUBLIC');
             INSERT INTO {table} (id) VALUES (1), (2)"
         );
     }
     sql += "; CREATE SHARED TABLE members (name TEXT PRIMARY KEY); CREATE SHARED TABLE docs (id INT PRIMARY KEY);
-        CREATE SHARED TABLE opened (id INT PRIMARY KEY);
+        CREATE SHARED TABLE opened (id INT PRIMARY KEY); CREATE POLICY p ON migrated USING (id = 1);
         CREATE POLICY p ON docs USING (EXISTS (SELECT 1 FROM members WHERE name = CURRENT_USER()))";
     server.sql_ok(&sql).await;
     let source = quoted(dir.path());
     back_up(&server.session(), &source).await;
     let restrict = "ALTER TABLE hidden SET ACCESS LEVEL PRIVATE; CREATE POLICY p ON filtered USING (id = 2);
         ALTER TABLE changed ADD COLUMN is_shown BOOLEAN; CREATE POLICY p ON changed USING (is_shown);
+        ALTER TABLE migrated ADD COLUMN is_shown BOOLEAN; CREATE POLICY q ON migrated AS RESTRICTIVE USING (is_shown);
         CREATE POLICY p ON opened USING (true);
         REVOKE UPDATE (n) ON protected FROM user; REVOKE EXECUTE ON FUNCTION f FROM user; DELETE FROM filtered";
     let restore = format!("{restrict}; RESTORE DATABASE FROM {source}");
     let response = server.sql_ok(&restore).await.to_string();
-    assert!(
-        response.contains("policies read `default.members`"),
-        "{response}"
-    );
+    for warning in [
+        "policies read `default.members`",
+        "`default.changed` is closed to users",
+        "`default.migrated` is closed to users",
+        "run DROP POLICY closed_by_restore ON ",
+    ] {
+        assert!(response.contains(warning), "{response}");
+    }
     let server = server.start_again().await;
     for (sql, expected) in [
         ("SELECT id FROM kept ORDER BY id", json!([[1], [2]])),
         ("SELECT id FROM filtered", json!([[2]])),
         ("SELECT id FROM changed", json!([])),
+        ("SELECT id FROM migrated", json!([])),
     ] {
         let sql = format!("EXECUTE AS USER 'ada' ({sql})");
         assert_eq!(rows(&server.session(), &sql).await, expected, "{sql}");
     }
+    server
+        .sql_ok("DROP POLICY closed_by_restore ON migrated")
+        .await;
+    let read = "EXECUTE AS USER 'ada' (SELECT id FROM migrated)";
+    assert_eq!(rows(&server.session(), read).await, json!([[1]]));
     for (sql, code) in [
         ("SELECT id FROM hidden", "TABLE_NOT_FOUND"),
         ("SELECT id FROM opened", "TABLE_NOT_FOUND"),

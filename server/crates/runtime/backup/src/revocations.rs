@@ -133,18 +133,19 @@ impl Revocations {
     }
 
     /// Describes the changes for the administrator, unless they are only sign-outs.
-    pub fn describe(&self) -> Option<String> {
+    pub fn describe(&self) -> impl Iterator<Item = String> {
         let [purges, accounts, keys, objects] = [
             self.purged_users.len(),
             self.changed_accounts().count(),
             self.api_keys.len(),
             self.restrictions.count(),
         ];
-        (purges + accounts + keys + objects > 0).then(|| {
+        let summary = (purges + accounts + keys + objects > 0).then(|| {
             format!(
                 "later changes stay in effect: {purges} purged user(s), {accounts} changed or dropped account(s), {keys} dropped API key(s), {objects} restricted table(s) or routine(s); to undo them too, restore with REVIVE ACCOUNTS or --revive-accounts"
             )
-        })
+        });
+        summary.into_iter().chain(self.restrictions.warnings())
     }
 
     fn add_account(&mut self, restored: &UserRecord, later: UserRecord) {

@@ -4,14 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kalam_engine::Engine;
 use kalam_model::{
-    AccessLevel, ColumnId, Condition, DefinitionChange, Policy, PrivilegeChange, Role, RoutineDef,
-    TableDef, TableId, TableNumber, Timestamp, UpdatableColumns, WriteLevel,
+    AccessLevel, ColumnId, Condition, Conjunction, DefinitionChange, Policy, PolicyCommand,
+    PolicyExpansion, PrivilegeChange, Role, RoutineDef, RowFilter, SqlVersion, TableDef, TableId,
+    TableNumber, Timestamp, UpdatableColumns, WriteLevel,
 };
+use kalam_sql::sql_text::qualified;
 use kalam_store::Snapshot;
 use kalam_store::system_records::{ROUTINES, TABLES};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
+
+/// The name of the restrictive policy that closes a table. `kalam doctor` looks for it.
+const CLOSING_POLICY: &str = "closed_by_restore";
 
 /// The permissions that replace those of restored tables and routines.
 #[derive(Default, Serialize, Deserialize)]
@@ -28,6 +33,8 @@ struct TablePermissions {
     write_level: WriteLevel,
     updatable_columns: UpdatableColumns,
     policies: Option<Vec<Policy>>,
+    /// The message for the administrator, if `policies` close the table.
+    warning: Option<String>,
 }
 
 /// The restored definition of each table that still exists, with its later definition.
@@ -49,6 +56,11 @@ pub(crate) fn membership_warning(restored: &Snapshot) -> Result<Option<String>, 
 impl Restrictions {
     pub fn count(&self) -> usize {
         self.tables.len() + self.routines.len()
+    }
+
+    /// Returns a warning about each table that will be closed to users.
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        (self.tables.values()).filter_map(|(_, permissions)| permissions.warning.clone())
     }
 
     /// Adds the restrictions in a later state. An object that was created after `shared_until` is unknown to that state.
@@ -117,6 +129,7 @@ impl TablePermissions {
             write_level: table.write_level(),
             updatable_columns: table.options.updatable_columns.clone(),
             policies: table.policies.clone(),
+            warning: None,
         }
     }
 
@@ -147,8 +160,9 @@ impl TablePermissions {
             .await
         {
             Err(kalam_engine::Error::Conflict) if self.policies.is_some() => {
-                tracing::warn!(table = %def.id, "the table is closed to users, because its later policies need a later index");
-                engine.change_definitions(change(Some(Vec::new()))).await
+                let (policies, warning) = close(&def, def.updated_at);
+                tracing::warn!("{warning}");
+                engine.change_definitions(change(Some(policies))).await
             }
             result => result,
         }
@@ -181,12 +195,12 @@ impl TableVersions {
         }
         if has_stricter_policies(old, new) {
             let fits = new.each_policy().all(|policy| self.fits(policy, old, new));
-            permissions.policies = if fits {
-                new.policies.clone()
+            if fits {
+                permissions.policies.clone_from(&new.policies);
             } else {
-                tracing::warn!(table = %old.id, "the table will be closed to users, because its later policies need a later schema");
-                Some(Vec::new())
-            };
+                let (policies, warning) = close(old, new.updated_at);
+                (permissions.policies, permissions.warning) = (Some(policies), Some(warning));
+            }
         }
         permissions
     }
@@ -200,6 +214,55 @@ impl TableVersions {
                     query.reads(old) && query.columns().all(|id| is_unchanged(old, new, id))
                 })
             })
+    }
+}
+
+/// Returns policies that keep the restored ones but allow no row, and a message that says how to open the table.
+fn close(table: &TableDef, now: Timestamp) -> (Vec<Policy>, String) {
+    let restored = table.each_policy().filter(|own| own.name != CLOSING_POLICY);
+    let mut policies = Vec::from_iter(restored.cloned());
+    let remedy = if policies.is_empty() {
+        "create its policies again".to_owned()
+    } else {
+        policies.push(closing_policy(now));
+        format!(
+            "check its restored policies, then run DROP POLICY {CLOSING_POLICY} ON {}",
+            qualified(&table.id)
+        )
+    };
+    let warning = format!(
+        "`{}` is closed to users, because its later policies need a later schema: {remedy}",
+        table.id
+    );
+    (policies, warning)
+}
+
+fn closing_policy(created_at: Timestamp) -> Policy {
+    let filter = RowFilter {
+        sql: "false".to_owned(),
+        columns: Vec::new(),
+        uses_time: false,
+        uses_email: false,
+        sql_version: SqlVersion::CURRENT,
+    };
+    let condition = Condition {
+        sql: filter.sql.clone(),
+        root: Conjunction {
+            filter: Some(filter),
+            ..Conjunction::default()
+        },
+        needs_format_9: false,
+        sql_version: SqlVersion::CURRENT,
+        closed_table: None,
+    };
+    Policy {
+        name: CLOSING_POLICY.to_owned(),
+        command: PolicyCommand::All,
+        using: Some(condition),
+        check: None,
+        created_at,
+        is_restrictive: true,
+        expansion: PolicyExpansion::default(),
     }
 }
 
