@@ -29,6 +29,10 @@ const LAST_BACKUP: &str = "SELECT status, error_message FROM system.jobs \
     WHERE job_type = 'backup' AND status IN ('completed', 'failed') AND finished_at > NOW() - INTERVAL '26 hours' \
     ORDER BY finished_at DESC LIMIT 1";
 
+/// Finds the tables that a restore has closed to users.
+const CLOSED_TABLES: &str = "SELECT namespace_id || '.' || table_name FROM system.policies \
+    WHERE policy_name = 'closed_by_restore' ORDER BY 1";
+
 /// Check the server, the connection and the settings for problems
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "Exit codes: 0 no check failed, 1 a check failed.")]
@@ -252,6 +256,8 @@ async fn settings(client: &Client, address: &str) -> Vec<Finding> {
         findings.extend(check_rows(client, "upgrade", sql, list).await);
     }
     findings.extend(policies(client).await);
+    findings.extend(definitions(client).await);
+    findings.extend(check_rows(client, "restore", CLOSED_TABLES, checks::closed_tables).await);
     findings.extend(cluster(client).await);
     let sql = "SELECT type, connector_id, state FROM system.connectors WHERE state IN ('stopped', 'retrying') ORDER BY 2";
     findings.extend(check_rows(client, "connectors", sql, checks::connectors).await);
@@ -299,6 +305,18 @@ async fn policies(client: &Client) -> Option<Finding> {
             "upgrade",
             format!("not checked: {}", with_causes(&error)),
             "run SHOW POLICIES",
+        )),
+    }
+}
+
+/// Lists the definitions that no longer compile, which are the warnings of a dump.
+async fn definitions(client: &Client) -> Option<Finding> {
+    match crate::dump::show_create(client, Vec::new()).await {
+        Ok(response) => checks::definitions(response.results.first()?),
+        Err(error) => Some(Finding::warn(
+            "definitions",
+            format!("not checked: {}", with_causes(&error)),
+            "run `kalam dump --schema`",
         )),
     }
 }

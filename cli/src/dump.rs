@@ -4,8 +4,8 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use kalam_link::Client;
 use kalam_link::core::quote;
+use kalam_link::{Client, SqlResponse};
 
 use crate::catalog::names;
 use crate::error::Error;
@@ -41,14 +41,7 @@ enum Section {
 }
 
 pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
-    let mut namespaces = args.namespaces;
-    if namespaces.is_empty() {
-        namespaces = names(&client.query("SHOW NAMESPACES", &[]).await?, 0);
-        namespaces.retain(|name| !is_history_namespace(name));
-    }
-    let namespaces = Vec::from_iter(namespaces.iter().map(|name| quote::if_needed(name)));
-    let sql = format!("SHOW CREATE NAMESPACE {}", namespaces.join(", "));
-    let response = client.query(sql, &[]).await?;
+    let response = show_create(client, args.namespaces).await?;
     let mut sink = match args.output.as_deref() {
         Some(path) if path != Path::new("-") => OutputSink::file(path)?,
         _ => OutputSink::Stdout,
@@ -65,6 +58,20 @@ pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
         let _ = writeln!(io::stderr(), "{}", escape_for_terminal(warning));
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Runs SHOW CREATE NAMESPACE. An empty list selects all namespaces except the migration history.
+pub async fn show_create(
+    client: &Client,
+    mut namespaces: Vec<String>,
+) -> Result<SqlResponse, kalam_link::Error> {
+    if namespaces.is_empty() {
+        namespaces = names(&client.query("SHOW NAMESPACES", &[]).await?, 0);
+        namespaces.retain(|name| !is_history_namespace(name));
+    }
+    let namespaces = Vec::from_iter(namespaces.iter().map(|name| quote::if_needed(name)));
+    let sql = format!("SHOW CREATE NAMESPACE {}", namespaces.join(", "));
+    client.query(sql, &[]).await
 }
 
 /// Joins statements, with an empty line around each one that has several lines.

@@ -262,6 +262,22 @@ pub fn policies(shown: &QueryResult) -> Option<Finding> {
     list_problems("upgrade", closed, hint)
 }
 
+/// Lists the broken objects from the result of SHOW CREATE NAMESPACE, apart from policies, which have their own checks.
+pub fn definitions(shown: &QueryResult) -> Option<Finding> {
+    let messages = shown.notices.iter().map(|notice| notice.message.clone());
+    let broken = messages.filter(|message| !message.starts_with("policy "));
+    let hint =
+        "replace or drop each object; `kalam dump --schema` shows its definition as a comment";
+    list_problems("definitions", broken, hint)
+}
+
+/// Lists the tables that a restore has closed. Each row has the name of a table.
+pub fn closed_tables(rows: &[Vec<Json>]) -> Option<Finding> {
+    let closed = names(rows).map(|name| format!("`{name}` is closed to users"));
+    let hint = "check the table's restored policies, then run DROP POLICY closed_by_restore ON …";
+    list_problems("restore", closed, hint)
+}
+
 /// Lists the schedules, sinks and sources that do not work. Each row has a type, a name and a state.
 pub fn connectors(rows: &[Vec<Json>]) -> Option<Finding> {
     let describe = |row: &Vec<Json>| match row.as_slice() {

@@ -304,7 +304,11 @@ impl Script {
                 return Ok(());
             }
             Err(Error::BrokenView { cause, .. }) => cause,
-            Err(error) if error.code() == ErrorCode::InvalidSql => error.to_string(),
+            Err(error)
+                if matches!(error.code(), ErrorCode::InvalidSql | ErrorCode::Unsupported) =>
+            {
+                error.to_string()
+            }
             Err(error) => return Err(error),
         };
         self.add_broken(

@@ -414,7 +414,7 @@ async fn changes_and_drops_are_in_the_audit_log() {
 }
 
 #[tokio::test]
-async fn a_stored_view_with_an_assertion_cannot_be_read() {
+async fn a_stored_view_with_an_assertion_can_be_shown_but_not_read() {
     let (db, root) = (table().await, root());
     db.run(&root, "CREATE VIEW v AS SELECT id, true AS ok FROM t")
         .await;
@@ -424,5 +424,11 @@ async fn a_stored_view_with_an_assertion_cannot_be_read() {
     db.engine.put_view(view, true).await.unwrap();
     let error = db.error(&root, "SELECT id FROM v WHERE id = 1").await;
     assert_eq!(error.code, ErrorCode::Unsupported);
+    for sql in ["SHOW CREATE VIEW v", "SHOW CREATE NAMESPACE default"] {
+        let shown = db.rows(&root, sql).await;
+        let warning = "view `default.v` is broken: `assert_true` in a view";
+        assert!(shown.contains(warning), "{shown}");
+        assert!(shown.contains("-- CREATE VIEW "), "{shown}");
+    }
     db.run(&root, "DROP VIEW v").await;
 }
