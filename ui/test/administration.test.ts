@@ -246,7 +246,7 @@ test("manages indexes, topics and API keys", async () => {
   await root.fill({ Name: "Sales", Partitions: "2" });
   await root.fill({ Namespace: "chat" });
   await root.confirm("Create topic", 'CREATE TOPIC chat."Sales" PARTITIONS 2');
-  await root.sees("a week, or until acknowledged");
+  await root.sees("a week, and then until acknowledged");
   await root.inspect("topics");
   await root.press("chat.Sales", "link");
   await root.press("Add source");

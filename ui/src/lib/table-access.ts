@@ -82,7 +82,12 @@ function accessOf(table: TableRow, policies: PolicyRow[]): TableAccess {
     ? reachByPolicies(policies)
     : reachByLevels(options, isPerUser);
   const { owner_column: owner } = options;
-  const updatable = options.updatable_columns?.filter((name) => name !== owner);
+  const isJournal =
+    table.namespace_id === "agent" && table.table_name === "changes";
+  const updatable = isJournal
+    ? ["status"]
+    : options.updatable_columns?.filter((name) => name !== owner);
+  if (isJournal) reach.insert = "none";
   if (isStream || updatable?.length === 0) reach.update = "none";
   if (isStream && !isPerUser && !hasRowSecurity)
     reach.delete = narrowest(reach.delete, owner ? "own" : "none");

@@ -38,8 +38,8 @@ export function ColumnPrivileges({
         </div>
       ) : (
         <p className="none">
-          A user who may update a row may update all of its columns. Revoke the
-          privilege to protect a column, such as the author.
+          No column privilege is revoked. Revoke one to keep users from updating
+          a column, such as a price.
         </p>
       )}
       {dialog}

@@ -27,7 +27,7 @@ export type Group = TopicRow & { group_id: string };
 /** Describes how long a topic keeps its messages. */
 export function describeRetention({ retentionHours }: Topic): string {
   return retentionHours === null
-    ? "a week, or until acknowledged"
+    ? "a week, and then until acknowledged"
     : plural(Number(retentionHours), "hour");
 }
 
