@@ -10,7 +10,7 @@ mod service_key;
 mod worker;
 
 use std::io::{self, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
 use serde::de::DeserializeOwned;
@@ -48,6 +48,8 @@ pub enum ProjectError {
         section: &'static str,
         key: &'static str,
     },
+    #[error("the local server rejects the password of root in {}", path.display())]
+    OutdatedCredential { path: PathBuf },
     #[error("`kalam dev` is already running in this project")]
     AlreadyRunning,
     #[error("there is no home directory for the local database")]
@@ -81,6 +83,7 @@ impl SubcommandError for ProjectError {
             Self::NoPython => "install Python 3.10 or later",
             Self::NoPackage | Self::NoPythonModule { .. } => "build it with `make build`",
             Self::NoProject { .. } => "create one with `kalam init` in an empty directory",
+            Self::OutdatedCredential { .. } => "write root's current password into that file",
             Self::NoHome => "set `HOME`",
             Self::NoNpm => "install Node.js 26 or later",
             Self::Port { option, .. } => return Some(format!("choose another with `{option}`")),

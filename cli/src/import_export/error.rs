@@ -17,6 +17,10 @@ use crate::error::SubcommandError;
 pub enum Error {
     #[error(transparent)]
     Link(#[from] kalam_link::Error),
+    #[error(
+        "other accounts have rows in the per-user table `{table}`, and the export would have only yours"
+    )]
+    OtherUsersRows { table: String },
     #[error("cannot read {name}: {source}")]
     Read { name: String, source: io::Error },
     #[error("cannot write {name}: {source}")]
@@ -191,6 +195,9 @@ impl SubcommandError for Error {
     fn hint(&self) -> Option<String> {
         Some(match self {
             Self::Link(error) => error.hint()?.to_owned(),
+            Self::OtherUsersRows { table } => format!(
+                "export all users' rows with --query \"SELECT * FROM all_users('{table}')\"; for your own rows, run ALTER USER … SET kalam.user_rows = 'own'"
+            ),
             Self::AmbiguousFormat { question, .. } => question.hint(),
             Self::UnfinishedImport { state, .. } => {
                 format!(

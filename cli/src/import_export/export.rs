@@ -116,7 +116,7 @@ async fn export_once(args: &Args, client: &Client, started: Instant) -> Result<R
         Ok(report(&location, rows, started, end))
     };
     let chunks = tokio::select! {
-        chunks = client.query_stream(request, StreamFormat::Arrow) => chunks?,
+        chunks = client.query_stream(request, StreamFormat::Arrow) => chunks.map_err(rejection)?,
         _ = &mut interrupt => return interrupted(0),
     };
     let mut target = Some(ExportTarget::open(&location)?);
@@ -158,6 +158,18 @@ async fn export_once(args: &Args, client: &Client, started: Instant) -> Result<R
     }
     bar.finish_and_clear();
     Ok(report(&location, rows, started, Completion::Complete))
+}
+
+/// Converts the error of the query. The server's hint about other users' rows starts with advice for writes.
+fn rejection(error: LinkError) -> Error {
+    let table = error.hint().and_then(|hint| {
+        let (_, rest) = hint.split_once("read all rows from all_users('")?;
+        Some(rest.split_once("')")?.0.to_owned())
+    });
+    match table {
+        Some(table) => Error::OtherUsersRows { table },
+        None => Error::Link(error),
+    }
 }
 
 fn format_of(args: &Args, location: &Location) -> Result<Format, Error> {

@@ -21,6 +21,8 @@ pub struct TargetTable {
     pub server: String,
     /// The user who owns the imported rows, in a user table.
     pub user: String,
+    /// Whether the user is an administrator, and other accounts have rows in this per-user table.
+    pub has_other_owners: bool,
     pub columns: Vec<Field>,
 }
 
@@ -54,6 +56,8 @@ impl TargetTable {
             .query(format!("SELECT * FROM {name} LIMIT 0"), &[])
             .await?;
         let result = response.results.into_iter().next();
+        let has_other_owners = (result.iter().flat_map(|result| &result.notices))
+            .any(|notice| notice.message.contains("all_users("));
         let (user, columns) = result
             .map(|result| (result.as_user.as_str().to_owned(), result.schema))
             .unwrap_or_default();
@@ -61,6 +65,7 @@ impl TargetTable {
             name,
             server: client.addresses().join(","),
             user,
+            has_other_owners,
             columns,
         })
     }

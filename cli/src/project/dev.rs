@@ -286,14 +286,27 @@ async fn start_server(
 
 /// Ignores `KALAM_URL` and the other connection variables, which could select a production server.
 async fn connect_as_root(data: &Path, url: &str) -> Result<Client, Error> {
-    let password = fs::read_to_string(data.join(ROOT_CREDENTIAL)).ok();
+    let path = data.join(ROOT_CREDENTIAL);
+    let password = fs::read_to_string(&path).ok();
+    let is_stored = password.is_some();
     let connection = ConnectionArgs {
         url: Some(url.to_owned()),
         user: Some("root".to_owned()),
         password: password.map(|text| text.trim().to_owned()),
         ..ConnectionArgs::default()
     };
-    connect(&connection).await
+    let sign_in = async {
+        let client = connect(&connection).await?;
+        // A cached token skips the sign-in request, so only a statement reveals a changed password.
+        client.query("SHOW NAMESPACES", &[]).await?;
+        Ok::<_, Error>(client)
+    };
+    match sign_in.await {
+        Err(Error::Link(kalam_link::Error::SignIn { status: 401, .. })) if is_stored => {
+            Err(ProjectError::OutdatedCredential { path }.into())
+        }
+        result => result,
+    }
 }
 
 fn app_command(npm: &Path, manifest: &Manifest, port: u16, server_url: &str) -> Command {

@@ -245,7 +245,8 @@ async fn an_export_that_would_miss_other_users_rows_fails() {
     .await;
     let ran = node.run(&["export", "notes", "--to", "notes.csv"]);
     assert_eq!(ran.code, Some(1), "{ran:?}");
-    assert!(ran.stderr.contains("all_users('default.notes')"), "{ran:?}");
+    let hint = r#"--query "SELECT * FROM all_users('default.notes')""#;
+    assert!(ran.stderr.contains(hint), "{ran:?}");
     assert!(!node.path("notes.csv").exists());
     let query = "SELECT _user, id FROM all_users('notes')";
     let exported = node.run(&["export", "--query", query]).ok();
@@ -253,6 +254,10 @@ async fn an_export_that_would_miss_other_users_rows_fails() {
         Vec::from_iter(exported.stdout.lines()),
         ["_user,id", "ann,1"]
     );
+    std::fs::write(node.path("own.csv"), "id\n2\n").unwrap();
+    let ran = node.run(&["import", "own.csv", "--into", "notes"]).ok();
+    let warning = "only `root` will see the imported rows";
+    assert!(ran.stderr.contains(warning), "{ran:?}");
 }
 
 #[tokio::test]

@@ -110,6 +110,10 @@ async fn an_administrator_who_misses_other_users_rows_gets_a_notice() {
     node.create_user("dora", "dba").await;
     check("dora", "SELECT * FROM own", None).await;
     check("dora", "SELECT * FROM t", read).await;
+    let backfill = "EXECUTE FOR ALL USERS (DELETE FROM own)";
+    let response = node.sql("dora", backfill).await;
+    let cause = "`root` has rows in `default.own`";
+    assert!(response.to_string().contains(cause), "{response}");
     node.sql_ok("root", "STORAGE FLUSH TABLE t").await;
     check("root", "SELECT * FROM t WHERE id = 1", read).await;
     node.stop().await;

@@ -287,6 +287,7 @@ fn an_unknown_environment_variable_is_an_error() {
         ("KALAMDB_TLS_CERT_FILE", "KALAMDB_TLS_CERTIFICATE_FILE"),
         ("KALAMDB_BACKUP_DIR", "KALAMDB_BACKUP_DIRECTORY"),
         ("KALAMDB_PORT", "KALAMDB_SERVER_PORT"),
+        ("KALAMDB_URL", "KALAM_URL"),
     ] {
         for arguments in [&["--port", "0"][..], &["--check-config"]] {
             let mut command = server_command(dir.path());

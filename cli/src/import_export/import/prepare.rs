@@ -139,6 +139,12 @@ async fn into_table(
     let table = TargetTable::load(client, name)
         .await
         .map_err(with_hint_to_create)?;
+    if table.has_other_owners {
+        notices.warn(format_args!(
+            "each user has separate rows in {}, so only `{}` will see the imported rows; to import another user's rows, sign in as that user",
+            table.name, table.user
+        ));
+    }
     // Check `--on-conflict` before the potentially long inference pass.
     table.conflict_clause(&[], args.sending.on_conflict)?;
     let mapping = ColumnMapping::new(&table.columns, table.choose(&args.columns)?)

@@ -42,6 +42,10 @@ pub enum ConfigError {
         "the environment variable {name} is not a setting: unset it, or use a setting such as {closest}"
     )]
     UnknownVariable { name: String, closest: String },
+    #[error(
+        "the environment variable KALAMDB_URL is not a setting: the prefix KALAMDB_ is reserved for the server, so give clients the server's URL in KALAM_URL"
+    )]
+    ClientUrl,
 }
 
 /// The settings given on the command line.
@@ -130,6 +134,9 @@ impl Config {
         let Some((name, _)) = unknown.min() else {
             return Ok(());
         };
+        if name == "KALAMDB_URL" {
+            return Err(ConfigError::ClientUrl);
+        }
         // `KALAMDB_PORT` lacks only its section, so it resembles `KALAMDB_SERVER_PORT` most.
         let key = name.trim_start_matches("KALAMDB");
         let likeness = |other: &String| {

@@ -7,6 +7,7 @@ pub(crate) mod own_rows;
 pub(crate) mod runner;
 mod stored_statement;
 
+use std::cell::OnceCell;
 use std::ops::ControlFlow;
 
 use kalam_engine::{Engine, JobStatus};
@@ -90,9 +91,13 @@ async fn start(
         let mut ids = own_rows::per_user_tables(&env.catalog(), &env.namespace, write);
         ids.insert(table.def.id.clone());
         for id in &ids {
-            if own_rows::has_other_owner(env, id, |account| !env.caller.may_impersonate(account))? {
+            let owner = OnceCell::new();
+            own_rows::has_other_owner(env, id, |account| {
+                !env.caller.may_impersonate(account) && owner.set(account.id.clone()).is_ok()
+            })?;
+            if let Some(owner) = owner.get() {
                 return Err(Error::permission_denied(format!(
-                    "an account with the role `system` has rows in `{id}`, so only that role can run the statement for all users"
+                    "`{owner}` has rows in `{id}`, and a dba may not act for the role `system`: run the statement as `{owner}`, or delete those rows"
                 )));
             }
         }

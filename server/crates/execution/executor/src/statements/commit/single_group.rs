@@ -52,7 +52,7 @@ pub(super) fn check(
     }
     Err(Error::Unsupported {
         what: "in a split cluster, a write transaction that spans several users, or a user and shared tables,".to_owned(),
-        hint: Some("write shared tables and each user's tables in separate transactions; to copy a user's rows elsewhere, use REPEATABLE READ".to_owned()),
+        hint: Some("write shared tables and each user's tables in separate transactions; to copy a user's rows elsewhere, read them first and pass the values as parameters, or use REPEATABLE READ outside routines and triggers".to_owned()),
     })
 }
 
