@@ -54,6 +54,14 @@ const STATEMENTS: [&str; 7] = [
     "SELECT sum(length(repeat(body, 30) || v::text)) FROM drafts, generate_series(1, 4) t(v)",
 ];
 
+/// Each runs several times concurrently. `{copies}` is replaced by columns that all repeat `body`.
+const WIDE_STATEMENTS: [&str; 4] = [
+    "SELECT {copies} FROM drafts",
+    "SELECT {copies} FROM drafts WHERE id = 1",
+    "SELECT {copies} FROM drafts, generate_series(1, 30)",
+    "UPDATE drafts SET id = id WHERE id < 4 RETURNING {copies}",
+];
+
 /// Each `{n}` is replaced, so that subscriptions share no feed.
 const SUBSCRIPTIONS: [&str; 4] = [
     "SELECT * FROM drafts ORDER BY id LIMIT {n}",
@@ -224,11 +232,12 @@ impl Account {
         }
     }
 
-    /// Draws an upload, a socket with subscriptions, or a statement.
+    /// Draws an upload, a socket with subscriptions, wide results, or a statement.
     async fn draw(&self, random: &mut SeededRng, (row_bytes, sockets): (usize, usize)) -> Attempt {
-        match random.below(4) {
+        match random.below(5) {
             0 => self.replace_file(row_bytes / 5 * 2).await,
             1 => self.subscribe(random, sockets).await,
+            2 => self.request_wide_results(random, row_bytes / 10_000).await,
             _ => {
                 let length = (row_bytes / 1_000).to_string();
                 let sql = random.pick(&STATEMENTS).replace("{length}", &length);
@@ -255,6 +264,17 @@ impl Account {
         sockets.truncate(sockets_max - 1);
         sockets.push(socket);
         Ok(Value::Null)
+    }
+
+    /// Sends eight concurrent requests for `columns` copies of a value. Returns a response with an internal error, if any.
+    async fn request_wide_results(&self, random: &mut SeededRng, columns: usize) -> Attempt {
+        let copies = (0..columns).map(|n| format!("body AS b{n}"));
+        let copies = Vec::from_iter(copies).join(", ");
+        let sql = random.pick(&WIDE_STATEMENTS).replace("{copies}", &copies);
+        let responses = join_all((0..8).map(|_| self.sql(&sql, json!([])))).await;
+        let mut responses = responses.into_iter().flatten();
+        let failed = responses.find(|one| one["error"]["code"] == "INTERNAL_ERROR");
+        Ok(failed.unwrap_or_default())
     }
 
     async fn replace_file(&self, bytes: usize) -> Attempt {

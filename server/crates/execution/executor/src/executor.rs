@@ -50,7 +50,9 @@ use kalam_query_runtime::cluster::overview::ClusterOverview;
 use kalam_query_runtime::context::server_facts::ServerFacts;
 use kalam_query_runtime::output::json_encoding;
 use kalam_query_runtime::output::result::StatementResult;
-use kalam_query_runtime::output::unsent_responses::{ResponseReservation, UnsentResponses};
+use kalam_query_runtime::output::unsent_responses::{
+    GrowingReservation, ResponseReservation, UnsentResponses,
+};
 use kalam_query_runtime::resources::ResourceUsage;
 use kalam_query_runtime::resources::fair_budget::RequestReservation;
 use kalam_query_runtime::resources::request_memory::RequestMemory;
@@ -531,8 +533,17 @@ impl Executor {
             schema,
             stream: batches,
         } = selection;
+        let row_bytes_max = self.state.limits.streamed_row_bytes_max();
+        let (unsent, user) = (self.state.unsent.clone(), env.caller.user.clone());
+        // The listener encodes one part at a time, and keeps it until the client has read it.
+        let mut memory = GrowingReservation::default();
         let batches = batches
-            .map(|batch| batch.and_then(json_encoding::split_batch))
+            .map(move |batch| -> Result<_, Error> {
+                let parts = json_encoding::split_batch(batch?, row_bytes_max)?;
+                let largest = parts.iter().map(json_encoding::batch_bytes).max();
+                memory.grow_to(&unsent, &user, largest.unwrap_or(0))?;
+                Ok(parts)
+            })
             .flat_map(|parts| match parts {
                 Ok(parts) => stream::iter(parts.into_iter().map(Ok).collect::<Vec<_>>()),
                 Err(error) => stream::iter(vec![Err(error.to_server_error())]),

@@ -316,6 +316,11 @@ pub enum Error {
     SpillFile { source: std::io::Error },
     #[error("more than {bytes_max} bytes of responses are waiting to be read by clients")]
     UnsentResponses { bytes_max: u64 },
+    /// Its code is retryable, so that a client's queue keeps the write.
+    #[error(
+        "the rows of RETURNING do not fit in `limits.unsent_answers_bytes` beside other responses"
+    )]
+    ReturningMemory,
     #[error("the request needs about {bytes} bytes of memory, but the limit is {bytes_max}")]
     RequestTooLarge { bytes: usize, bytes_max: usize },
     #[error("timed out waiting for request memory, which other large requests are using")]
@@ -534,7 +539,9 @@ impl Error {
             | Self::SpillSpace { .. }
             | Self::UnsentResponses { .. } => ErrorCode::ResultTooLarge,
             Self::RequestTooLarge { .. } => ErrorCode::StatementTooLarge,
-            Self::RequestMemory | Self::RetainedMemory => ErrorCode::RateLimitExceeded,
+            Self::RequestMemory | Self::RetainedMemory | Self::ReturningMemory => {
+                ErrorCode::RateLimitExceeded
+            }
             Self::SqlTooLarge { .. } | Self::TooManyPostings | Self::StatementTooLarge { .. } => {
                 ErrorCode::StatementTooLarge
             }
@@ -644,7 +651,7 @@ impl Error {
             Self::RequestTooLarge { .. } | Self::RequestMemory | Self::RetainedMemory => Some(
                 "use smaller or fewer statements, or raise `limits.request_memory_bytes`".to_owned(),
             ),
-            Self::UnsentResponses { .. } => {
+            Self::UnsentResponses { .. } | Self::ReturningMemory => {
                 Some("read the pending responses, then try again".to_owned())
             }
             Self::TooManyRows { .. } | Self::ResultTooLarge { .. } => {

@@ -11,6 +11,9 @@ use crate::error::Error;
 /// The longest SQL text that is cached. Longer texts contain literals and are unlikely to be repeated.
 pub const CACHED_SQL_BYTES_MAX: usize = 32 << 10;
 
+/// The size limit of a streamed row, on a server with enough memory.
+pub(crate) const STREAMED_ROW_BYTES_MAX: usize = 64 << 20;
+
 /// The resource limits of the executor. Exceeding a limit on a statement fails it with a specific error (I13).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
@@ -34,7 +37,7 @@ pub struct Limits {
     pub command_bytes_max: usize,
     /// The maximum size of the SQL text of one request.
     pub sql_bytes_max: usize,
-    /// The memory limit for all responses that clients have not read yet.
+    /// The memory limit for all responses that are being built, or that clients have not read yet.
     pub unsent_answers_bytes: u64,
     /// The number of durable writers that an account can create per hour on one node.
     pub writers_per_hour: u32,
@@ -88,6 +91,12 @@ impl Limits {
     #[inline]
     pub fn deadline(&self) -> Instant {
         Instant::now() + Duration::from_millis(self.statement_timeout_ms)
+    }
+
+    /// Returns the size limit of a row that is streamed to a client or to another statement.
+    pub fn streamed_row_bytes_max(&self) -> usize {
+        let half = usize::try_from(self.unsent_answers_bytes / 2).unwrap_or(usize::MAX);
+        half.clamp(STREAMED_ROW_BYTES_MAX / 4, STREAMED_ROW_BYTES_MAX)
     }
 }
 

@@ -18,6 +18,7 @@ use kalam_engine::ReadView;
 use kalam_model::Field;
 use kalam_query_runtime::ResultConsumer;
 use kalam_query_runtime::output::result::{self, StatementResult};
+use kalam_query_runtime::output::unsent_responses::GrowingReservation;
 use kalam_query_runtime::output::{arrow_conversion, json_encoding};
 use kalam_query_runtime::{Error, QueryStream};
 use kalam_sql::statement::Statement;
@@ -177,7 +178,7 @@ pub async fn collect(
         fields, mut stream, ..
     } = query_stream;
     let memory = env.state.runner.output_memory(env.caller);
-    let mut encoded = Vec::new();
+    let (mut encoded, mut reservation) = (Vec::new(), GrowingReservation::default());
     let mut row_count = 0_u64;
     while let Some(batch) = stream.next().await {
         let batch = batch?;
@@ -190,11 +191,15 @@ pub async fn collect(
             &batch,
             env.meta.settings.bytes,
             env.meta.settings.array_bytes,
-            &env.result_budget,
+            |bytes| {
+                env.result_budget.check_bytes(bytes)?;
+                reservation.grow_to(&env.state.unsent, &env.caller.user, bytes)
+            },
             &mut encoded,
         )?;
         memory.try_resize(encoded.len())?;
     }
     let result = result::encoded_rows(&env.caller.user, fields, encoded, row_count);
+    drop(reservation);
     result::try_reserve_unsent(result, &env.state.unsent)
 }

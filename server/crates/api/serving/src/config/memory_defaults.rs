@@ -106,6 +106,11 @@ impl Config {
                 memory / 8,
             ),
             (
+                "limits.result_bytes_max",
+                &mut limits.result_bytes_max,
+                memory / 16,
+            ),
+            (
                 "limits.transaction_memory_bytes",
                 &mut limits.transaction_memory_bytes,
                 memory / 16,
@@ -205,6 +210,8 @@ mod tests {
         assert_eq!(small.storage.block_cache_bytes, 64 << 20);
         assert_eq!(small.storage.row_cache_bytes, 500_000_000);
         assert_eq!(small.to_toml().matches("# memory limit").count(), 10);
+        assert_eq!(small.limits.result_bytes_max, 64 << 20);
+        assert_eq!(load(256 << 20).limits.result_bytes_max, 16 << 20);
         assert!(!load(8 << 30).to_toml().contains("# memory limit"));
     }
 }

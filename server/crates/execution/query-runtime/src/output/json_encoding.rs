@@ -15,29 +15,29 @@ use kalam_sql::functions::iso_interval;
 use serde_json::value::RawValue;
 
 use crate::error::Error;
-use crate::limits::ResultBudget;
+use crate::limits::STREAMED_ROW_BYTES_MAX;
 
 pub(crate) use kalam_store::arrow_types::TYPE_METADATA as TYPE_KEY;
 
 /// The Arrow field metadata key that marks a primary key column.
 pub const PRIMARY_KEY_METADATA: &str = "kalam:pk";
 
-/// The maximum size of a batch that is encoded or copied in one piece. It also limits the size of a single row.
-const PART_BYTES_MAX: usize = 64 << 20;
+/// The size above which a batch is split before it is encoded or copied.
+const PART_BYTES: usize = 1 << 20;
 
-/// The maximum size of such a batch as NDJSON. Encoding expands the data, by up to four times for BYTES.
-const LINES_BYTES_MAX: usize = 4 * PART_BYTES_MAX;
+/// The maximum size of a batch as NDJSON. Encoding expands the data, by up to four times for BYTES.
+const LINES_BYTES_MAX: usize = 4 * STREAMED_ROW_BYTES_MAX;
 
 /// A function that appends the JSON for the value at a row index.
 type Writer = Box<dyn Fn(usize, &mut Vec<u8>)>;
 
-/// Appends the rows of `batch` as comma-separated JSON arrays, with a leading comma unless `out` is empty. Fails at the
-/// first value that makes `out` exceed the budget. `array_bytes` applies to the elements of arrays.
+/// Appends the rows of `batch` as comma-separated JSON arrays, with a leading comma unless `out` is empty. After each
+/// value, `check` receives the length of `out` and may reject it. `array_bytes` applies to the elements of arrays.
 pub fn json_rows(
     batch: &RecordBatch,
     encoding: BytesEncoding,
     array_bytes: BytesEncoding,
-    result_budget: &ResultBudget,
+    mut check: impl FnMut(usize) -> Result<(), Error>,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let writers = writers(batch, encoding, array_bytes)?;
@@ -45,7 +45,7 @@ pub fn json_rows(
         if !out.is_empty() {
             out.push(b',');
         }
-        write_row(&writers, row, out, |bytes| result_budget.check_bytes(bytes))?;
+        write_row(&writers, row, out, &mut check)?;
     }
     Ok(())
 }
@@ -59,35 +59,44 @@ pub fn ndjson_rows(
     let writers = writers(batch, encoding, BytesEncoding::Array)?;
     for row in 0..batch.num_rows() {
         write_row(&writers, row, out, |bytes| {
-            require_row_fits(bytes <= LINES_BYTES_MAX)
+            require_row_fits(bytes <= LINES_BYTES_MAX, STREAMED_ROW_BYTES_MAX)
         })?;
         out.push(b'\n');
     }
     Ok(())
 }
 
-fn require_row_fits(fits: bool) -> Result<(), Error> {
+fn require_row_fits(fits: bool, bytes_max: usize) -> Result<(), Error> {
     if fits {
         Ok(())
     } else {
-        Err(Error::RowTooLarge {
-            bytes_max: PART_BYTES_MAX,
-        })
+        Err(Error::RowTooLarge { bytes_max })
     }
 }
 
-/// Splits a batch into parts that are small enough to encode or copy. Memory that several columns share counts once for
-/// each column.
-pub fn split_batch(batch: RecordBatch) -> Result<Vec<RecordBatch>, Error> {
-    let bytes: usize = batch.columns().iter().map(written_bytes).sum();
-    if bytes <= PART_BYTES_MAX {
+/// Splits a batch into parts that are small enough to encode or copy.
+pub fn split_batch(batch: RecordBatch, row_bytes_max: usize) -> Result<Vec<RecordBatch>, Error> {
+    let (bytes, half) = (batch_bytes(&batch), batch.num_rows() / 2);
+    if bytes <= PART_BYTES || half == 0 {
+        require_row_fits(bytes <= row_bytes_max, row_bytes_max)?;
         return Ok(vec![batch]);
     }
-    let half = batch.num_rows() / 2;
-    require_row_fits(half > 0)?;
-    let mut halves = split_batch(batch.slice(0, half))?;
-    halves.extend(split_batch(batch.slice(half, batch.num_rows() - half))?);
-    Ok(halves)
+    let (first, second) = (
+        batch.slice(0, half),
+        batch.slice(half, batch.num_rows() - half),
+    );
+    // Each half of a view or dictionary array keeps all values, so splitting it would only repeat them.
+    if bytes <= row_bytes_max && batch_bytes(&first) + batch_bytes(&second) > bytes / 2 * 3 {
+        return Ok(vec![batch]);
+    }
+    let mut parts = split_batch(first, row_bytes_max)?;
+    parts.extend(split_batch(second, row_bytes_max)?);
+    Ok(parts)
+}
+
+/// Returns the size of a copy of a batch. Memory that several columns share counts once for each column.
+pub fn batch_bytes(batch: &RecordBatch) -> usize {
+    batch.columns().iter().map(written_bytes).sum()
 }
 
 fn written_bytes(array: &ArrayRef) -> usize {
@@ -135,12 +144,11 @@ pub fn json_value_rows(rows: &[Vec<Value>], out: &mut Vec<u8>) {
 }
 
 /// Wraps the output of [`json_rows`] or [`json_value_rows`] in a JSON array.
-pub fn raw_rows(rows: Vec<u8>) -> Box<RawValue> {
-    let mut text = Vec::with_capacity(rows.len() + 2);
-    text.push(b'[');
-    text.extend_from_slice(&rows);
-    text.push(b']');
-    raw_array(text)
+pub fn raw_rows(mut rows: Vec<u8>) -> Box<RawValue> {
+    rows.reserve_exact("[]".len());
+    rows.insert(0, b'[');
+    rows.push(b']');
+    raw_array(rows)
 }
 
 /// Converts a complete JSON array that this crate's writers have produced.
@@ -191,7 +199,7 @@ fn write_row(
     writers: &[Writer],
     row: usize,
     out: &mut Vec<u8>,
-    check: impl Fn(usize) -> Result<(), Error>,
+    mut check: impl FnMut(usize) -> Result<(), Error>,
 ) -> Result<(), Error> {
     out.push(b'[');
     for (column, write) in writers.iter().enumerate() {

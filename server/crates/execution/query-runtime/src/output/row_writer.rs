@@ -8,6 +8,7 @@ use kalam_model::Field;
 
 use super::json_encoding::{append_value, raw_array};
 use super::result::{self, EncodedColumns, RowData, StatementResult};
+use super::unsent_responses::{GrowingReservation, UnsentResponses};
 use crate::error::Error;
 use crate::limits::ResultBudget;
 
@@ -50,6 +51,8 @@ pub struct RowWriter<'a> {
     fields: &'a [Field],
     format: RowFormat<'a>,
     budget: ResultBudget,
+    unsent: &'a UnsentResponses,
+    memory: GrowingReservation,
     out: Vec<u8>,
     /// The size of the part of `out` that precedes the rows.
     prefix_bytes: usize,
@@ -66,6 +69,7 @@ impl<'a> RowWriter<'a> {
         columns: &'a EncodedColumns,
         format: RowFormat<'a>,
         budget: ResultBudget,
+        unsent: &'a UnsentResponses,
         expected_rows: usize,
     ) -> Self {
         let mut out = Vec::with_capacity(expected_rows * columns.len() * VALUE_BYTES + "[]".len());
@@ -78,6 +82,8 @@ impl<'a> RowWriter<'a> {
             fields: columns,
             format,
             budget,
+            unsent,
+            memory: GrowingReservation::default(),
             prefix_bytes: out.len(),
             out,
             row_start: 0,
@@ -108,6 +114,8 @@ impl<'a> RowWriter<'a> {
 
     #[inline(always)]
     pub fn value(&mut self, index: usize, value: &Value) -> Result<(), Error> {
+        let bytes = self.len() + value.heap_bytes();
+        self.memory.grow_to(self.unsent, self.user, bytes)?;
         let field = &self.fields[index];
         match self.format {
             RowFormat::Json(bytes) => {

@@ -2,7 +2,8 @@
 //!
 //! A query releases its memory when it finishes, but its response stays in memory until the client has read it, which
 //! may never happen. Responses therefore have a separate budget, so that a slow reader cannot prevent others from
-//! running queries. The last part of the budget is kept for users who have few unsent responses.
+//! running queries. The last part of the budget is kept for users who have few unsent responses. A response counts
+//! while it is built too, because a few copies of a large value make a large response from a small query.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,7 +19,11 @@ const UNCOUNTED_BYTES_MAX: u64 = 1 << 10;
 /// The size from which a response may only use three quarters of the budget. Smaller responses may use seven eighths.
 const LARGE_BYTES: u64 = 64 << 10;
 
+/// The size by which a response may outgrow its reservation while it is built, so that most values take no lock.
+const GROWTH_BYTES: u64 = 64 << 10;
+
 /// The server-wide memory budget for unsent responses.
+#[derive(Clone)]
 pub struct UnsentResponses {
     usage: Arc<Mutex<Usage>>,
 }
@@ -37,8 +42,8 @@ impl Usage {
         self.by_user.get(user).copied().unwrap_or(0)
     }
 
-    /// Returns how much of a user's responses counts against other users. Responses to writes are never rejected, so
-    /// one user could otherwise fill the whole budget.
+    /// Returns how much of a user's responses counts against other users. A committed write's response is never
+    /// rejected, so one user could otherwise fill the whole budget.
     fn counted(&self, held: u64) -> u64 {
         held.min(self.bytes_max / 8 * 7)
     }
@@ -80,6 +85,40 @@ impl Drop for ResponseReservation {
         self.usage
             .lock()
             .update(&self.user, |held| held - self.bytes);
+    }
+}
+
+/// The share of a response that is still being built. Clones have the same share.
+#[derive(Clone, Debug, Default)]
+pub struct GrowingReservation(Option<Arc<ResponseReservation>>);
+
+impl GrowingReservation {
+    /// Makes the reservation cover about `bytes`. After an error it is empty, and the response must be dropped.
+    #[inline]
+    pub fn grow_to(
+        &mut self,
+        unsent: &UnsentResponses,
+        user: &UserId,
+        bytes: usize,
+    ) -> Result<(), Error> {
+        if bytes as u64 > self.0.as_ref().map_or(0, |held| held.bytes) + GROWTH_BYTES {
+            self.0 = None;
+            self.0 = unsent.try_reserve(user, bytes)?.map(Arc::new);
+        }
+        Ok(())
+    }
+}
+
+impl From<Option<ResponseReservation>> for GrowingReservation {
+    fn from(reservation: Option<ResponseReservation>) -> Self {
+        Self(reservation.map(Arc::new))
+    }
+}
+
+/// A reservation is not part of its response's value.
+impl PartialEq for GrowingReservation {
+    fn eq(&self, _: &Self) -> bool {
+        true
     }
 }
 
@@ -164,6 +203,22 @@ mod tests {
             responses.try_reserve(&alice, 2 << 20).is_ok(),
             "a response of any size is accepted while no other is waiting"
         );
+    }
+
+    #[test]
+    fn responses_share_the_budget_while_they_grow() {
+        let (responses, alice) = (UnsentResponses::new(32 << 20), user("alice"));
+        let mut growing: [GrowingReservation; 2] = Default::default();
+        for mib in 1..=12 {
+            for one in &mut growing {
+                one.grow_to(&responses, &alice, mib << 20).unwrap();
+            }
+        }
+        assert!(growing[0].grow_to(&responses, &alice, 13 << 20).is_err());
+        growing[1].grow_to(&responses, &alice, 16 << 20).unwrap();
+        assert_eq!(responses.usage.lock().bytes, 16 << 20);
+        drop(growing);
+        assert_eq!(responses.usage.lock().bytes, 0);
     }
 
     #[test]

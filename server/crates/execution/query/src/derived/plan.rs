@@ -141,7 +141,8 @@ impl LivePlan {
         while let Some(batch) = stream.next().await {
             let batch = batch?;
             check_size(rows.len() + batch.num_rows(), bytes)?;
-            for part in json_encoding::split_batch(batch)? {
+            let row_bytes_max = env.state.limits.streamed_row_bytes_max();
+            for part in json_encoding::split_batch(batch, row_bytes_max)? {
                 for row in arrow_conversion::rows_of(fields, &part)? {
                     bytes += arrow_conversion::row_bytes(&row);
                     rows.push(row);

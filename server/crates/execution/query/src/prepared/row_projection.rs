@@ -11,6 +11,7 @@ use kalam_query_runtime::output::arrow_conversion::row_bytes;
 use kalam_query_runtime::output::json_encoding::append_value;
 use kalam_query_runtime::output::result::EncodedColumns;
 use kalam_query_runtime::output::row_writer::RowWriter;
+use kalam_query_runtime::output::unsent_responses::GrowingReservation;
 use kalam_sql::ast::{self, SelectItem, SelectItemQualifiedWildcardKind};
 use kalam_sql::{ColumnScope, EvalContext, Expr, RowValues, fold, walk};
 
@@ -181,6 +182,7 @@ impl RowProjection {
         context: &EvalContext<'_>,
         env: &StatementEnv<'_>,
         out: &mut Vec<u8>,
+        memory: &mut GrowingReservation,
     ) -> Result<usize, Error> {
         let mut placeholders = 0;
         if !out.is_empty() {
@@ -191,12 +193,17 @@ impl RowProjection {
             if index > 0 {
                 out.push(b',');
             }
-            let append = |value: &Value, out: &mut Vec<u8>| {
-                append_value(&self.fields[index], value, env.meta.settings.bytes, out)
+            let mut append = |value: &Value, out: &mut Vec<u8>| {
+                let bytes = out.len() + value.heap_bytes();
+                memory
+                    .grow_to(&env.state.unsent, &env.caller.user, bytes)
+                    .map_err(|_| Error::ReturningMemory)?;
+                append_value(&self.fields[index], value, env.meta.settings.bytes, out);
+                Ok::<_, Error>(())
             };
             match (item, seq) {
                 (Item::Column(column), _) => {
-                    append(row.0.get(*column).unwrap_or(&Value::Null), out)
+                    append(row.0.get(*column).unwrap_or(&Value::Null), out)?;
                 }
                 (Item::Seq, RowSeq::Known(seq)) => append_cell(&seq_value(seq), out),
                 (Item::Seq, RowSeq::Pending) => {
@@ -211,7 +218,7 @@ impl RowProjection {
                     append(
                         &expr.eval_output(&RowValues::new(&row.0, known), context)?,
                         out,
-                    );
+                    )?;
                 }
             }
             env.result_budget.check_bytes(out.len())?;

@@ -147,7 +147,8 @@ impl PlannedRows {
             let Some(batch) = self.query.stream.next().await else {
                 return Ok(None);
             };
-            self.parts = json_encoding::split_batch(batch?)?.into_iter();
+            let row_bytes_max = env.state.limits.streamed_row_bytes_max();
+            self.parts = json_encoding::split_batch(batch?, row_bytes_max)?.into_iter();
         };
         if part.num_rows() >= YIELD_ROWS_MIN {
             tokio::task::yield_now().await;

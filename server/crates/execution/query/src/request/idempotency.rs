@@ -15,6 +15,7 @@ use kalam_model::{Caller, Field, RequestRecord, Scope, Slot, TableNumber, Timest
 use kalam_query_runtime::Error;
 use kalam_query_runtime::output::json_encoding;
 use kalam_query_runtime::output::result::StatementResult;
+use kalam_query_runtime::output::unsent_responses::GrowingReservation;
 use kalam_store::idempotent_requests;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -213,6 +214,9 @@ pub struct WriteResult {
     /// The notices that routines have raised.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notices: Vec<Notice>,
+    /// The memory of `rows`, which stays reserved during the commit.
+    #[serde(skip)]
+    pub memory: GrowingReservation,
 }
 
 impl WriteResult {
@@ -239,6 +243,7 @@ impl WriteResult {
             rows,
             holes,
             notices,
+            memory: _,
         } = self;
         if !notices.is_empty() || schema.iter().any(|own| own.declared.is_some()) {
             return None;

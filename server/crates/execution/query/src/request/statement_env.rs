@@ -334,7 +334,8 @@ impl<'a> StatementEnv<'a> {
             _ => RowFormat::Json(self.meta.settings.bytes),
         };
         let user = &self.caller.user;
-        RowWriter::new(user, columns, format, self.result_budget, expected_rows)
+        let (budget, unsent) = (self.result_budget, &self.state.unsent);
+        RowWriter::new(user, columns, format, budget, unsent, expected_rows)
     }
 
     pub fn message(&self, text: impl Into<String>) -> StatementResult {

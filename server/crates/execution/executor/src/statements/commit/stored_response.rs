@@ -107,5 +107,6 @@ fn without_rows(result: &WriteResult) -> WriteResult {
         rows: String::new(),
         holes: Vec::new(),
         notices: Vec::new(),
+        memory: None.into(),
     }
 }

@@ -9,6 +9,7 @@ use kalam_query::request::idempotency::WriteResult;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::{FoldedWrites, PendingRowId, SealedWrites};
 use kalam_query_runtime::output::result::StatementResult;
+use kalam_query_runtime::output::unsent_responses::GrowingReservation;
 use kalam_query_runtime::{Error, ResultBudget};
 use kalam_routines::values::{Column, Rows};
 use serde_json::value::RawValue;
@@ -19,6 +20,7 @@ pub(crate) struct PendingResult {
     schema: Vec<Field>,
     pub row_count: u64,
     rows: Vec<u8>,
+    memory: GrowingReservation,
     placeholders: Vec<Placeholder>,
     message: Option<String>,
     /// The notices that routines have raised.
@@ -45,6 +47,7 @@ impl PendingResult {
             schema: returning.fields.clone(),
             row_count: 0,
             rows: Vec::new(),
+            memory: GrowingReservation::default(),
             placeholders: Vec::new(),
             message: None,
             notices: Vec::new(),
@@ -52,7 +55,8 @@ impl PendingResult {
     }
 
     /// Wraps the finished result of a step that only reads.
-    pub fn from_result(result: StatementResult) -> Self {
+    pub fn from_result(mut result: StatementResult) -> Self {
+        let memory = result.rows.as_mut().and_then(|rows| rows.take_unsent());
         let rows = result.rows.map_or_else(Vec::new, |rows| {
             let text = rows.get();
             text.as_bytes()[1..text.len() - 1].to_vec()
@@ -62,6 +66,7 @@ impl PendingResult {
             schema: result.schema.to_vec(),
             row_count: result.row_count,
             rows,
+            memory: memory.into(),
             placeholders: Vec::new(),
             message: result.message,
             notices: Vec::new(),
@@ -86,7 +91,8 @@ impl PendingResult {
         let known = seq.filter(|seq| !is_provisional(*seq));
         let row_seq = known.map_or(RowSeq::Pending, RowSeq::Known);
         let context = env.eval();
-        let mut count = returning.append(row, row_seq, &context, env, &mut self.rows)?;
+        let (out, memory) = (&mut self.rows, &mut self.memory);
+        let mut count = returning.append(row, row_seq, &context, env, out, memory)?;
         env.check_time_after(&context)?;
         env.result_budget
             .check(self.row_count + 1, self.rows.len())?;
@@ -176,6 +182,7 @@ impl PendingResult {
             as_user: as_user.clone(),
             schema: self.schema,
             notices: self.notices,
+            memory: self.memory,
             rows: String::from_utf8(self.rows).map_err(Error::library)?,
             holes: self
                 .placeholders

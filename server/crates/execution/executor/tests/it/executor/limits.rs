@@ -367,13 +367,52 @@ async fn i13_responses_count_as_memory_until_they_are_sent() {
         assert_eq!(first.error, None);
         let second = run(LARGE).await;
         assert_eq!(second.error.unwrap().code, ErrorCode::ResultTooLarge);
-        // Other statements still succeed: small results, queries that need working memory, and committed writes.
+        // Other statements still succeed: small results, queries that need working memory, and writes that return little.
         assert_eq!(run("SELECT * FROM t WHERE id = 1001").await.error, None);
         let groups = run("SELECT x, count(*) FROM t GROUP BY x").await;
         assert_eq!(groups.error, None);
-        let written = run("UPDATE t SET x = x WHERE id < 3000 RETURNING *").await;
+        let written = run("UPDATE t SET x = x WHERE id < 3000 RETURNING id").await;
         assert_eq!(written.error, None);
+        const WIDE: &str = "UPDATE t SET x = x WHERE id < 3000 RETURNING *";
+        let rejected = run(WIDE).await.error.unwrap();
+        assert_eq!(rejected.code, ErrorCode::RateLimitExceeded);
+        drop(first);
+        assert_eq!(run(WIDE).await.error, None);
     }
+}
+
+#[tokio::test]
+async fn i13_wide_results_count_while_they_are_built() {
+    let db = limited(Limits {
+        unsent_answers_bytes: 1 << 20,
+        result_bytes_max: 2_000_000,
+        ..Limits::default()
+    })
+    .await;
+    let root = root();
+    db.run(&root, "INSERT INTO t VALUES (1, repeat('x', 100000))")
+        .await;
+    let copies = |count| Vec::from_iter((0..count).map(|n| format!("x AS x{n}"))).join(", ");
+    let request = SqlRequest {
+        sql: format!("SELECT {} FROM t", copies(5)),
+        ..SqlRequest::default()
+    };
+    let meta = RequestMeta::default();
+    let unread = db.executor.execute(&root, &request, meta).await;
+    assert_eq!(unread.error, None);
+    // These results would reach `result_bytes_max` if they were counted only at their end.
+    let wide = copies(100);
+    for source in ["t", "t WHERE id = 1", "t, generate_series(1, 2)"] {
+        let sql = format!("SELECT {wide} FROM {source}");
+        let error = db.error(&root, &sql).await;
+        assert!(error.message.contains("waiting"), "{source}: {error:?}");
+    }
+    let delete = |count| format!("DELETE FROM t RETURNING {}", copies(count));
+    let error = db.error(&root, &delete(10)).await;
+    assert_eq!(error.code, ErrorCode::RateLimitExceeded);
+    assert_eq!(db.rows(&root, "SELECT id FROM t").await, "[[1]]");
+    drop(unread);
+    db.run(&root, &delete(10)).await;
 }
 
 #[tokio::test]

@@ -10,11 +10,12 @@ use kalam_link_core::DataType;
 
 use super::*;
 
-fn budget(result_bytes_max: u64) -> ResultBudget {
-    ResultBudget::new(&crate::Limits {
+fn budget(result_bytes_max: u64) -> impl FnMut(usize) -> Result<(), Error> {
+    let budget = crate::ResultBudget::new(&crate::Limits {
         result_bytes_max,
         ..crate::Limits::default()
-    })
+    });
+    move |bytes| budget.check_bytes(bytes)
 }
 
 /// Checks the JSON encoding of one column and its wire type.
@@ -33,7 +34,7 @@ fn check(array: impl Array + 'static, cells: &str, data_type: DataType) {
         &batch,
         BytesEncoding::Array,
         BytesEncoding::Array,
-        &budget(u64::MAX),
+        budget(u64::MAX),
         &mut out,
     )
     .unwrap();
@@ -274,7 +275,7 @@ fn each_ndjson_row_is_a_line() {
         &batch,
         BytesEncoding::Array,
         BytesEncoding::Array,
-        &budget(u64::MAX),
+        budget(u64::MAX),
         &mut rows,
     )
     .unwrap();
@@ -296,7 +297,7 @@ fn i13_the_budget_is_checked_after_each_value() {
         &batch,
         BytesEncoding::Array,
         BytesEncoding::Array,
-        &budget(5_000),
+        budget(5_000),
         &mut out,
     );
     assert!(matches!(written, Err(Error::ResultTooLarge { .. })));
@@ -306,11 +307,16 @@ fn i13_the_budget_is_checked_after_each_value() {
 #[test]
 fn i13_large_batches_are_split() {
     let text = "x".repeat(1 << 20);
-    let whole = split_batch(shared(&text, 4, 40)).unwrap();
+    let whole = split_batch(shared(&text, 4, 40), 64 << 20).unwrap();
     let rows: Vec<_> = whole.iter().map(RecordBatch::num_rows).collect();
     assert_eq!(rows, [1, 1, 1, 1]);
-    let too_wide = split_batch(shared(&text, 4, 70));
-    assert!(matches!(too_wide, Err(Error::RowTooLarge { .. })));
+    for (columns, row_bytes_max) in [(70, 64 << 20), (20, 16 << 20)] {
+        let too_wide = split_batch(shared(&text, 4, columns), row_bytes_max);
+        assert!(matches!(too_wide, Err(Error::RowTooLarge { .. })));
+    }
+    let parts = split_batch(shared(&text[..1_000], 1_024, 4), 64 << 20).unwrap();
+    let rows: Vec<_> = parts.iter().map(RecordBatch::num_rows).collect();
+    assert_eq!(rows, [256; 4]);
     let lists = ListArray::from_iter_primitive::<Int32Type, _, _>(vec![Some(vec![Some(1); 9]); 64]);
     assert_eq!(
         written_bytes(&(Arc::new(lists.slice(8, 2)) as ArrayRef)),

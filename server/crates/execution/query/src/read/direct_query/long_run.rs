@@ -161,7 +161,18 @@ impl LongRunTask {
                 && bytes < BATCH_BYTES
                 && let Some((seq, row)) = rows.next()
             {
-                let outputs = query.outputs(seq, &row)?;
+                let (mut outputs, mut output_bytes) = (Vec::with_capacity(self.fields.len()), 0);
+                for index in 0..self.fields.len() {
+                    let value = query.cell(index, seq, &row)?.into_owned();
+                    output_bytes += value.heap_bytes();
+                    // A row that is larger than a batch is reserved as it grows, and so is its copy in the batch.
+                    if output_bytes > BATCH_BYTES {
+                        budget.spend(0, 2 * value.heap_bytes())?;
+                        dropped_bytes += 2 * value.heap_bytes();
+                        budget.checkpoint(query).await?;
+                    }
+                    outputs.push(value);
+                }
                 bytes += row_bytes(&outputs);
                 dropped_bytes += row.memory_bytes();
                 values.push(outputs);
