@@ -268,6 +268,11 @@ async fn topic_messages_are_limited() {
     let request = async |_| node.sql_response("alice", &update).await;
     let stored = fill_retained(&node, "topic_bytes", request).await;
     assert!((20..=22).contains(&(stored / 1_000_000)), "{stored}");
+    let rejected = node.sql_response("alice", &update).await;
+    assert!(rejected.text().contains("topic `default.edits`"));
+    node.sql_ok("alice", "UPDATE t SET body = 'short'").await;
+    let growing = json!({"sql": "UPDATE t SET body = 'a longer value'"});
+    assert_eq!(node.sql_response("alice", &growing).await.status, 403);
     node.create_user("bob", "user").await;
     node.sql_ok("bob", &insert("t", 0)).await;
     node.sql_ok("root", "CLEAR TOPIC edits").await;
@@ -360,6 +365,26 @@ async fn a_user_far_above_a_lowered_quota_can_update_cold_rows() {
     let update = "UPDATE t SET body = 'b' WHERE id = 1";
     assert_eq!(run(&node, "alice", update).await, "OK");
     assert_eq!(run(&node, "alice", &insert("t", 0)).await, "QUOTA_EXCEEDED");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_error_names_unused_uploads() {
+    let node = start_with_large_row().await;
+    let table = "CREATE USER TABLE docs (id INT PRIMARY KEY, f FILE)";
+    node.sql_ok("root", table).await;
+    let token = node.token("alice").await;
+    let upload = node.post("/v1/files/default/docs?name=a.bin");
+    let file = TestResponse::of(upload.bearer_auth(&token).body(vec![7; 3_500_000])).await;
+    let large = json!({"sql": "INSERT INTO t VALUES (1, repeat('x', 1000000))"});
+    let rejected = node.sql_response("alice", &large).await;
+    let cause = "3500000 bytes are uploads that no row refers to, which expire after a day";
+    assert!(rejected.text().contains(cause), "{}", rejected.text());
+    let attach = json!({"sql": "INSERT INTO docs VALUES (0, $1)", "params": [file.json()]});
+    assert_eq!(node.sql_response("alice", &attach).await.status, 200);
+    let rejected = node.sql_response("alice", &large).await;
+    assert_eq!(rejected.status, 403);
+    assert!(!rejected.text().contains("uploads"));
     node.stop().await;
 }
 

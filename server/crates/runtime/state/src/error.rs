@@ -35,10 +35,13 @@ pub enum Error {
     ReserveReachedOn(MemberId),
     #[error(
         "storage quota exceeded: user '{user}' uses {used_bytes} of {quota_bytes} bytes, and the write adds {bytes}; \
-         delete rows, or have an administrator raise the quota"
+         {}delete rows, or have an administrator raise the quota",
+        describe_unused_uploads(*.unused_upload_bytes)
     )]
     QuotaExceeded {
         user: UserId,
+        /// The part of `used_bytes` that is uploads without a row.
+        unused_upload_bytes: u64,
         bytes: u64,
         used_bytes: u64,
         quota_bytes: u64,
@@ -49,7 +52,7 @@ pub enum Error {
     )]
     RetainedLimitExceeded {
         user: UserId,
-        cause: &'static str,
+        cause: Box<str>,
         used_bytes: u64,
         bytes_max: u64,
     },
@@ -392,5 +395,14 @@ impl Error {
             }
             _ => None,
         }
+    }
+}
+
+fn describe_unused_uploads(bytes: u64) -> String {
+    match bytes {
+        0 => String::new(),
+        _ => format!(
+            "{bytes} bytes are uploads that no row refers to, which expire after a day: wait, "
+        ),
     }
 }

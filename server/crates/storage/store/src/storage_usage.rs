@@ -188,13 +188,15 @@ impl StorageUsage {
 }
 
 /// The size of the data that a user's writes have left behind, and that the server deletes after a while.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetainedUsage {
     /// The stored responses of the user's idempotent requests, except those on behalf of other users.
     pub response_bytes: u64,
     pub topic_bytes: u64,
     /// The part of `topic_bytes` that every started consumer group has acknowledged.
     pub acknowledged_bytes: u64,
+    /// The name of the topic that has the most unacknowledged bytes, or an empty string.
+    pub largest_topic: String,
     pub deleted_file_bytes: u64,
 }
 
@@ -212,6 +214,7 @@ impl RetainedUsage {
             response_bytes: idempotent_requests::bytes_of_user(snapshot, own, user)?,
             topic_bytes: 0,
             acknowledged_bytes: 0,
+            largest_topic: String::new(),
             deleted_file_bytes,
         };
         // The first slot has the requests that wrote nothing. The measurement must not depend on another user's group.
@@ -222,7 +225,9 @@ impl RetainedUsage {
                 usage.response_bytes += idempotent_requests::bytes_of_user(&local, slot, user)?;
             }
         }
+        let mut largest_bytes = 0;
         for def in topic::TOPICS.all(&local)? {
+            let earlier_bytes = usage.topic_bytes - usage.acknowledged_bytes;
             let (prefix, mut cursor) = ((def.number, user), Vec::new());
             let partition = def.partition_of(user);
             let mut groups = topic::consumer_progress::positions(&local, partition)?;
@@ -242,6 +247,10 @@ impl RetainedUsage {
                     usage.topic_bytes += bytes;
                     usage.acknowledged_bytes += if is_acknowledged { bytes } else { 0 };
                 }
+            }
+            let bytes = usage.topic_bytes - usage.acknowledged_bytes - earlier_bytes;
+            if bytes > largest_bytes {
+                (largest_bytes, usage.largest_topic) = (bytes, def.id.to_string());
             }
         }
         Ok(usage)

@@ -6,8 +6,8 @@
 use std::ops::ControlFlow;
 
 use kalam_model::{
-    ColumnId, FileInfo, RowKey, Scope, TableDef, TableNumber, Timestamp, Upload, UploadId,
-    UploadPlace, UploadState, UserId,
+    ColumnId, FileInfo, RowKey, Scope, TableDef, TableKind, TableNumber, Timestamp, Upload,
+    UploadId, UploadPlace, UploadState, UserId,
 };
 use kalam_segment::uploaded_file::UploadedFile;
 
@@ -16,7 +16,7 @@ use crate::db::{Family, Reader};
 use crate::error::Error;
 use crate::key_encoding::{self, Slice};
 use crate::snapshot::Snapshot;
-use crate::system_records::{EmptyKey, MetaKey, PrefixOf, Space};
+use crate::system_records::{EmptyKey, MetaKey, PrefixOf, Space, TABLES};
 use crate::write_batch::Batch;
 
 pub(crate) const UPLOADS: Space<(SliceKey, u64), Upload> = Space::new(126, "upload");
@@ -80,6 +80,25 @@ pub fn get(reader: &impl Reader, slice: &Slice, id: UploadId) -> Result<Option<U
 
 pub fn get_at(reader: &impl Reader, place: &UploadPlace) -> Result<Option<Upload>, Error> {
     get(reader, &Slice::of(&place.directory), place.id)
+}
+
+/// Returns the size of a user's finished uploads that no row refers to.
+pub fn unattached_bytes(snapshot: &Snapshot, user: &UserId) -> Result<u64, Error> {
+    let mut bytes = 0;
+    for table in TABLES.all(snapshot)? {
+        if table.file_columns().next().is_none() {
+            continue;
+        }
+        let scope = match table.kind {
+            TableKind::Shared => Scope::Shared,
+            TableKind::User | TableKind::Stream => Scope::User(user.clone()),
+        };
+        for place in unattached_of(snapshot, &Slice::new(table.number, &scope), user)? {
+            let info = get_at(snapshot, &place)?.and_then(|upload| upload.info);
+            bytes += info.map_or(0, |info| info.size);
+        }
+    }
+    Ok(bytes)
 }
 
 /// Stores a record whose state has not changed.

@@ -22,7 +22,7 @@ use kalam_state::concurrency::run_blocking;
 use kalam_state::disk_reserve::DiskPermit;
 use kalam_state::usage_cache::retained::is_large_quota;
 use kalam_state::usage_cache::{Reservation, UsageCache, UserUsage, added_bytes, old_version};
-use kalam_store::{Slice, Store, cold_tier, idempotent_requests, storage_usage};
+use kalam_store::{Slice, Store, cold_tier, idempotent_requests, storage_usage, uploads};
 
 use super::Engine;
 use retained_data::CreditPermit;
@@ -124,6 +124,12 @@ impl UserQuota {
                 .refresh(&quota.store, &quota.user, &quota.usage, &quota.lost)?;
             let reserved = quota.usage.reserve(bytes, quota.bytes);
             reserved.map_err(|used_bytes| Error::QuotaExceeded {
+                // The size only explains the rejection, so a failure to read it is ignored.
+                unused_upload_bytes: uploads::unattached_bytes(
+                    &quota.store.cluster_snapshot().without_remote(&quota.lost),
+                    &quota.user,
+                )
+                .unwrap_or(0),
                 user: quota.user,
                 bytes,
                 used_bytes,

@@ -139,11 +139,10 @@ pub struct Credit {
 }
 
 /// The measured size of an account's retained data.
-#[derive(Clone, Copy)]
 pub struct Measurement {
     pub bytes: u64,
     /// The largest kind of that data, with its remedy.
-    pub cause: &'static str,
+    pub cause: Box<str>,
     /// The time until which the measurement can cause rejections.
     pub valid_until: Instant,
 }
@@ -167,7 +166,7 @@ impl Credit {
     /// Grants new credit after a measurement that began at `started`. `used_bytes` is the used part of a large quota.
     pub fn renew(
         &self,
-        (retained_bytes, cause): (u64, &'static str),
+        (retained_bytes, cause): (u64, Box<str>),
         used_bytes: u64,
         started: Instant,
     ) -> Measurement {

@@ -32,8 +32,8 @@ pub(super) type CreditPermit = OwnedMutexGuard<Option<Measurement>>;
 enum Part {
     /// The write stores a response, topic messages or a file of the account.
     Retains,
-    /// The write deletes rows, or retains only a small response. It may use twice the limit, so that an account at the limit can
-    /// still delete, and write to other tables.
+    /// The write deletes or shrinks rows, or retains only a small response. It may use twice the limit, so that an account at
+    /// the limit can still free space, and write to other tables.
     RetainsLittle,
     /// The write is never rejected for this account, but brings its next measurement closer.
     Owns,
@@ -73,12 +73,15 @@ impl Engine {
         };
         let (mut permits, bytes) = (Vec::new(), bytes + response_bytes + copied_bytes);
         // The accounts are in order, so two writes never wait for each other's permits.
-        for (user, part) in self.parts(command, response_bytes) {
+        for (user, mut part) in self.parts(command, response_bytes) {
             let Some(quota_bytes) = self.quota_bytes_of(&user)? else {
                 continue;
             };
             let credit = self.state.usage.retained.credit_of(&user, quota_bytes);
             if !credit.spend(bytes) {
+                if part == Part::Retains && Box::pin(self.shrinks_rows(command, &user)).await? {
+                    part = Part::RetainsLittle;
+                }
                 let is_requester = command.request.as_ref().is_some_and(|own| own.user == user);
                 let sizes = (
                     bytes,
@@ -192,6 +195,20 @@ impl Engine {
         sources.any(|source| source.payload != Payload::Key) && write.mutations.iter().any(is_cold)
     }
 
+    /// Returns whether a write leaves the user's rows smaller than it has found them.
+    async fn shrinks_rows(&self, command: &WriteCommand, user: &UserId) -> Result<bool, Error> {
+        let is_update = |one: &Mutation| matches!(one, Mutation::Update { .. });
+        if !(command.writes.iter()).any(|write| write.mutations.iter().any(is_update)) {
+            return Ok(false);
+        }
+        let removed = self.removed_rows(command).await?.bytes.remove(user);
+        let catalog = self.catalog();
+        let added = command.writes.iter().filter_map(|write| {
+            added_bytes(&catalog.table_by_number(write.table)?.layouts, write).remove(user)
+        });
+        Ok(added.sum::<u64>() < removed.unwrap_or(0))
+    }
+
     /// Decides on a write of `bytes` that exceeds the account's credit, and that is known to retain `added_bytes`.
     async fn renew_credit(
         &self,
@@ -209,7 +226,7 @@ impl Engine {
         let is_reusable = |last: &Measurement| {
             last.bytes + added_bytes >= bytes_max && Instant::now() < last.valid_until
         };
-        let last = match permit.filter(is_reusable) {
+        let last = match permit.take().filter(is_reusable) {
             Some(last) => last,
             None => self.measure(user, Arc::clone(&credit), quota_bytes).await?,
         };
@@ -222,7 +239,7 @@ impl Engine {
         if last.bytes + added_bytes >= allowed_bytes {
             return Err(Error::RetainedLimitExceeded {
                 user: user.clone(),
-                cause: last.cause,
+                cause: last.cause.clone(),
                 used_bytes: last.bytes,
                 bytes_max,
             });
@@ -252,7 +269,7 @@ impl Engine {
                 let tables = TABLES.all(&snapshot)?;
                 used = StorageUsage::measure(&snapshot, &tables, &user, Timestamp::now())?;
             }
-            Ok(credit.renew(counted(&store, retained), used.total_bytes(), started))
+            Ok(credit.renew(counted(&store, &retained), used.total_bytes(), started))
         })
         .await
     }
@@ -260,7 +277,7 @@ impl Engine {
 
 /// Returns the bytes that count towards the limit, and their largest kind. An ordinary app leaves many acknowledged messages, which
 /// harm nobody while the disk has space.
-fn counted(store: &Store, retained: RetainedUsage) -> (u64, &'static str) {
+fn counted(store: &Store, retained: &RetainedUsage) -> (u64, Box<str>) {
     let is_disk_low = (store.disk_space())
         .is_some_and(|disk| disk.room_bytes() < LOW_DISK_BYTES_MAX.min(disk.total_bytes / 4));
     let ignored = if is_disk_low {
@@ -268,10 +285,15 @@ fn counted(store: &Store, retained: RetainedUsage) -> (u64, &'static str) {
     } else {
         retained.acknowledged_bytes
     };
+    let unacknowledged = format!(
+        "topic messages that no consumer has acknowledged, above all in the topic `{}`: have an operator consume them or \
+         give the source the payload 'key'",
+        retained.largest_topic
+    );
     let kinds = [
         (
             retained.topic_bytes - retained.acknowledged_bytes,
-            "topic messages that no consumer has acknowledged: consume them, give the source the payload 'key'",
+            unacknowledged.as_str(),
         ),
         (
             retained.acknowledged_bytes - ignored,
@@ -287,5 +309,5 @@ fn counted(store: &Store, retained: RetainedUsage) -> (u64, &'static str) {
         ),
     ];
     let (_, cause) = kinds.into_iter().max().expect("the array is not empty");
-    (retained.total_bytes() - ignored, cause)
+    (retained.total_bytes() - ignored, cause.into())
 }
