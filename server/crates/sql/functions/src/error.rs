@@ -308,7 +308,7 @@ impl Error {
                 "a number above 2^53 may have been rounded: pass a `bigint` or a string of digits",
             ),
             Self::TimeUnit { .. } => Some(
-                "send an ISO 8601 string ('2026-01-31T18:30:00', '2026-01-31', '18:30'), or convert the number; a JavaScript Date is a DATE only at midnight in UTC",
+                "send an ISO 8601 string ('2026-01-31T18:30:00', '2026-01-31', '18:30'), or convert the number; a JavaScript Date is a DATE only at midnight in UTC, so cast it in a comparison, as in `day >= $1::timestamptz`",
             ),
             _ => None,
         }

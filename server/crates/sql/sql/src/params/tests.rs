@@ -194,7 +194,9 @@ fn only_a_timestamp_at_midnight_in_utc_is_a_date() {
             bound(&midnight_in_berlin, D::Date)
                 .unwrap_err()
                 .to_string()
-                .contains("depends on the time zone")
+                .contains(
+                    " 23:00:00 UTC) looks like a timestamp whose day depends on the time zone"
+                )
         );
     }
 }

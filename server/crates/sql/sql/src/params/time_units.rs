@@ -72,8 +72,9 @@ pub(super) fn day_of_timestamp(json: &Json, data_type: DataType) -> Result<Optio
         return Ok(None);
     }
     if micros % DAY_MICROS != 0 {
+        let time = crate::timestamp_in_text(micros);
         return Err(Error::TimeUnit {
-            shown: json.to_string(),
+            shown: time.map_or_else(|_| json.to_string(), |time| format!("{json} ({time} UTC)")),
             likely: "a timestamp whose day depends on the time zone",
             data_type,
             unit: DAYS,
