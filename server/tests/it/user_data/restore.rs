@@ -484,7 +484,8 @@ async fn a_restore_names_the_tables_that_were_migrated_by_copying() {
         statement("ann", &dir),
         "SELECT cents, amount FROM items, fees",
     );
-    let added = "default.items (the backup has no values for cents)";
+    let added =
+        "default.items (the backup has no values for cents; dropped since the backup: price)";
 
     let result = rows(&node, "root", &format!("{sql} TABLES (items)")).await;
     let skipped =
@@ -503,6 +504,35 @@ async fn a_restore_names_the_tables_that_were_migrated_by_copying() {
         "{warnings}"
     );
     assert_eq!(rows(&node, "ann", values).await, json!([[null, "5"]]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_does_not_erase_the_copies_of_a_dropped_column() {
+    let node = TestNode::start().await;
+    node.create_user("ann", "user").await;
+    let table = "CREATE USER TABLE films (id INT PRIMARY KEY, rating TEXT, stars INT)";
+    node.sql_ok("root", table).await;
+    node.sql_ok("ann", "INSERT INTO films VALUES (1, '4', NULL)")
+        .await;
+    let dir = back_up(&node).await;
+    node.sql_ok("ann", "UPDATE films SET stars = rating::INT")
+        .await;
+    node.sql_ok("root", "ALTER TABLE films DROP COLUMN rating")
+        .await;
+    let message = rejected(&node, "root", &statement("ann", &dir), "INVALID_INPUT").await;
+    assert!(message.contains("dropped column `rating`"), "{message}");
+    assert_eq!(
+        rows(&node, "ann", "SELECT stars FROM films").await,
+        json!([[4]])
+    );
+
+    node.sql_ok("ann", "UPDATE films SET stars = NULL").await;
+    let result = rows(&node, "root", &statement("ann", &dir)).await;
+    assert_eq!(
+        result[0][5],
+        "default.films (dropped since the backup: rating)"
+    );
     node.stop().await;
 }
 

@@ -42,10 +42,7 @@ pub enum UserDataError {
     #[error("cannot restore the rows of `{table}`: {reason}")]
     Violation { table: TableId, reason: String },
     #[error("cannot restore the rows of `{table}`: {reason}")]
-    NotRestorable {
-        table: TableId,
-        reason: &'static str,
-    },
+    NotRestorable { table: TableId, reason: String },
     #[error(
         "cannot restore {tables}: to restore only the other tables, name them in TABLES (…); DRY RUN lists them"
     )]

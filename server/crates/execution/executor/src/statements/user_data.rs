@@ -183,7 +183,7 @@ fn user_table(env: &StatementEnv<'_>, name: &TableRef) -> Result<TableId, Error>
     if table.def.kind == TableKind::User {
         return Ok(table.def.id.clone());
     }
-    let (table, reason) = (table.def.id.clone(), "not a USER table");
+    let (table, reason) = (table.def.id.clone(), "not a USER table".to_owned());
     Err(UserDataError::NotRestorable { table, reason }.into())
 }
 

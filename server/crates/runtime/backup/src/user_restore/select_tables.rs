@@ -56,7 +56,9 @@ pub(super) fn select(
         let known = skipped.iter().rfind(|skipped| skipped.table == *table);
         return Err(UserDataError::NotRestorable {
             table: table.clone(),
-            reason: known.map_or("no matching table in the backup", |known| known.reason),
+            reason: known
+                .map_or("no matching table in the backup", |known| known.reason)
+                .to_owned(),
         });
     }
     Ok(Selection {

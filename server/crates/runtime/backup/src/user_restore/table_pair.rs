@@ -169,6 +169,13 @@ impl TablePair {
         if !names.is_empty() {
             reasons.push(format!("the backup has no values for {}", names.join(", ")));
         }
+        let names = Vec::from_iter(
+            self.dropped_columns()
+                .map(|(_, column)| column.name.as_str()),
+        );
+        if !names.is_empty() {
+            reasons.push(format!("dropped since the backup: {}", names.join(", ")));
+        }
         let applies = !reasons.is_empty() && has_rows(&self.backup)?;
         Ok(applies.then(|| reasons.join("; ")))
     }
@@ -238,6 +245,15 @@ impl TablePair {
             ColumnSource::Backup(saved) => Some(&self.saved.columns[saved]),
             ColumnSource::Added { .. } => None,
         }
+    }
+
+    /// Returns the backup's stored columns that supply no current column, with their positions in the backup.
+    pub fn dropped_columns(&self) -> impl Iterator<Item = (usize, &ColumnDef)> {
+        let columns = self.saved.visible_columns().iter().enumerate();
+        columns.filter(|(at, column)| {
+            let is_source = |source: &ColumnSource| matches!(source, ColumnSource::Backup(saved) if saved == at);
+            column.generation().is_none() && !self.sources.iter().any(is_source)
+        })
     }
 
     /// Returns whether the backup has every column that the constraint reads.
