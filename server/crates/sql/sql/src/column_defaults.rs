@@ -47,6 +47,7 @@ fn add_time_zones(default: &mut ast::Expr) {
                 kind: ast::CastKind::Cast,
                 expr: Box::new(expr.clone()),
                 data_type: ast::DataType::Datetime(None),
+                array: false,
                 format: None,
             };
         }

@@ -235,6 +235,7 @@ fn as_json(expr: Expr) -> Expr {
         kind: ast::CastKind::Cast,
         expr: Box::new(expr),
         data_type: ast::DataType::JSON,
+        array: false,
         format: None,
     }
 }

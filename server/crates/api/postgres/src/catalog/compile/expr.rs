@@ -102,6 +102,7 @@ impl Compiler {
                 kind: CastKind::Cast | CastKind::DoubleColon,
                 expr,
                 data_type,
+                array: false,
                 format: None,
             } => self.explicit_cast(expr, data_type),
             Expr::Collate { expr, collation } => {

@@ -3,8 +3,7 @@
 use std::borrow::Cow;
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, DataType, Expr, Function, Ident, OrderBySort, Value, WindowFrameBound,
-    WindowType,
+    BinaryOperator, DataType, Expr, Function, Ident, Value, WindowFrameBound, WindowType,
 };
 use kalam_sql::functions::syntax;
 use kalam_sql::set_function::ROW_FUNCTIONS;
@@ -136,7 +135,7 @@ fn mode(expr: &mut Expr) -> Result<(), Error> {
             message: "mode() needs WITHIN GROUP (ORDER BY …) with one sort key".to_owned(),
         });
     };
-    let descending = Expr::value(Value::Boolean(key.options.sort == Some(OrderBySort::Desc)));
+    let descending = Expr::value(Value::Boolean(key.options.asc == Some(false)));
     collect(function, key.expr);
     *expr = call("array_most_frequent", vec![take(expr), descending]);
     Ok(())

@@ -117,11 +117,8 @@ fn ignored_by_scalars(function: &Function) -> Option<&'static str> {
 }
 
 /// Rewrites a pattern with a custom escape character into an equivalent pattern with the default one.
-fn unescape(pattern: &mut Expr, escape_char: &mut Option<Box<Expr>>) -> Result<(), Error> {
-    let Some(Expr::Value(ValueWithSpan {
-        value: Value::SingleQuotedString(written),
-        ..
-    })) = escape_char.as_deref()
+fn unescape(pattern: &mut Expr, escape_char: &mut Option<ValueWithSpan>) -> Result<(), Error> {
+    let Some(Value::SingleQuotedString(written)) = escape_char.as_ref().map(|one| &one.value)
     else {
         return Ok(());
     };
