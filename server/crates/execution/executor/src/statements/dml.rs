@@ -29,7 +29,7 @@ use kalam_query_runtime::names::table_lookup;
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::statement::{Statement, TableRef, Write};
 
-use super::all_users::own_rows::{self, KeyCheck};
+use super::all_users::own_rows::{self, KeyCheck, check_keys};
 use super::commit::{self, CommitUnit};
 pub(crate) use pending_result::PendingResult;
 
@@ -112,19 +112,13 @@ async fn evaluate_write(step: &Step<'_>, write_set: &mut WriteSet) -> Result<Pen
     let plan = step
         .prepared
         .plan(&table, || compile(step.statement, &table))?;
-    let checks_keys = env.caller.role.is_admin() && !table.def.has_one_scope();
+    let (statement, def) = (step.statement, &table.def);
+    let checks_keys = env.caller.role.is_admin() && !def.has_one_scope();
     if checks_keys && may_change_several_rows(&plan.kind) {
-        let (writes, moment) = ((&mut *write_set, id), KeyCheck::BeforeWrite);
-        Box::pin(own_rows::check_keys(
-            env,
-            step.statement,
-            &table.def,
-            writes,
-            moment,
-        ))
-        .await?;
+        let moment = KeyCheck::BeforeWrite;
+        Box::pin(check_keys(env, statement, def, write_set, id, moment)).await?;
     }
-    let result = match (&plan.kind, step.statement) {
+    let result = match (&plan.kind, statement) {
         (PlanKind::Insert(plan), Statement::Insert(statement)) => {
             insert::evaluate(env, statement, &table, plan, write_set, id).await
         }
@@ -137,15 +131,8 @@ async fn evaluate_write(step: &Step<'_>, write_set: &mut WriteSet) -> Result<Pen
         _ => Err(Error::internal("the plan does not match its statement")),
     }?;
     if checks_keys && result.row_count == 0 {
-        let (writes, moment) = ((write_set, id), KeyCheck::AfterEmptyWrite);
-        Box::pin(own_rows::check_keys(
-            env,
-            step.statement,
-            &table.def,
-            writes,
-            moment,
-        ))
-        .await?;
+        let moment = KeyCheck::AfterEmptyWrite;
+        Box::pin(check_keys(env, statement, def, write_set, id, moment)).await?;
     }
     Ok(result)
 }

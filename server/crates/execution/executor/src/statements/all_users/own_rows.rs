@@ -64,7 +64,8 @@ pub(crate) async fn check_keys(
     env: &StatementEnv<'_>,
     statement: &Statement,
     table: &TableDef,
-    (write_set, id): (&mut WriteSet, SliceId),
+    write_set: &mut WriteSet,
+    id: SliceId,
     moment: KeyCheck,
 ) -> Result<(), Error> {
     let (filter, alias) = match statement {
