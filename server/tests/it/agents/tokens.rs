@@ -60,6 +60,7 @@ async fn i25_only_the_listed_routes_accept_an_agent_token() {
         "no longer valid",
     );
     rows(&node, "SELECT 1").await;
+    node.stop().await;
 }
 
 /// One statement of each kind, and whether an agent may run it.
@@ -153,6 +154,7 @@ async fn i25_only_the_listed_statements_accept_an_agent_token() {
         crate::harness::statement_kinds::all(),
         "list each new kind of statement"
     );
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -256,6 +258,7 @@ async fn a_request_names_what_is_wrong_with_it() {
         "journal",
     );
     token(&node, json!({"tables": {"tasks": []}})).await;
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -275,6 +278,7 @@ async fn the_description_has_the_listed_definitions_and_no_values() {
     assert_eq!(response["namespace_id"], "app");
     let description = response["description"].as_str().unwrap();
     assert_eq!(description, include_str!("description.txt").trim_end());
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -305,6 +309,7 @@ async fn a_token_ends_with_its_time_its_user_and_its_requester() {
         node.sql_ok("root", audit).await["results"][0]["rows"],
         json!([[3]])
     );
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -347,6 +352,7 @@ async fn results_are_bounded_and_requests_are_idempotent_within_their_run() {
         rows(&node, "SELECT count(*)::int FROM agent.changes").await,
         json!([[2]])
     );
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -372,6 +378,7 @@ async fn i25_concurrent_statements_and_renewed_tokens_share_one_budget() {
     let counts =
         "SELECT (SELECT count(*) FROM tasks)::int, count(*)::int, max(position) FROM agent.changes";
     assert_eq!(rows(&node, counts).await, json!([[10, 10, 10]]));
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -408,4 +415,5 @@ async fn i25_a_cascade_neither_shows_unlisted_rows_nor_makes_an_irreversible_cha
     ] {
         assert_fails(&run(&node, &token, sql).await, "PERMISSION_DENIED", words);
     }
+    node.stop().await;
 }

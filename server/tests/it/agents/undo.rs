@@ -82,6 +82,7 @@ async fn every_type_is_restored_exactly() {
         assert_eq!(response["results"][0]["row_count"], count, "{response}");
         assert_eq!(rows(&node, &select).await, before);
     }
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -129,6 +130,7 @@ async fn a_conflict_names_its_rows_and_an_incomplete_run_is_rejected() {
         rows(&node, "SELECT title FROM tasks ORDER BY id").await,
         json!([["a!"], ["a"]])
     );
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -170,6 +172,7 @@ async fn a_row_that_a_constraint_or_trigger_rejects_can_be_kept() {
         rows(&node, "SELECT id, low FROM spans ORDER BY id").await,
         json!([[1, 1], [2, 1], [3, 1], [4, 5], [6, 0]])
     );
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -224,6 +227,7 @@ async fn i25_a_forged_journal_grants_nothing() {
         node.sql_ok("root", &forge(values)).await;
         assert_fails(&node.sql("root", undo).await, "CONSTRAINT_VIOLATION", words);
     }
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -256,6 +260,7 @@ async fn a_replaced_row_gets_its_protected_values_back_and_keeps_its_children() 
         "CONSTRAINT_VIOLATION",
         "skips a row",
     );
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -298,6 +303,7 @@ async fn i25_an_undo_destroys_nothing_through_protected_columns_or_triggers() {
     assert_eq!(client.code("UNDO RUN 'r'").await, "25001");
     client.ok("ROLLBACK").await;
     assert_eq!(rows(&node, "SELECT id FROM notes").await, json!([[1]]));
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -311,6 +317,7 @@ async fn a_denied_insert_draws_no_numbers() {
         "may not",
     );
     assert_eq!(rows(&node, insert).await, json!([[1]]));
+    node.stop().await;
 }
 
 /// A slow trigger keeps the statement between its snapshot and its commit, while the user adds children.
@@ -344,6 +351,7 @@ async fn i25_a_child_that_arrives_before_the_commit_is_not_lost() {
         let (removed, added) = tokio::join!(remove, add);
         assert_ne!(removed["status"], added["status"], "{removed} {added}");
     }
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -388,6 +396,7 @@ async fn a_row_that_a_restart_cannot_restore_stays_in_the_journal() {
     assert_eq!(rows(&node, undo).await[0][3], "undone");
     let titles = rows(&node, "SELECT title FROM notes ORDER BY id").await;
     assert_eq!(titles, json!([["a"], ["b"]]));
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -476,6 +485,7 @@ async fn an_undo_revives_no_row_after_its_retention() {
         "CONSTRAINT_VIOLATION",
         "older than the retention",
     );
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -499,6 +509,7 @@ async fn a_run_is_accepted_only_as_long_as_its_undo_fits_one_commit() {
     node.sql_ok("ann", "UNDO RUN 'r'").await;
     let lengths = rows(&node, "SELECT length(body)::int FROM docs").await;
     assert_eq!(lengths, json!([[9_000_000], [9_000_000]]));
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -524,6 +535,7 @@ async fn an_error_quotes_only_the_ends_of_a_long_value() {
             assert_fails(&response, "SQL_EXECUTION_ERROR", "éé");
         }
     }
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -62,6 +62,7 @@ async fn i6_only_the_subscribers_of_the_truncated_rows_resync() {
     let mut bob = Client::open(&node, "bob").await;
     let resumed = bob.subscribe_with("s", ALL, json!({"from": before})).await;
     assert_eq!(resumed.column("id"), [json!(3)]);
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

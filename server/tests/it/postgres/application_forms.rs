@@ -250,6 +250,7 @@ async fn execute_has_only_the_access_that_its_body_shows() {
             "{query}"
         );
     }
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -275,4 +276,5 @@ async fn a_setting_gives_plain_numeric_columns_more_decimals() {
     ] {
         assert_eq!(outcome(&client, reserved).await, Err("42704".to_owned()));
     }
+    node.stop().await;
 }

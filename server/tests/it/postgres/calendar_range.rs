@@ -45,4 +45,5 @@ async fn a_time_is_stored_only_if_it_can_be_read_back() {
         "\\N\tinfinity\n"
     ]);
     assert_eq!(rows, expected);
+    node.stop().await;
 }

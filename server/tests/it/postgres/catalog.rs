@@ -76,6 +76,7 @@ async fn catalog_queries_return_the_same_results_as_in_postgres() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+    node.stop().await;
 }
 
 #[tokio::test]
@@ -118,6 +119,7 @@ async fn i16_hidden_tables_do_not_change_the_catalog_of_a_user() {
         [[None, None, None, Some(oid)]]
     );
     assert_eq!(value(&kalam, "SELECT count(*) FROM pg_policies").await, "2");
+    node.stop().await;
 }
 
 async fn compare(kalam: &Client, reference: &Client, query: &str) -> Result<(), String> {

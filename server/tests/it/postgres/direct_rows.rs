@@ -91,6 +91,7 @@ async fn every_type_has_the_same_bytes_as_after_the_conversion_from_json() {
             }
         }
     }
+    node.stop().await;
 }
 
 #[tokio::test]
@@ -124,6 +125,7 @@ async fn i13_the_limits_of_a_result_apply_to_its_messages() {
             assert_eq!(client.code(&sql).await, "54000", "{sql}");
         }
     }
+    node.stop().await;
 }
 
 #[tokio::test]

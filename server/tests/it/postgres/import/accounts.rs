@@ -66,6 +66,7 @@ async fn restricted_users_are_locked_and_those_without_a_hash_get_a_reset_mail()
         assert!(mail["to"] == "user3@example.com" || mail["to"] == "user4@example.com");
         assert_eq!(mail["subject"], "Reset your password");
     }
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -102,6 +103,7 @@ async fn a_trigger_on_the_users_runs_at_the_first_sign_in_of_a_new_account() {
         outcome(&connect(&node, ROOT).await, sql).await,
         outcome(&source.client, sql).await
     );
+    node.stop().await;
 }
 
 /// Also checks the code that the trigger reaches: a default, another table's trigger, and a function that a policy shares.

@@ -96,6 +96,7 @@ async fn variables_password_files_and_client_certificates_work_as_in_psql() {
         str::from_utf8(&output.stderr).unwrap(),
         ["server does not support TLS"],
     );
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

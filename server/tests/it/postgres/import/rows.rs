@@ -101,6 +101,7 @@ async fn a_table_that_is_being_rewritten_arrives_complete() {
     };
     let (output, ()) = tokio::join!(source.import(&node, &[], 0), committing);
     assert_reports(&output, ["imported 1 table, 2 rows"]);
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -141,6 +142,7 @@ async fn the_report_lists_what_differs_or_stays_behind() {
         &source.import(&node, &["--check"], 1).await,
         ["table public.t already exists"],
     );
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -180,6 +182,7 @@ async fn a_table_that_cannot_be_created_or_read_is_named_once() {
     let output = command.env("PGOPTIONS", "-c role=reader").output().await;
     let report = String::from_utf8(output.unwrap().stdout).unwrap();
     assert_reports(&report, ["not imported: table public.t: PostgreSQL"]);
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -196,4 +199,5 @@ async fn a_nullable_column_keeps_its_sequence() {
     for client in [&target, &source.client] {
         assert_eq!(outcome(client, sql).await.unwrap(), ["NULL", "3", "2"]);
     }
+    node.stop().await;
 }
