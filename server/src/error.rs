@@ -80,7 +80,7 @@ pub enum Error {
     #[error("the file {} does not contain a secret of at least 32 bytes: remove it to generate a new one", path.display())]
     SecretTooShort { path: PathBuf },
     #[error("cannot create the HTTP client for OIDC providers: {0}")]
-    ProviderClient(#[source] reqwest_of_object_store::Error),
+    ProviderClient(#[source] reqwest::Error),
     #[error("cannot get random numbers from the operating system")]
     Random,
     #[error("cannot start a thread: {0}")]

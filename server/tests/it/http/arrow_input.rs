@@ -243,7 +243,7 @@ async fn values_are_stored_and_rejected_like_those_of_insert() {
     let binary = FixedSizeBinaryArray::try_from_iter([7_u128.to_be_bytes()].into_iter());
     let binary = array(binary.unwrap());
     let extension = [("ARROW:extension:name".to_owned(), "arrow.uuid".to_owned())];
-    let field = Field::new("u", binary.data_type().clone(), true).with_metadata(extension.into());
+    let field = Field::new("u", binary.data_type().clone(), true).with_metadata(extension);
     let batch = RecordBatch::try_new(Arc::new(Schema::new(vec![field])), vec![binary]).unwrap();
     send(&root, "t", encode(&batch, IpcWriteOptions::default())).await;
     assert_eq!(rows(&root, "SELECT u FROM t").await, json!([[uuid]]));

@@ -155,7 +155,7 @@ pub fn hidden_type(field: &ArrowField) -> Option<HiddenType> {
     let mut markers = HIDDEN_METADATA.iter();
     Some(
         markers
-            .find(|(_, key)| field.metadata().contains_key(*key))?
+            .find(|(_, key)| field.metadata().contains_key(key))?
             .0,
     )
 }

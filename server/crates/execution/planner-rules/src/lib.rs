@@ -30,6 +30,7 @@ pub use limits::batch_bytes::limit_batch_bytes;
 pub use limits::nested_aliases::rename_nested_aliases;
 pub use limits::nested_conditions::hide_nested_conditions;
 pub use limits::nested_operands::check_operands;
+pub use limits::nested_results::hide_nested_results;
 pub use limits::plan_size::{bound_plan, check_nodes, check_plan};
 pub use limits::reduce_batch_rows::reduced_batch_rows;
 pub use limits::sort_orders::limit_sort_orders;
@@ -63,6 +64,9 @@ pub use semantics::type_resolution::resolve_types;
 pub use semantics::untyped_casts::without_untyped_cast;
 pub use semantics::uuid_embedding_literals::{CHOICE_FUNCTIONS, normalize_literals};
 pub use workarounds::align_recursive_cte_metadata::align_recursive_cte_metadata;
+pub use workarounds::cast_recursive_terms::{
+    has_recursion, is_recursive_type_error, unwrap_recursive_terms, wrap_recursive_terms,
+};
 pub use workarounds::defer_join_keys::extract_deferred_keys;
 pub use workarounds::except_intersect_all::number_duplicates;
 pub use workarounds::failed_limits::evaluate_limits;

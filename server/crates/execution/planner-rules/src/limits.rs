@@ -14,6 +14,7 @@ pub mod memory;
 pub(crate) mod nested_aliases;
 pub(crate) mod nested_conditions;
 pub(crate) mod nested_operands;
+pub(crate) mod nested_results;
 pub(crate) mod nested_types;
 pub(crate) mod plan_size;
 pub(crate) mod reduce_batch_rows;

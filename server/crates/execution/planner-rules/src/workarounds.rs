@@ -1,7 +1,8 @@
-//! Workarounds for bugs and missing features in DataFusion 55.
+//! Workarounds for bugs and missing features in DataFusion.
 //!
-//! Each module comment shows a query that DataFusion gets wrong, and links to the upstream issue if one is known. When
-//! DataFusion is upgraded, run that query without the workaround to find out whether it is still needed.
+//! Each module comment shows a query that DataFusion gets wrong, and links to the upstream issue if one is known. It names
+//! the latest version in which the query was seen to fail. When DataFusion is upgraded, run that query without the
+//! workaround to find out whether it is still needed.
 //!
 //! The examples use these tables, whose `id` columns are NOT NULL:
 //! - `t (id, a)` has the rows `(1, 1)`, `(2, 2)` and `(3, NULL)`.
@@ -9,6 +10,7 @@
 
 pub(crate) mod align_recursive_cte_metadata;
 mod barrier;
+pub(crate) mod cast_recursive_terms;
 pub(crate) mod defer_join_keys;
 pub(crate) mod except_intersect_all;
 pub(crate) mod failed_limits;
@@ -22,6 +24,7 @@ pub(crate) mod lateral_unnest;
 pub(crate) mod qualify_wildcards;
 pub(crate) mod range_frames;
 pub(crate) mod remove_repeated_sort_keys;
+pub(crate) mod strip_coalesce_metadata;
 pub(crate) mod strip_comparison_metadata;
 pub(crate) mod strip_values_metadata;
 pub(crate) mod subqueries;

@@ -174,7 +174,7 @@ const REWORDINGS: [(&str, &str, Option<ErrorKind>); 25] = [
 const FAILED_CASTS: [(&str, ErrorKind); 4] = [
     ("^cannot cast value '", ErrorKind::InvalidTextRepresentation),
     (
-        "^can't cast value |^[-0-9.]+ is too (?:large|small) to store",
+        "^can't cast value |^[-0-9.]+ is too (?:large|small) to store|^cannot cast string .*: value does not fit$",
         ErrorKind::NumericValueOutOfRange,
     ),
     (

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::common::Result as PlanResult;
+use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::TreeNode as _;
 use datafusion::execution::SessionStateBuilder;
 use datafusion::execution::SessionStateDefaults;
@@ -11,6 +12,7 @@ use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::memory_pool::MemoryPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::logical_expr::execution_props::ExecutionProps;
+use datafusion::physical_optimizer::sanity_checker::check_plan_tree_sanity;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use datafusion::prelude::SessionConfig;
@@ -136,6 +138,11 @@ pub(super) fn session_template(pool: Arc<dyn MemoryPool>) -> SessionState {
     let optimizer = &mut config.options_mut().optimizer;
     optimizer.top_down_join_key_reordering = false;
     optimizer.enable_topk_aggregation = false;
+    // Scans take no dynamic filters, so DataFusion would add a filter operator. Each partition of a join then waits for the
+    // others, and `SELECT name, b.id FROM a JOIN b USING (id) ORDER BY b.id` never ends.
+    optimizer.enable_join_dynamic_filter_pushdown = false;
+    optimizer.enable_topk_dynamic_filter_pushdown = false;
+    optimizer.enable_aggregate_dynamic_filter_pushdown = false;
     let runtime = RuntimeEnvBuilder::new()
         .with_memory_pool(pool)
         .with_disk_manager_builder(
@@ -168,8 +175,19 @@ pub(super) fn session_template(pool: Arc<dyn MemoryPool>) -> SessionState {
             ]
             .concat(),
         )
+        .with_physical_optimizer_rule(physical_rule("sanity_check", check_requirements))
         .with_physical_optimizer_rule(physical_rule("parallel_scans", parallelize_scans))
         .with_physical_optimizer_rule(physical_rule("yielding", yield_after_batch))
         .with_physical_optimizer_rule(physical_rule("bounded_batches", limit_batch_bytes))
         .build()
+}
+
+/// Fails if an operator's input lacks the required order or partitioning. DataFusion checks this only after the last rule,
+/// whose wrappers hide the requirements.
+fn check_requirements(
+    plan: Arc<dyn ExecutionPlan>,
+    config: &ConfigOptions,
+) -> PlanResult<Arc<dyn ExecutionPlan>> {
+    check_plan_tree_sanity(&plan, &config.optimizer)?;
+    Ok(plan)
 }

@@ -86,6 +86,10 @@ fn convert(error: DataFusionError, state: &SessionState, phase: Phase) -> Error 
         DataFusionError::Plan(message) if message.starts_with("Correlated scalar subquery") => {
             unsupported_subquery()
         }
+        // An invalid pattern has the same error code whether it is a constant or the value of a column.
+        DataFusionError::Plan(message) if message.starts_with("Regular expression did not") => {
+            failed_evaluation(&message)
+        }
         DataFusionError::Plan(message) | DataFusionError::Configuration(message) => {
             datafusion_messages::invalid_query(&message)
         }

@@ -35,10 +35,11 @@ use kalam_model::{
 use kalam_planner_rules::{
     CastTypePlanner, DependencyPlanner, FunctionKind, RelationLookup, SeqColumn,
     align_recursive_cte_metadata, bound_plan, check_clauses, check_nodes, check_operands,
-    check_plan, check_syntax, enum_cast, flatten_lateral_unnests, inherit_subquery_order, memory,
-    normalize_literals, number_duplicates, order_enums, overload_for_tsvector,
-    remove_repeated_sort_keys, resolve_types, rewrite_enum_casts, rewrite_names, rewrite_operators,
-    table_function, with_distinct_casts,
+    check_plan, check_syntax, enum_cast, flatten_lateral_unnests, has_recursion,
+    inherit_subquery_order, is_recursive_type_error, memory, normalize_literals, number_duplicates,
+    order_enums, overload_for_tsvector, remove_repeated_sort_keys, resolve_types,
+    rewrite_enum_casts, rewrite_names, rewrite_operators, table_function, unwrap_recursive_terms,
+    with_distinct_casts, wrap_recursive_terms,
 };
 use kalam_query_runtime::Error;
 use kalam_query_runtime::PlanningTask;
@@ -257,9 +258,8 @@ impl<'a> NameScope<'a> {
         check_nodes(self.nodes.get()).map_err(dialect_error)?;
         check_operands(&query, &|_| 0).map_err(dialect_error)?;
         kalam_planner_rules::hide_nested_conditions(&mut query);
-        let plan = |query| {
-            SqlToRel::new(&names).sql_statement_to_plan(ast::Statement::Query(Box::new(query)))
-        };
+        kalam_planner_rules::hide_nested_results(&mut query);
+        let plan = |query| plan_statement(&names, query);
         // The distinct casts would change the generated column names of a query that works without them.
         let distinct = with_distinct_casts(&query);
         let plan = plan(query).or_else(|error| {
@@ -721,5 +721,21 @@ impl ContextProvider for NameResolver<'_> {
             .keys()
             .cloned()
             .collect()
+    }
+}
+
+/// Builds the first plan of a query whose syntax has been rewritten.
+fn plan_statement(
+    names: &impl ContextProvider,
+    query: ast::Query,
+) -> datafusion::common::Result<LogicalPlan> {
+    let plan =
+        |query| SqlToRel::new(names).sql_statement_to_plan(ast::Statement::Query(Box::new(query)));
+    let copy = has_recursion(&query).then(|| query.clone());
+    match (plan(query), copy) {
+        (Err(error), Some(copy)) if is_recursive_type_error(&error) => {
+            plan(wrap_recursive_terms(copy)).and_then(unwrap_recursive_terms)
+        }
+        (result, _) => result,
     }
 }

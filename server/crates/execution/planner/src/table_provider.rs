@@ -85,12 +85,12 @@ impl TableProvider for SourceProvider {
     fn scan<'s: 'f, 't: 'f, 'p: 'f, 'e: 'f, 'f>(
         &'s self,
         state: &'t dyn Session,
-        projection: Option<&'p Vec<usize>>,
+        projection: Option<&'p [usize]>,
         filters: &'e [Expr],
         limit: Option<usize>,
     ) -> ScanFuture<'f> {
         let all_columns = || (0..self.0.schema().fields().len()).collect();
-        let projection = projection.cloned().unwrap_or_else(all_columns);
+        let projection = projection.map_or_else(all_columns, <[usize]>::to_vec);
         self.0.scan(state, projection, filters, limit)
     }
 }

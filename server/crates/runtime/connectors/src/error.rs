@@ -114,8 +114,8 @@ impl From<kalam_store::Error> for Error {
 }
 
 /// Keeps only the innermost cause. The outer message has the URL, whose query string can be a secret.
-impl From<reqwest_of_object_store::Error> for Error {
-    fn from(error: reqwest_of_object_store::Error) -> Self {
+impl From<reqwest::Error> for Error {
+    fn from(error: reqwest::Error) -> Self {
         let error = error.without_url();
         let mut cause: &dyn std::error::Error = &error;
         while let Some(source) = cause.source() {

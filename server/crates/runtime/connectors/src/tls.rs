@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use kalam_segment::system_tls;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::CryptoProvider;
@@ -17,25 +18,19 @@ use crate::options::Options;
 
 /// Returns a configuration that trusts the certificates in the option TLS_CA, or else those of the operating system.
 pub(crate) fn client_config(options: &mut Options) -> Result<ClientConfig, Error> {
+    let Some(pem) = options.text("TLS_CA") else {
+        return Ok(system_tls::client_config());
+    };
     #[expect(deprecated, reason = "the other provider needs a large C library")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
-        .with_safe_default_protocol_versions()?;
-    let builder = if let Some(pem) = options.text("TLS_CA") {
-        let verifier = Verifier::new(&pem, provider)
-            .filter(|_| !pem.contains("PRIVATE KEY"))
-            .ok_or_else(|| {
-                Error::option("TLS_CA", "must contain only certificates in PEM format")
-            })?;
-        builder
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
-    } else {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        builder.with_root_certificates(roots)
-    };
-    Ok(builder.with_no_client_auth())
+    let verifier = Verifier::new(&pem, Arc::clone(&provider))
+        .filter(|_| !pem.contains("PRIVATE KEY"))
+        .ok_or_else(|| Error::option("TLS_CA", "must contain only certificates in PEM format"))?;
+    Ok(ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_no_client_auth())
 }
 
 /// A verifier for certificates that are in TLS_CA or were issued by one that is. `kalam-link`, on which the server does not

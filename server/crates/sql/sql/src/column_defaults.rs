@@ -47,7 +47,6 @@ fn add_time_zones(default: &mut ast::Expr) {
                 kind: ast::CastKind::Cast,
                 expr: Box::new(expr.clone()),
                 data_type: ast::DataType::Datetime(None),
-                array: false,
                 format: None,
             };
         }

@@ -94,9 +94,10 @@ impl AliasResolver {
         let is_enum = written_name(written).is_some();
         match written {
             ast::DataType::Custom(name, _) if is_enum => self.table(name),
-            ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) => {
-                self.data_type(element)
-            }
+            ast::DataType::Array(
+                ast::ArrayElemTypeDef::SquareBracket(element, _)
+                | ast::ArrayElemTypeDef::Qualified(element, _),
+            ) => self.data_type(element),
             _ => {}
         }
     }

@@ -35,6 +35,8 @@ pub(crate) struct KalamDialect {
     options_follow: Cell<bool>,
     /// Whether the statement has `INSERT INTO t AS`. Otherwise sqlparser must not take the word after `t` for an alias.
     has_insert_alias: Cell<bool>,
+    /// Whether the latest operand is the value after ESCAPE, which no operator may extend.
+    is_after_escape: Cell<bool>,
 }
 
 impl Default for KalamDialect {
@@ -50,6 +52,7 @@ impl KalamDialect {
             steps_left: Cell::default(),
             options_follow: Cell::default(),
             has_insert_alias: Cell::default(),
+            is_after_escape: Cell::default(),
         }
     }
 
@@ -200,6 +203,10 @@ impl Dialect for KalamDialect {
 
     fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
         let next = &parser.peek_nth_token_ref(0).token;
+        // GLOB is an operator only in SQLite, so it can be an alias.
+        if self.is_after_escape.take() || is_keyword(next, Keyword::GLOB) {
+            return Some(Ok(self.prec_unknown()));
+        }
         if let Some(own) = precedence::of_operator(next, self.precedence) {
             return Some(Ok(own));
         }
@@ -212,6 +219,12 @@ impl Dialect for KalamDialect {
     fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
         if let Err(error) = self.step() {
             return Some(Err(error));
+        }
+        // ESCAPE takes a single value. In the stored text `a LIKE b ESCAPE '!' IN (c)`, IN applies to the result of LIKE.
+        if is_keyword(&parser.get_current_token().token, Keyword::ESCAPE) {
+            let value = parser.parse_value();
+            self.is_after_escape.set(value.is_ok());
+            return Some(value.map(Expr::Value));
         }
         if let Some(own) = precedence::of_prefix(&parser.peek_token_ref().token, self.precedence) {
             let op = match parser.next_token().token {

@@ -16,7 +16,7 @@ use kalam_model::object_name;
 use sqlparser::ast::{
     Cte, Expr, Fetch, Function, GroupByExpr, Ident, Join, JoinConstraint, JoinOperator,
     LimitClause, NamedWindowDefinition, NamedWindowExpr, ObjectName, ObjectNamePart, OrderBy,
-    OrderByExpr, OrderByKind, OrderByOptions, Query, Select, SelectFlavor, SelectItem,
+    OrderByExpr, OrderByKind, OrderByOptions, OrderBySort, Query, Select, SelectFlavor, SelectItem,
     SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableFactor, TableWithJoins, Value,
     ValueWithSpan, Values, Visit, VisitMut, Visitor, WildcardAdditionalOptions, With,
 };
@@ -414,11 +414,17 @@ fn check_order_list(list: &[OrderByExpr]) -> Result<(), Error> {
              expr: _,
              options:
                  OrderByOptions {
-                     asc: _,
+                     sort,
                      nulls_first: _,
                  },
              with_fill,
-         }| reject_if(with_fill.is_some(), "WITH FILL"),
+         }| {
+            reject_if(
+                matches!(sort, Some(OrderBySort::Using(_))),
+                "ORDER BY … USING",
+            )?;
+            reject_if(with_fill.is_some(), "WITH FILL")
+        },
     )
 }
 
@@ -590,7 +596,9 @@ fn check_table_factor(factor: &TableFactor) -> Result<(), Error> {
         TableFactor::JsonTable { .. } => Err(Error::unsupported("JSON_TABLE")),
         TableFactor::OpenJsonTable { .. } => Err(Error::unsupported("OPENJSON")),
         TableFactor::Pivot { .. } => Err(Error::unsupported("PIVOT")),
-        TableFactor::Unpivot { .. } => Err(Error::unsupported("UNPIVOT")),
+        TableFactor::Unpivot { .. } | TableFactor::UnpivotExpr { .. } => {
+            Err(Error::unsupported("UNPIVOT"))
+        }
         TableFactor::MatchRecognize { .. } => Err(Error::unsupported("MATCH_RECOGNIZE")),
         TableFactor::XmlTable { .. } => Err(Error::unsupported("XMLTABLE")),
         TableFactor::SemanticView { .. } => Err(Error::unsupported("SEMANTIC_VIEW")),

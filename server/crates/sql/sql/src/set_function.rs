@@ -235,7 +235,6 @@ fn as_json(expr: Expr) -> Expr {
         kind: ast::CastKind::Cast,
         expr: Box::new(expr),
         data_type: ast::DataType::JSON,
-        array: false,
         format: None,
     }
 }

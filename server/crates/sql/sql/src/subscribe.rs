@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use kalam_link_core::message::SubscribeOptions;
 use sqlparser::ast::{
-    self, Distinct, Expr, GroupByExpr, LimitClause, OrderByKind, SelectItem,
+    self, Distinct, Expr, GroupByExpr, LimitClause, OrderByKind, OrderBySort, SelectItem,
     SelectItemQualifiedWildcardKind, SetExpr, TableFactor, Visitor,
 };
 
@@ -273,7 +273,7 @@ fn order(order_by: ast::OrderBy) -> Result<Vec<OrderName>, Error> {
             };
             Ok(OrderName {
                 column,
-                descending: term.options.asc == Some(false),
+                descending: term.options.sort == Some(OrderBySort::Desc),
                 nulls_first: term.options.nulls_first,
             })
         })

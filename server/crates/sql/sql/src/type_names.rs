@@ -113,7 +113,9 @@ pub(crate) fn array_type(element: ColumnType) -> Result<ColumnType, Error> {
 #[must_use]
 pub fn element_type(written: &Written) -> Option<&Written> {
     match written {
-        Written::Array(ArrayElemTypeDef::SquareBracket(element, _)) => Some(element),
+        Written::Array(
+            ArrayElemTypeDef::SquareBracket(element, _) | ArrayElemTypeDef::Qualified(element, _),
+        ) => Some(element),
         _ => None,
     }
 }

@@ -7,8 +7,8 @@
 use std::ops::ControlFlow;
 
 use sqlparser::ast::{
-    Expr, ObjectName, Query, Select, Statement, TableFactor, ValueWithSpan, Visit, VisitMut,
-    Visitor, VisitorMut,
+    Expr, GroupByExpr, Ident, ObjectName, OrderBy, OrderByExpr, Query, Select, Statement,
+    TableFactor, ValueWithSpan, Visit, VisitMut, Visitor, VisitorMut,
 };
 
 /// Passes every node of a tree to `visitor`, until it breaks.
@@ -117,6 +117,10 @@ forward!(
     pre_visit_select: Select, post_visit_select: Select,
     pre_visit_relation: ObjectName, post_visit_relation: ObjectName,
     pre_visit_table_factor: TableFactor, post_visit_table_factor: TableFactor,
+    pre_visit_order_by: OrderBy, post_visit_order_by: OrderBy,
+    pre_visit_order_by_expr: OrderByExpr, post_visit_order_by_expr: OrderByExpr,
+    pre_visit_group_by: GroupByExpr, post_visit_group_by: GroupByExpr,
+    pre_visit_ident: Ident, post_visit_ident: Ident,
     pre_visit_expr: Expr, post_visit_expr: Expr,
     pre_visit_statement: Statement, post_visit_statement: Statement,
     pre_visit_value: ValueWithSpan, post_visit_value: ValueWithSpan

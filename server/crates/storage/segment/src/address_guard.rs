@@ -4,8 +4,9 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-use reqwest_of_object_store::dns::{Addrs, Name, Resolve, Resolving};
-use reqwest_of_object_store::{Client, ClientBuilder, redirect};
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use reqwest::{Client, ClientBuilder, redirect};
+use rustls::ClientConfig;
 
 /// The metadata services outside the link-local ranges: Alibaba, Azure, Oracle, AWS, EKS and Google.
 const METADATA_SERVICES: [IpAddr; 6] = [
@@ -41,8 +42,9 @@ pub async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 
 /// Returns a client that follows no redirect and checks every DNS lookup. The caller must check a URL whose host is an IP
 /// address, because the client does not look that up.
-pub fn http_client() -> ClientBuilder {
+pub fn http_client(tls: ClientConfig) -> ClientBuilder {
     Client::builder()
+        .tls_backend_preconfigured(tls)
         .redirect(redirect::Policy::none())
         .dns_resolver(Arc::new(GuardedResolver))
         .http1_only()

@@ -200,8 +200,9 @@ impl Footer {
     }
 
     fn locations(&self, group: usize, column: usize) -> &[PageLocation] {
-        let offsets = self.arrow.metadata().offset_index();
-        offsets.expect("`new` has read the page index")[group][column].page_locations()
+        let index = self.arrow.metadata().page_index();
+        let locations = index.and_then(|index| index.page_locations(group, column));
+        locations.expect("`new` has read the page index")
     }
 
     /// Splits a row group into runs at every page boundary of the given columns, and returns each column's statistics
@@ -255,26 +256,30 @@ impl Footer {
 
     /// Returns the row range and the statistics of each page of a column.
     fn pages(&self, group: usize, column: usize) -> Result<(Vec<Range<usize>>, ColumnBounds)> {
-        let metadata = self.arrow.metadata();
-        let (values, offsets) = metadata
-            .column_index()
-            .zip(metadata.offset_index())
-            .ok_or_else(|| missing_from_footer("page index"))?;
-        let pages = offsets[group][column].page_locations().iter();
+        let index = self
+            .arrow
+            .metadata()
+            .page_index()
+            .filter(|index| index.is_complete());
+        let index = &**index.ok_or_else(|| missing_from_footer("page index"))?;
+        let pages = index
+            .page_locations(group, column)
+            .ok_or_else(|| missing_from_footer("page index"))?
+            .iter();
         let starts: Vec<usize> = pages.map(|page| page.first_row_index as usize).collect();
         let rows = self.ranges(group, &starts);
         let field = self.arrow.schema().field(column);
         let statistics =
             StatisticsConverter::from_column_index(column, field, self.arrow.parquet_schema())?;
-        let nulls = statistics.data_page_null_counts(values, offsets, [&group])?;
+        let nulls = statistics.data_page_null_counts(index, [&group])?;
         let nulls = nulls.iter().zip(&rows).map(|(nulls, rows)| {
             nulls.map_or(NullPresence::Unknown, |nulls| {
                 NullPresence::of(nulls, rows.len() as u64)
             })
         });
         let bounds = ColumnBounds {
-            min: statistics.data_page_mins(values, offsets, [&group])?,
-            max: statistics.data_page_maxes(values, offsets, [&group])?,
+            min: statistics.data_page_mins(index, [&group])?,
+            max: statistics.data_page_maxes(index, [&group])?,
             nulls: nulls.collect(),
         };
         Ok((rows, bounds))

@@ -3,7 +3,7 @@
 use std::path::{Component, Path, PathBuf};
 
 use kalam_model::{BucketConfig, StorageDef, StorageKind};
-use reqwest_of_object_store::Url;
+use reqwest::Url;
 
 use crate::address_guard::is_forbidden;
 use crate::error::Error;

@@ -59,7 +59,7 @@ struct VerifiedOidcToken {
 
 impl Providers {
     /// Creates the providers without fetching their keys. [`refresh_keys`](Self::refresh_keys) fetches them.
-    pub fn new(config: &OidcConfig) -> reqwest_of_object_store::Result<Self> {
+    pub fn new(config: &OidcConfig) -> reqwest::Result<Self> {
         let provider = |setting: &ProviderSetting| {
             Ok(Provider {
                 keys: KeyCache::new(setting, config)?,
@@ -68,7 +68,7 @@ impl Providers {
         };
         let all = config.providers.iter().map(provider);
         Ok(Self {
-            all: all.collect::<reqwest_of_object_store::Result<_>>()?,
+            all: all.collect::<reqwest::Result<_>>()?,
             verified: Cache::new(VERIFIED_MIN),
             rejections: RejectionLog::new(),
         })

@@ -6,7 +6,7 @@ use kalam_model::check_identifier;
 use lettre::message::Mailbox;
 use lettre::transport::smtp::extension::ClientId;
 use lettre::{AsyncSmtpTransport, Tokio1Executor};
-use reqwest_of_object_store::Url;
+use reqwest::Url;
 
 use kalam_engine::live::AccountLimits;
 

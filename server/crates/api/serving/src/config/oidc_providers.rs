@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use kalam_model::{ProviderLink, UserId};
-use reqwest_of_object_store::Url;
+use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
 use super::value_types::Setting;

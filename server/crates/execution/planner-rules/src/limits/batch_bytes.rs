@@ -24,7 +24,7 @@ use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursio
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::scalar_subquery::ScalarSubqueryExpr;
-use datafusion::physical_plan::execution_plan::Boundedness;
+use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec};
 use datafusion::physical_plan::metrics::MetricsSet;
@@ -176,6 +176,8 @@ impl LimitedExec {
                     requires_infinite_memory: false,
                 };
                 let properties = PlanProperties::clone(operator.properties());
+                // DataFusion rejects a plan with an unbounded operator that has output only at the end.
+                let properties = properties.with_emission_type(EmissionType::Incremental);
                 Arc::new(properties.with_boundedness(unbounded))
             }
             _ => Arc::clone(operator.properties()),

@@ -27,6 +27,10 @@ use crate::error::Error;
 /// optimizations, so small expressions keep them.
 const COPIED_NODES_MAX: usize = 256;
 
+/// The levels of `coalesce` and CASE around which a `coalesce` may become CASE. The time to derive the type of a CASE doubles
+/// with each level that has a call in it, as in `coalesce(a, abs(coalesce(b, abs(…))))`.
+const CASE_LEVELS_MAX: usize = 4;
+
 /// Returns whether the simplifier may repeat an operand of `expr`.
 pub(crate) fn may_repeat_operand(expr: &Expr) -> bool {
     match expr {
@@ -39,10 +43,17 @@ pub(crate) fn may_repeat_operand(expr: &Expr) -> bool {
 pub(crate) fn limit_repetition(expr: Expr) -> Result<Transformed<Expr>> {
     // The predicted sizes of the expressions whose parent has not been visited yet.
     let (mut sizes, mut written) = (Vec::<usize>::new(), 0);
+    // The levels of `coalesce` and CASE in the same expressions.
+    let mut levels = Vec::<usize>::new();
     let limited = expr.transform_up(|mut part| {
         let operands = sizes.split_off(sizes.len() - operand_count(&part)?);
         let copied = copied_nodes(&part, &operands);
-        let is_changed = copied > COPIED_NODES_MAX && evaluate_once(&mut part);
+        let inner_levels = levels.drain(sizes.len()..).max().unwrap_or(0);
+        levels
+            .push(inner_levels + usize::from(is_coalesce(&part) || matches!(part, Expr::Case(_))));
+        // With a volatile argument, DataFusion would evaluate all arguments, even those that fail.
+        let is_kept = is_coalesce(&part) && (inner_levels > CASE_LEVELS_MAX || part.is_volatile());
+        let is_changed = (is_kept || copied > COPIED_NODES_MAX) && evaluate_once(&mut part);
         let added = own_nodes(&part).saturating_add(if is_changed { 0 } else { copied });
         sizes.push(sum(&operands).saturating_add(added));
         written += own_nodes(&part);

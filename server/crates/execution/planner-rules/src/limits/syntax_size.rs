@@ -220,7 +220,7 @@ fn check_count(count: usize, max: usize, what: &'static str) -> ControlFlow<Erro
 fn repeated_operands(expr: &Expr) -> Vec<(&Expr, usize)> {
     match expr {
         // DataFusion derives the type and the nullability of CASE separately, and both again for each call in it. The
-        // first result that is not NULL decides the type, and the conditions affect the nullability.
+        // conditions affect the nullability. Only the first result that is not NULL counts, since `nested_results` bounds them all.
         Expr::Case {
             operand,
             conditions,

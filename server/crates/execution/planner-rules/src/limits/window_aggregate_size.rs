@@ -141,10 +141,6 @@ impl AggregateUDFImpl for TrackedAggregate {
         self.inner.return_field(self.inner_arguments(fields))
     }
 
-    fn is_nullable(&self) -> bool {
-        self.inner.is_nullable()
-    }
-
     /// Keeps the types, because they were coerced before this wrapper replaced `inner`.
     fn coerce_types(&self, types: &[ArrowType]) -> Result<Vec<ArrowType>> {
         Ok(types.to_vec())

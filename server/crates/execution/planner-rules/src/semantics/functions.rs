@@ -32,6 +32,7 @@ use datafusion::logical_expr::{AggregateUDF, ScalarUDF};
 
 use crate::limits::function_result_size;
 use crate::limits::nested_types::BoundedConstructors;
+use crate::workarounds::strip_coalesce_metadata::without_metadata;
 use json_operators::JsonOperators;
 use scalar_function::Kernel as _;
 
@@ -68,6 +69,7 @@ pub fn scalar_functions() -> Vec<Arc<ScalarUDF>> {
     let mut functions: Vec<_> = built_in
         .into_iter()
         .map(arrays::corrected)
+        .map(without_metadata)
         .map(function_result_size::with_size_limit)
         .chain(own.map(Arc::new))
         .collect();

@@ -7,9 +7,9 @@
 //!
 //! No upstream issue is known.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
+use arrow::datatypes::Metadata;
 use datafusion::common::metadata::FieldMetadata;
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{Column, DFSchema, Result};
@@ -18,7 +18,7 @@ use datafusion::logical_expr::logical_plan::RecursiveQuery;
 use datafusion::logical_expr::{Expr, LogicalPlan, Projection};
 
 /// The metadata of each column.
-type ColumnMetadata = Vec<HashMap<String, String>>;
+type ColumnMetadata = Vec<Metadata>;
 
 /// Aligns the metadata of every recursive CTE in `plan`.
 pub fn align_recursive_cte_metadata(plan: LogicalPlan) -> Result<LogicalPlan> {

@@ -14,7 +14,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
 use datafusion::common::{
-    DFSchema, DFSchemaRef, Dependency, FunctionalDependence, FunctionalDependencies, Result,
+    DFSchema, DFSchemaRef, Dependency, FunctionalDependence, FunctionalDependencies, NullEquality,
+    Result,
 };
 use datafusion::logical_expr::planner::{
     PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning,
@@ -24,13 +25,14 @@ use datafusion::logical_expr::{Aggregate, LogicalPlan, Unnest};
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule};
 use kalam_sql::ast::{Query, TableFactor};
 
+use super::cast_recursive_terms::cast_term;
 use crate::limits::join_size::JoinSize;
 
 /// The input position of an output column that is not a copy of an input column.
 const COMPUTED: usize = usize::MAX;
 
 /// Corrects each item of FROM, from whose dependencies the SQL planner extends GROUP BY and chooses window frames. It
-/// also applies the limit on the size of joins. Each query needs its own instance.
+/// also applies the limit on the size of joins, and casts recursive terms. Each query needs its own instance.
 #[derive(Debug)]
 pub struct DependencyPlanner {
     /// Whether the next call is for the relation that this planner has passed back to DataFusion.
@@ -56,7 +58,8 @@ impl RelationPlanner for DependencyPlanner {
         if self.is_delegating.fetch_not(Ordering::Relaxed) {
             return Ok(RelationPlanning::Original(Box::new(relation)));
         }
-        let plan = correct_output(context.plan(relation)?)?.data;
+        let plan = context.plan(relation)?;
+        let plan = correct_output(cast_term(plan, context)?)?.data;
         self.joins.add(&plan)?;
         Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(
             plan, None,
@@ -136,23 +139,29 @@ fn after_aggregate(aggregate: &Aggregate) -> Result<FunctionalDependencies> {
             .and_then(|column| input.schema().maybe_index_of_column(column))
             .unwrap_or(COMPUTED)
     }));
-    let unique = |columns: Vec<usize>, is_nullable: bool| {
-        FunctionalDependence::new(columns, (0..fields.len()).collect(), is_nullable)
-            .with_mode(Dependency::Single)
-    };
+    let all = Vec::from_iter(0..fields.len());
     let mut result = dependencies(input)
         .project_functional_dependencies(&positions, fields.len())
         .to_vec();
     for one in &mut result {
         if (0..groups.len()).all(|at| one.target_indices.contains(&at)) {
-            *one = unique(one.source_indices.clone(), one.nullable);
+            one.target_indices.clone_from(&all);
+            one.mode = Dependency::Single;
         }
     }
-    if result.iter().all(|one| one.mode == Dependency::Multi) {
+    let is_key = |one: &FunctionalDependence| {
+        one.mode == Dependency::Single && one.is_valid_across_nulls(&aggregate.schema)
+    };
+    if !result.iter().any(is_key) {
         let is_nullable = fields[..groups.len()]
             .iter()
             .any(|field| field.is_nullable());
-        result.push(unique((0..groups.len()).collect(), is_nullable));
+        let key = FunctionalDependence::new((0..groups.len()).collect(), all, is_nullable);
+        // All NULLs form one group.
+        result.push(
+            key.with_mode(Dependency::Single)
+                .with_null_equality(NullEquality::NullEqualsNull),
+        );
     }
     Ok(FunctionalDependencies::new(result))
 }

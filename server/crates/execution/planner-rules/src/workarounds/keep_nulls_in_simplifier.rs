@@ -131,8 +131,11 @@ fn add_barriers(mut expr: Expr) -> Result<Transformed<Expr>> {
         _ => return Ok(expr),
     };
     expr.transform_data(|expr| {
+        let is_case = matches!(expr, Expr::Case(_));
         expr.map_children(|operand| {
-            let is_open = operator(&operand).is_some_and(|op| open.contains(&op));
+            // A call between two levels of CASE would double the time to derive their type.
+            let is_open = operator(&operand).is_some_and(|op| open.contains(&op))
+                || (is_case && matches!(operand, Expr::Case(_)));
             Ok(if !is_open && may_become_list(&operand)? {
                 Transformed::yes(Barrier::around(operand))
             } else {

@@ -41,7 +41,6 @@ pub(crate) fn strip_values_metadata(values: &mut Values) {
                     kind: CastKind::Cast,
                     expr,
                     data_type: data_type.clone(),
-                    array: false,
                     format: None,
                 };
             }

@@ -5,9 +5,8 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array as _, ArrayRef, Scalar, new_null_array};
-use arrow::compute::is_not_null;
-use arrow::compute::kernels::zip::zip;
+use arrow::array::{Array as _, ArrayRef, new_null_array};
+use arrow::compute::interleave;
 use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
 
@@ -18,8 +17,19 @@ pub(super) fn clear_null_slots(array: &ArrayRef) -> Result<ArrayRef, ArrowError>
     if array.null_count() == 0 || has_variable_length {
         return Ok(Arc::clone(array));
     }
-    let null = Scalar::new(new_null_array(array.data_type(), 1));
-    zip(&is_not_null(array)?, array, &null)
+    // `zip` would only mark the NULLs, and keep their bytes.
+    let null = new_null_array(array.data_type(), 1);
+    let source = |row| {
+        if array.is_valid(row) {
+            (0, row)
+        } else {
+            (1, 0)
+        }
+    };
+    interleave(
+        &[array.as_ref(), null.as_ref()],
+        &Vec::from_iter((0..array.len()).map(source)),
+    )
 }
 
 #[cfg(test)]

@@ -489,7 +489,7 @@ fn list_writer(array: &ArrayRef, encoding: BytesEncoding) -> Result<Writer, Erro
             values = list.values().clone();
             let length = index(list.value_length().into());
             range = Box::new(move |row| {
-                let start = index(list.value_offset(row).into());
+                let start = list.value_offset_at(row);
                 start..start + length
             });
         }

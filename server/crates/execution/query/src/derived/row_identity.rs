@@ -14,8 +14,8 @@ use kalam_model::{Field, Namespace, OrderColumn, TableKind};
 use kalam_query_runtime::Planner;
 use kalam_query_runtime::names::visibility;
 use kalam_sql::ast::{
-    self, Distinct, Expr, GroupByExpr, Ident, OrderByExpr, OrderByKind, OrderByOptions, Select,
-    SetExpr, Visitor,
+    self, Distinct, Expr, GroupByExpr, Ident, OrderByExpr, OrderByKind, OrderByOptions,
+    OrderBySort, Select, SetExpr, Visitor,
 };
 use kalam_sql::from_items::{self, NamedItem};
 use kalam_sql::query_shape::QueryShape;
@@ -80,7 +80,7 @@ pub(super) fn add_columns(
     for OrderByExpr { expr, options, .. } in &terms {
         let found = columns.at_position(expr).or_else(|| columns.named(expr));
         let found = found.or_else(|| columns.selecting(expr));
-        let is_descending = options.asc == Some(false);
+        let is_descending = options.sort == Some(OrderBySort::Desc);
         order_by.push(OrderColumn {
             column: found.or_else(|| columns.add(expr, "_order"))?,
             is_descending,

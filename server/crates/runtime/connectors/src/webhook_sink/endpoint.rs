@@ -7,10 +7,8 @@ use base64::engine::general_purpose::STANDARD;
 use chrono::NaiveDateTime;
 use kalam_model::Timestamp;
 use kalam_segment::address_guard;
-use reqwest_of_object_store::header::{
-    AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER,
-};
-use reqwest_of_object_store::{Client, Url};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
+use reqwest::{Client, Url};
 use ring::hmac;
 
 use crate::error::Error;
@@ -52,9 +50,8 @@ impl Endpoint {
             headers.insert(AUTHORIZATION, value);
         }
         // A proxy would resolve the host itself, and so bypass the address check.
-        let client = address_guard::http_client()
+        let client = address_guard::http_client(tls::client_config(options)?)
             .no_proxy()
-            .use_preconfigured_tls(tls::client_config(options)?)
             .user_agent(concat!("kalamdb/", env!("CARGO_PKG_VERSION")))
             .default_headers(headers)
             .timeout(TIMEOUT);

@@ -7,7 +7,7 @@ use kalam_sql::column_names::contains_subquery;
 use kalam_sql::expr_tree::{Node, SqlType, folded_parts};
 use kalam_sql::query_shape::plain_select;
 use kalam_sql::{fold, walk};
-use sqlparser::ast::{self, Distinct, OrderByKind, SelectItem};
+use sqlparser::ast::{self, Distinct, OrderByKind, OrderBySort, SelectItem};
 
 use super::expressions::unwritten;
 use super::names::{Lookup, reference};
@@ -244,7 +244,7 @@ pub(super) fn few<T>(terms: &[T]) -> Option<&[T]> {
 }
 
 pub(super) fn order_column(term: &ast::OrderByExpr, column: usize) -> Option<OrderColumn> {
-    let is_descending = term.options.asc == Some(false);
+    let is_descending = term.options.sort == Some(OrderBySort::Desc);
     term.with_fill.is_none().then_some(OrderColumn {
         column,
         is_descending,

@@ -250,7 +250,6 @@ impl<'a> Compiler<'a> {
                 kind,
                 expr,
                 data_type,
-                array: false,
                 format: None,
             } => self.cast(kind, expr, data_type, ast),
             E::Case {

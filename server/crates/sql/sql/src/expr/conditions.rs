@@ -52,14 +52,14 @@ impl Compiler<'_> {
                 expr,
                 pattern,
                 escape_char: escape,
-            } => (negated, self.like(expr, pattern, escape.as_ref(), ast)?),
+            } => (negated, self.like(expr, pattern, escape.as_deref(), ast)?),
             E::SimilarTo {
                 negated,
                 expr,
                 pattern,
                 escape_char,
             } => {
-                let escape = escape_char.as_ref();
+                let escape = escape_char.as_deref();
                 (negated, self.similar_to(expr, pattern, escape, ast)?)
             }
             _ => {
@@ -195,11 +195,11 @@ impl Compiler<'_> {
         &mut self,
         input: &ast::Expr,
         pattern: &ast::Expr,
-        escape: Option<&ast::ValueWithSpan>,
+        escape: Option<&ast::Expr>,
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
         const ESCAPE_DEFAULT: char = '\\';
-        let escape = match escape.map(|escape| &escape.value) {
+        let escape = match escape_value(escape, ast)? {
             None => ESCAPE_DEFAULT,
             Some(ast::Value::SingleQuotedString(text)) => {
                 let mut characters = text.chars();
@@ -227,11 +227,11 @@ impl Compiler<'_> {
         &mut self,
         input: &ast::Expr,
         pattern: &ast::Expr,
-        escape: Option<&ast::ValueWithSpan>,
+        escape: Option<&ast::Expr>,
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
-        let escape = match escape {
-            Some(escape) => literal::other(&escape.value)?,
+        let escape = match escape_value(escape, ast)? {
+            Some(escape) => literal::other(escape)?,
             None => Value::Text("\\".to_owned()),
         };
         let matches = if self.is_citext(input) {
@@ -246,6 +246,18 @@ impl Compiler<'_> {
             ast,
         )?;
         self.shared(matches, vec![input, regex], ast)
+    }
+}
+
+/// Returns the literal of an ESCAPE clause.
+fn escape_value<'a>(
+    escape: Option<&'a ast::Expr>,
+    ast: &ast::Expr,
+) -> Result<Option<&'a ast::Value>, Error> {
+    match escape {
+        None => Ok(None),
+        Some(ast::Expr::Value(literal)) => Ok(Some(&literal.value)),
+        Some(_) => Err(needs_planner(ast)),
     }
 }
 

@@ -40,7 +40,6 @@ pub(super) fn with_text_operand(ast: &ast::Expr) -> Option<ast::Expr> {
             kind: ast::CastKind::Cast,
             expr: expr.clone(),
             data_type: ast::DataType::Text,
-            array: false,
             format: None,
         };
     }

@@ -110,7 +110,6 @@ fn rounded_cast(
         kind,
         expr: Box::new(input),
         data_type,
-        array: false,
         format: None,
     };
     (
@@ -148,7 +147,6 @@ fn cast_to_text(expr: Expr) -> Expr {
         kind: ast::CastKind::Cast,
         expr: Box::new(expr),
         data_type: ast::DataType::Text,
-        array: false,
         format: None,
     }
 }
@@ -302,7 +300,6 @@ fn array_elements(array: &Expr) -> Option<Vec<Expr>> {
                 kind: kind.clone(),
                 expr: Box::new(element),
                 data_type: (**element_type).clone(),
-                array: false,
                 format: None,
             };
             Some(array_elements(expr)?.into_iter().map(cast).collect())

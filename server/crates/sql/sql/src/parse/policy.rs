@@ -328,7 +328,6 @@ pub fn with_email(mut filter: Expr, email: Option<&str>) -> Expr {
                 kind: ast::CastKind::Cast,
                 expr: Box::new(value),
                 data_type: ast::DataType::Text,
-                array: false,
                 format: None,
             };
         }

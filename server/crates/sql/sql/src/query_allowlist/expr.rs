@@ -2,9 +2,9 @@
 
 use kalam_model::object_name::IDENTIFIER_BYTES_MAX;
 use sqlparser::ast::{
-    AccessExpr, Array, CastKind, CeilFloorKind, DataType, Expr, Function, FunctionArg,
-    FunctionArgExpr, FunctionArgumentClause, FunctionArgumentList, FunctionArguments, Ident,
-    Interval, TypedString, Value, WindowFrame, WindowSpec, WindowType,
+    AccessExpr, Array, ArrayElemTypeDef, CastKind, CeilFloorKind, DataType, Expr, Function,
+    FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArgumentList, FunctionArguments,
+    Ident, Interval, TypedString, Value, WindowFrame, WindowSpec, WindowType,
 };
 
 use super::{check_order_list, reject_if, single_part};
@@ -21,7 +21,6 @@ pub(super) fn check_node(expr: &Expr) -> Result<(), Error> {
             kind,
             expr: _,
             data_type,
-            array,
             format,
         } => {
             reject_if(*kind == CastKind::SafeCast, "SAFE_CAST")?;
@@ -29,7 +28,6 @@ pub(super) fn check_node(expr: &Expr) -> Result<(), Error> {
                 *kind == CastKind::TryCast && matches!(data_type, DataType::Array(_)),
                 "TRY_CAST to an array",
             )?;
-            reject_if(*array, "CAST to an array of another type")?;
             reject_if(format.is_some(), "FORMAT in a cast")?;
             check_cast(data_type)
         }
@@ -156,6 +154,7 @@ fn unsupported_expr(expr: &Expr) -> Error {
             return Error::unsupported(format!("`{prefix}` before a string"));
         }
         Expr::JsonAccess { .. } => "`:` after an expression",
+        Expr::IsJson { .. } => "IS JSON",
         Expr::IsNormalized { .. } => "IS NORMALIZED",
         Expr::InUnnest { .. } => "IN UNNEST",
         Expr::RLike { .. } => "RLIKE or REGEXP",
@@ -184,6 +183,10 @@ pub(crate) fn check_column(parts: &[Ident]) -> Result<(), Error> {
 
 fn check_cast(data_type: &DataType) -> Result<(), Error> {
     match data_type {
+        DataType::Array(ArrayElemTypeDef::Qualified(..)) => Err(Error::unsupported_with_hint(
+            "CAST to an array of another type",
+            "write the type with brackets: INT[]",
+        )),
         DataType::Interval { fields, precision } if fields.is_some() || precision.is_some() => {
             Err(Error::unsupported_with_hint(
                 format!("a cast to {data_type}"),

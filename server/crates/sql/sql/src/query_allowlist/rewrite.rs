@@ -282,7 +282,6 @@ fn cast_numeric_elements(expr: &mut Expr) {
                     kind: ast::CastKind::Cast,
                     expr: Box::new(std::mem::replace(item, Expr::value(ast::Value::Null))),
                     data_type: element.clone(),
-                    array: false,
                     format: None,
                 };
             }

@@ -129,7 +129,7 @@ impl Bucket {
                 return Ok(());
             };
             match store.copy(&from, &to).await {
-                // object_store 0.13 swaps the copy modes of GCS, so a retried rename fails because its own copy already
+                // A retried rename can fail because its own copy already
                 // exists. Any 409 maps to this error too, so the copy's size is checked. Renamed files are immutable.
                 Err(error @ StoreError::AlreadyExists { .. }) => {
                     let target = unless_missing(store.head(&to).await)?;

@@ -18,8 +18,8 @@ use object_store::memory::InMemory;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 
 use super::content_md5::WithContentMd5;
-use crate::address_guard;
 use crate::credentials::Credentials;
+use crate::{address_guard, system_tls};
 
 /// The pauses between the attempts add up to about 3.5 seconds. That outlasts throttling and still leaves time for the
 /// statement.
@@ -66,6 +66,7 @@ pub(crate) fn build(
     def: &StorageDef,
     credentials: Option<&Credentials>,
 ) -> object_store::Result<BucketClient> {
+    system_tls::install_provider();
     let retry = RetryConfig {
         max_retries: RETRIES_MAX,
         retry_timeout: RETRY_TIMEOUT,
@@ -163,7 +164,10 @@ fn gcs(def: &StorageDef, credentials: Option<&Credentials>) -> GoogleCloudStorag
     if let Some(endpoint) = &def.config.endpoint {
         builder = builder.with_base_url(endpoint);
     }
-    builder.with_bucket_name(&def.base)
+    // Bulk deletes need the JSON API, which a custom endpoint may lack.
+    builder
+        .with_disable_bulk_delete(true)
+        .with_bucket_name(&def.base)
 }
 
 /// An HTTP connector that rejects forbidden IP addresses on every lookup. An endpoint that is itself
@@ -173,7 +177,7 @@ struct GuardedConnector;
 
 impl HttpConnector for GuardedConnector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        let client = address_guard::http_client()
+        let client = address_guard::http_client(system_tls::client_config())
             .connect_timeout(CONNECT_TIMEOUT)
             .build();
         client

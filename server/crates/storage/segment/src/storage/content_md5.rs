@@ -69,8 +69,8 @@ impl WithContentMd5<HttpClient> {
             credential.map_err(|error| HttpError::new(HttpErrorKind::Request, error))?;
         AwsAuthorizer::new(&credential, "s3", &region)
             .with_sign_payload(sha256.is_some())
-            .authorize(request, sha256.as_deref());
-        Ok(())
+            .try_authorize(request, sha256.as_deref())
+            .map_err(|error| HttpError::new(HttpErrorKind::Request, error))
     }
 }
 

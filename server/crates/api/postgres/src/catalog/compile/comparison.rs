@@ -173,7 +173,7 @@ impl Compiler {
         };
         let (text, mut pattern) = (self.expr_as(expr, &Type::TEXT)?, self.expr(pattern)?);
         if let Some(escape) = escape_char {
-            let arguments = vec![pattern, self.literal(&escape.value)?];
+            let arguments = vec![pattern, self.expr(escape)?];
             pattern = self.call("like_escape", arguments)?.0;
         }
         Ok(self.compare(text, symbol, pattern)?.negate_if(*negated))

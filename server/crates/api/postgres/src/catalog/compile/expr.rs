@@ -102,7 +102,6 @@ impl Compiler {
                 kind: CastKind::Cast | CastKind::DoubleColon,
                 expr,
                 data_type,
-                array: false,
                 format: None,
             } => self.explicit_cast(expr, data_type),
             Expr::Collate { expr, collation } => {

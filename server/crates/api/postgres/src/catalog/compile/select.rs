@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use kalam_sql::fold;
 use sqlparser::ast::{
-    self, Distinct, Expr, GroupByExpr, OrderByExpr, SelectFlavor, SelectItem,
+    self, Distinct, Expr, GroupByExpr, OrderByExpr, OrderBySort, SelectFlavor, SelectItem,
     SelectItemQualifiedWildcardKind, WildcardAdditionalOptions,
 };
 
@@ -216,7 +216,7 @@ impl Compiler {
 
 pub(super) fn sort_key(item: &OrderByExpr, column: usize) -> Result<SortKey> {
     reject_if(item.with_fill.is_some(), "WITH FILL")?;
-    let is_descending = item.options.asc == Some(false);
+    let is_descending = item.options.sort == Some(OrderBySort::Desc);
     Ok(SortKey {
         column,
         is_descending,

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-// Reuses the HTTP client that the server already links for object storage.
-use reqwest_of_object_store::{self as reqwest, Client, StatusCode, Url, redirect};
+use reqwest::{Client, StatusCode, Url, redirect};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
@@ -62,6 +61,7 @@ pub(super) struct KeyFetcher {
 impl KeyFetcher {
     pub(super) fn new(setting: &ProviderSetting, timeout: Duration) -> reqwest::Result<Self> {
         let mut client = Client::builder()
+            .tls_backend_preconfigured(kalam_segment::system_tls::client_config())
             .user_agent(concat!("kalamdb/", env!("CARGO_PKG_VERSION")))
             .redirect(redirect::Policy::none())
             .pool_max_idle_per_host(0);

@@ -61,10 +61,7 @@ pub(super) struct KeyCache {
 }
 
 impl KeyCache {
-    pub(super) fn new(
-        setting: &ProviderSetting,
-        config: &OidcConfig,
-    ) -> reqwest_of_object_store::Result<Self> {
+    pub(super) fn new(setting: &ProviderSetting, config: &OidcConfig) -> reqwest::Result<Self> {
         Ok(Self {
             fetcher: KeyFetcher::new(setting, Duration::from_millis(config.timeout_ms))?,
             state: watch::Sender::new(State {

@@ -41,12 +41,28 @@ async fn nested_conditionals_over_different_columns_are_planned() {
     for step in [
         "CASE WHEN c# IS NOT NULL THEN c# ELSE @ END",
         "coalesce(c#, @)",
+        "CASE WHEN c# IS NOT NULL THEN c# ELSE nullif(@, c1) END",
+        "CASE c# IS NULL WHEN FALSE THEN c# ELSE least(@, c1) END",
+        "coalesce(c#, nullif(@, c1))",
     ] {
         let value = nested(39, step, "(70 / c40)::INT");
         let sql = format!("SELECT {value} FROM t ORDER BY id");
         check(&db, &sql, "[[1],[10],[1],[1],[-1]]").await;
         let sql = format!("SELECT id FROM t WHERE {value} > 1");
         check(&db, &sql, "[[2]]").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn conditionals_of_nested_subqueries_are_planned() {
+    let db = open().await;
+    for value in [
+        "CASE WHEN id = 0 THEN # ELSE abs(c39) END",
+        "coalesce(nullif(id, id), abs(c39))",
+    ] {
+        let rows = nested(40, &format!("(SELECT id, {value} AS c39 FROM @) s"), "t");
+        let sql = format!("SELECT sum(c39)::INT FROM {rows}");
+        check(&db, &sql, "[[4]]").await;
     }
 }
 

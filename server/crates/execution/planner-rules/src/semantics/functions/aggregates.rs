@@ -3,6 +3,7 @@
 //! DataFusion's accumulators for GROUP BY are used only for variances. Avoiding them corrects `corr`, whose formula for groups
 //! loses all precision on large values that are close together, such as timestamps.
 
+mod average;
 mod distinct_rows;
 mod float_extremes;
 mod intervals;
@@ -22,6 +23,7 @@ use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Grou
 use datafusion::physical_expr::PhysicalExpr;
 
 use crate::common::udf::forward_to_inner;
+use average::Average;
 use distinct_rows::DistinctRows;
 use float_extremes::FloatExtremes;
 use intervals::IntervalAggregate;
@@ -32,6 +34,9 @@ pub(crate) use sorted_distinct::sort_distinct_values;
 
 /// Wraps `function` if every call of it needs a correction, and returns any other function unchanged.
 pub(super) fn corrected(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
+    if function.name() == "avg" {
+        return Arc::new(AggregateUDF::new_from_impl(Average { inner: function }));
+    }
     if function.name() == "percentile_cont"
         || takes_pairs(function.name())
         || is_population_spread(function.name())

@@ -107,6 +107,8 @@ fn kernel_fails(call: &ScalarFunction, schema: &DFSchema) -> bool {
         "regexp_like" => may_be_blank(2),
         // They write a boolean as `true`.
         "concat" | "concat_ws" => has_type(|own| *own == ArrowType::Boolean),
+        // It rounds down, whereas stored expressions round towards zero.
+        "to_unixtime" => has_type(|own| matches!(own, ArrowType::Timestamp(..))),
         "trunc" => has_type(ArrowType::is_null),
         // Its years have 360 days, and its intervals have no quarters.
         "date_part"

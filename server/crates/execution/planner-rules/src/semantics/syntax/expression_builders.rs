@@ -53,7 +53,6 @@ pub(super) fn cast(expr: Expr, data_type: DataType) -> Expr {
         kind: CastKind::Cast,
         expr: Box::new(expr),
         data_type,
-        array: false,
         format: None,
     }
 }

@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, DataType, Expr, Function, Ident, Value, WindowFrameBound, WindowType,
+    BinaryOperator, DataType, Expr, Function, Ident, OrderBySort, Value, WindowFrameBound,
+    WindowType,
 };
 use kalam_sql::functions::syntax;
 use kalam_sql::set_function::ROW_FUNCTIONS;
@@ -135,7 +136,7 @@ fn mode(expr: &mut Expr) -> Result<(), Error> {
             message: "mode() needs WITHIN GROUP (ORDER BY …) with one sort key".to_owned(),
         });
     };
-    let descending = Expr::value(Value::Boolean(key.options.asc == Some(false)));
+    let descending = Expr::value(Value::Boolean(key.options.sort == Some(OrderBySort::Desc)));
     collect(function, key.expr);
     *expr = call("array_most_frequent", vec![take(expr), descending]);
     Ok(())

@@ -117,8 +117,11 @@ fn ignored_by_scalars(function: &Function) -> Option<&'static str> {
 }
 
 /// Rewrites a pattern with a custom escape character into an equivalent pattern with the default one.
-fn unescape(pattern: &mut Expr, escape_char: &mut Option<ValueWithSpan>) -> Result<(), Error> {
-    let Some(Value::SingleQuotedString(written)) = escape_char.as_ref().map(|one| &one.value)
+fn unescape(pattern: &mut Expr, escape_char: &mut Option<Box<Expr>>) -> Result<(), Error> {
+    let Some(Expr::Value(ValueWithSpan {
+        value: Value::SingleQuotedString(written),
+        ..
+    })) = escape_char.as_deref()
     else {
         return Ok(());
     };

@@ -235,7 +235,7 @@ fn as_call(expr: &mut Expr) -> Option<Expr> {
         } => {
             let escape = escape_char
                 .take()
-                .map_or_else(|| text("\\".to_owned()), Expr::Value);
+                .map_or_else(|| text("\\".to_owned()), |escape| *escape);
             let op = if *negated {
                 BinaryOperator::PGRegexNotMatch
             } else {

@@ -19,6 +19,7 @@ use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
 
 use super::null_aware_predicates::IS_MEMBER;
 use crate::common::plan_inspection::any_expr;
+use crate::common::preserve_column_names::map_expressions;
 
 /// Runs DataFusion's rule that turns predicate subqueries into joins, extended to predicates that are used as values.
 pub(crate) fn join_predicate_subqueries(
@@ -47,7 +48,7 @@ pub(super) fn with_joins(
 ) -> Result<LogicalPlan> {
     let names = NamePreserver::new(&plan);
     let mut input = plan.inputs()[0].clone();
-    let plan = plan.map_expressions(|expr| {
+    let plan = map_expressions(plan, |expr| {
         let name = names.save(&expr);
         let expr = expr.transform_down(|part| join(part, &mut input))?;
         Ok(expr.update_data(|expr| name.restore(expr)))

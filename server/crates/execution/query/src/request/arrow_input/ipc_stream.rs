@@ -9,7 +9,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::buffer::Buffer;
 use arrow::datatypes::{DataType as ArrowType, Field, Fields, Schema, SchemaRef};
-use arrow::ipc::convert::fb_to_schema;
+use arrow::ipc::convert::try_fb_to_schema;
 use arrow::ipc::reader::{read_dictionary, read_record_batch};
 use arrow::ipc::{self, Endianness, Message, root_as_message_with_opts};
 use flatbuffers::VerifierOptions;
@@ -61,7 +61,7 @@ impl IpcStream {
         let dictionary_ids = sent
             .iter()
             .filter_map(|field| Some(field.dictionary()?.id()));
-        let fields = fb_to_schema(schema).fields;
+        let fields = try_fb_to_schema(schema).map_err(invalid)?.fields;
         let unchecked = |field: &Arc<Field>| {
             Field::clone(field).with_data_type(without_string_views(field.data_type()))
         };

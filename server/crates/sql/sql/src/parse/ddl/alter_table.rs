@@ -283,7 +283,6 @@ fn is_plain_conversion(expr: &Expr, column: &str, new_type: &ColumnType) -> bool
             kind: CastKind::Cast | CastKind::DoubleColon,
             expr: inner,
             data_type,
-            array: false,
             format: None,
         } => {
             defined_type(data_type).is_ok_and(|cast| cast.to_string() == new_type.to_string())

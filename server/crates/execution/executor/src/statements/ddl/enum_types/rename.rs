@@ -114,7 +114,9 @@ fn with_new_name(sql: &str, id: &TableId, to: &str) -> Option<String> {
 
 fn rename_type(written: &mut DataType, to: &str) {
     match written {
-        DataType::Array(ArrayElemTypeDef::SquareBracket(element, _)) => rename_type(element, to),
+        DataType::Array(
+            ArrayElemTypeDef::SquareBracket(element, _) | ArrayElemTypeDef::Qualified(element, _),
+        ) => rename_type(element, to),
         DataType::Custom(name, _) => {
             name.0.pop();
             (name.0).push(ObjectNamePart::Identifier(Ident::with_quote('"', to)));

@@ -97,7 +97,11 @@ impl Accumulator for Percentile {
         let values = Vec::from(std::mem::take(&mut self.values));
         let values: ArrayRef = Arc::new(Float64Array::from(values));
         let list = SingleRowListArrayBuilder::new(strict_cast(&values, &self.data_type)?);
-        Ok(vec![list.build_list_scalar()])
+        // DataFusion's state also has the fraction.
+        Ok(vec![
+            list.build_list_scalar(),
+            ScalarValue::Float64(self.fraction),
+        ])
     }
 
     fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
