@@ -27,7 +27,7 @@ pub(super) fn connector(parameters: &mut Parameters) -> Result<Connector, Import
     };
     parameters.insert("sslmode".to_owned(), mode.to_owned());
     #[expect(deprecated, reason = "the other provider needs a large C library")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let unverified = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()?;

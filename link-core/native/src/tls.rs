@@ -44,7 +44,7 @@ impl fmt::Debug for Pem {
 pub(crate) fn config(trust: &Trust) -> Result<ClientConfig, Error> {
     let fail = |error| Error::Tls(Arc::new(error));
     #[expect(deprecated, reason = "the other provider needs a large C library")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .map_err(fail)?;

@@ -31,7 +31,7 @@ fn serve<T: Send + 'static>(
     let key = PrivateKeyDer::from_pem_slice(include_bytes!("tls/key.pem"))
         .expect("the file is valid PEM");
     #[expect(deprecated, reason = "the other provider needs a large C library")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("ring supports the default TLS versions")
@@ -55,7 +55,7 @@ fn trusting(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> 
         roots.add(certificate).expect("the certificate is valid");
     }
     #[expect(deprecated, reason = "the other provider needs a large C library")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("ring supports the default TLS versions")

@@ -22,7 +22,7 @@ pub(crate) fn client_config(options: &mut Options) -> Result<ClientConfig, Error
         return Ok(system_tls::client_config());
     };
     #[expect(deprecated, reason = "the other provider needs a large C library")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let verifier = Verifier::new(&pem, Arc::clone(&provider))
         .filter(|_| !pem.contains("PRIVATE KEY"))
         .ok_or_else(|| Error::option("TLS_CA", "must contain only certificates in PEM format"))?;

@@ -3,10 +3,10 @@
 //! The storage's id and endpoint are the associated data. Changing the endpoint therefore makes decryption fail,
 //! instead of sending the credentials to the new endpoint.
 
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::rand::{SecureRandom as _, SystemRandom};
 use kalam_model::{StorageDef, StorageKind, versioned_msgpack};
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use ring::digest::{SHA256, digest};
-use ring::rand::{SecureRandom as _, SystemRandom};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;

@@ -1,8 +1,8 @@
 //! Directory and file names in a storage. Any user or table name maps to a distinct directory inside the storage, even
 //! on a case-insensitive file system.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use kalam_model::{PathTemplates, Scope, SeqId, StorageLocation, TableId, UploadId};
-use ring::digest::{SHA256, digest};
 
 use crate::error::Error;
 

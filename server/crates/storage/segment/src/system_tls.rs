@@ -26,5 +26,5 @@ pub(crate) fn install_provider() {
 
 #[expect(deprecated, reason = "the other provider needs a large C library")]
 fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    rustls::crypto::aws_lc_rs::default_provider()
 }

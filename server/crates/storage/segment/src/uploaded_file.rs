@@ -3,9 +3,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use kalam_model::{FileInfo, MemberId, StorageLocation, UploadId, UploadPlace};
-use ring::digest::{Context, SHA256};
 
 use crate::block_on::block_on;
 use crate::error::Error;

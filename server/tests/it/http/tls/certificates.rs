@@ -89,7 +89,7 @@ impl Certificates {
             .add(CertificateDer::from_pem_file(self.path("ca.crt")).unwrap())
             .unwrap();
         #[expect(deprecated, reason = "the other provider needs a large C library")]
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         #[expect(deprecated, reason = "the other provider needs a large C library")]
         let tls = rustls::ClientConfig::builder()
             .with_root_certificates(roots)

@@ -56,7 +56,7 @@ impl PemFiles {
 
     pub(super) fn parse(&self) -> Result<Certificate, CertificateError> {
         #[expect(deprecated, reason = "the other provider needs a large C library")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let mut chain = self.chain.certificates()?;
         let key = self.key.private_key(self.key_setting)?;
         // TLS sends the server's own certificate first, but some CAs deliver it last.

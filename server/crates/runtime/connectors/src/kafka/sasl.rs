@@ -3,10 +3,10 @@
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 
+use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
-use ring::{digest, hmac, pbkdf2};
 
 use super::connection::Connection;
 use crate::error::Error;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use chrono::NaiveDateTime;
@@ -9,7 +10,6 @@ use kalam_model::Timestamp;
 use kalam_segment::address_guard;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
 use reqwest::{Client, Url};
-use ring::hmac;
 
 use crate::error::Error;
 use crate::options::Options;

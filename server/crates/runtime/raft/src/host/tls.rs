@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::hkdf;
 use rcgen::{CertificateParams, KeyPair, PKCS_ED25519};
-use ring::hkdf;
 use rustls::pki_types::{PrivatePkcs8KeyDer, ServerName};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig, version};
@@ -60,7 +60,7 @@ impl Tls {
         let mut roots = RootCertStore::empty();
         roots.add(certificate.clone())?;
         #[expect(deprecated, reason = "the other provider needs a large C library")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let (roots, provider) = (Arc::new(roots), provider);
         let client = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&version::TLS13])?
