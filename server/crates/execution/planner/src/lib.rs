@@ -8,7 +8,6 @@ mod datafusion_session;
 mod filter_pushdown;
 mod from_datafusion;
 mod name_scope;
-mod nullable_subqueries;
 mod parallelize_scans;
 mod parameters;
 mod plan_cache;

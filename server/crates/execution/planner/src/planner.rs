@@ -58,9 +58,7 @@ impl Planner for DataFusionPlanner {
         let target = PlanTarget::Rows(ResultConsumer::Client);
         self.inspect(task, |names| {
             let plan = logical(task, names, target)?;
-            let mut fields = fields_of(plan.schema().inner());
-            crate::nullable_subqueries::correct(&plan, &mut fields);
-            Ok(fields)
+            Ok(fields_of(plan.schema().inner()))
         })
     }
 
