@@ -31,7 +31,6 @@ use crate::limits::plan_size::bound_plan;
 use crate::workarounds::defer_join_keys::extract_plain_keys;
 use crate::workarounds::functional_dependencies::with_correct_dependencies;
 use crate::workarounds::hide_outer_join_constants::hide_outer_join_constants;
-use crate::workarounds::keep_sort_above_offset::keep_sort_above_offset;
 use crate::workarounds::subqueries::{
     exists_and_in_as_values, lateral_joins, non_equi_scalar_to_join,
 };
@@ -138,10 +137,7 @@ impl<R: OptimizerRule> OptimizerRule for WrappedRule<R> {
 
 /// Returns DataFusion's physical optimizer rules. The workarounds run first, so that all other rules see their barriers.
 pub fn physical_optimizer_rules() -> Vec<PhysicalRule> {
-    let mut rules = vec![
-        physical_rule("optional_sides", hide_outer_join_constants),
-        physical_rule("keep_sort_above_offset", keep_sort_above_offset),
-    ];
+    let mut rules = vec![physical_rule("optional_sides", hide_outer_join_constants)];
     rules.extend(PhysicalOptimizer::new().rules);
     let bounded = |rule: PhysicalRule| Arc::new(Bounded(rule)) as PhysicalRule;
     rules.into_iter().map(bounded).collect()

@@ -18,7 +18,6 @@ pub(crate) mod functional_dependencies;
 pub(crate) mod hide_outer_join_constants;
 pub(crate) mod keep_filter_above_aggregate;
 pub(crate) mod keep_nulls_in_simplifier;
-pub(crate) mod keep_sort_above_offset;
 pub(crate) mod lateral_unnest;
 
 pub(crate) mod qualify_wildcards;
