@@ -22,7 +22,6 @@ use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_optimizer::{PhysicalOptimizerContext, PhysicalOptimizerRule};
 use datafusion::physical_plan::ExecutionPlan;
 
-use crate::common::physical_rule::physical_rule;
 use crate::limits::cancellation;
 use crate::limits::deep_expressions::allows_physical_merging;
 use crate::limits::filter_growth::allows_physical_pushdown;
@@ -30,7 +29,6 @@ use crate::limits::join_size::reorder_joins;
 use crate::limits::plan_size::bound_plan;
 use crate::workarounds::defer_join_keys::extract_plain_keys;
 use crate::workarounds::functional_dependencies::with_correct_dependencies;
-use crate::workarounds::hide_outer_join_constants::hide_outer_join_constants;
 use crate::workarounds::subqueries::{
     exists_and_in_as_values, lateral_joins, non_equi_scalar_to_join,
 };
@@ -135,10 +133,9 @@ impl<R: OptimizerRule> OptimizerRule for WrappedRule<R> {
     }
 }
 
-/// Returns DataFusion's physical optimizer rules. The workarounds run first, so that all other rules see their barriers.
+/// Returns DataFusion's physical optimizer rules.
 pub fn physical_optimizer_rules() -> Vec<PhysicalRule> {
-    let mut rules = vec![physical_rule("optional_sides", hide_outer_join_constants)];
-    rules.extend(PhysicalOptimizer::new().rules);
+    let rules = PhysicalOptimizer::new().rules;
     let bounded = |rule: PhysicalRule| Arc::new(Bounded(rule)) as PhysicalRule;
     rules.into_iter().map(bounded).collect()
 }

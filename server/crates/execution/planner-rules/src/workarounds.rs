@@ -9,13 +9,11 @@
 //! - `u (id, t_id, b)` has the rows `(1, 1, 10)`, `(2, 1, NULL)` and `(3, 2, 20)`.
 
 pub(crate) mod align_recursive_cte_metadata;
-mod barrier;
 pub(crate) mod cast_recursive_terms;
 pub(crate) mod defer_join_keys;
 pub(crate) mod except_intersect_all;
 pub(crate) mod failed_limits;
 pub(crate) mod functional_dependencies;
-pub(crate) mod hide_outer_join_constants;
 pub(crate) mod keep_filter_above_aggregate;
 pub(crate) mod keep_nulls_in_simplifier;
 pub(crate) mod lateral_unnest;
