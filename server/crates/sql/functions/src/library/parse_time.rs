@@ -8,6 +8,7 @@ use super::Kind::{Printable, Text};
 use super::date_time::{days_of, micros_of};
 use super::interval::whole;
 use super::signature::{DATE, TIME, TIMESTAMP};
+use super::time_zones::Zone;
 use super::{Call, Datum, Function};
 use crate::cast::invalid;
 use crate::coerce::time::{DAY_MICROS, SECOND_MICROS, parse_time};
@@ -102,6 +103,15 @@ fn local_time(call: &Call<'_>, target: DataType) -> Result<(i64, i64), Error> {
 }
 
 fn by_strftime(text: &str, format: &str) -> Option<(i64, i64)> {
+    if let Some(format) = format.trim_end().strip_suffix(" %Z") {
+        let (text, zone) = text.trim_end().rsplit_once(' ')?;
+        let (local, _) = by_strftime(text, Some(format).filter(|own| !own.contains("%Z"))?)?;
+        return Some((Zone::parse(zone).ok()?.to_utc(local).ok()?, 0));
+    }
+    // chrono would skip the name of the zone.
+    if format.replace("%%", "").contains("%Z") {
+        return None;
+    }
     let mut fields = Parsed::new();
     parse(&mut fields, text, StrftimeItems::new(format)).ok()?;
     let time = match fields.hour_mod_12() {

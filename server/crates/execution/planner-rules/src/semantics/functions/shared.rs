@@ -121,7 +121,11 @@ fn kernel_fails(call: &ScalarFunction, schema: &DFSchema) -> bool {
             has_type(is_time_span)
         }
         "date_trunc" => has_type(is_time_span),
-        "to_date" | "to_timestamp" => text(1).is_some_and(|pattern| !pattern.contains('%')),
+        // They lack PostgreSQL's patterns, and `%Z` would use Arrow's time zone database.
+        "to_date" | "to_timestamp" => {
+            text(1).is_some_and(|pattern| !pattern.contains('%'))
+                || call.args.iter().skip(1).any(may_name_zone)
+        }
         "date_part" => text(0).is_some_and(|field| {
             let field = field.trim_matches(['\'', '"']).to_ascii_lowercase();
             matches!(
@@ -131,6 +135,14 @@ fn kernel_fails(call: &ScalarFunction, schema: &DFSchema) -> bool {
         }),
         _ => false,
     }
+}
+
+/// Returns whether a `strftime` format can have the field for the name of a time zone.
+pub(crate) fn may_name_zone(format: &Expr) -> bool {
+    format.as_literal().is_none_or(|literal| {
+        let text = literal.try_as_str().flatten();
+        text.is_some_and(|text| text.contains("%Z"))
+    })
 }
 
 fn accepts(function: &Function, arguments: &[Expr], schema: &DFSchema) -> bool {

@@ -23,6 +23,7 @@ use kalam_sql::functions::{self, INT_TO_HEX, INTERVAL_CHOICES, Kind, REGEXP_MATC
 use super::common_types::{CoercionContext, as_interval, cast_each, unify, unify_alternatives};
 use super::operand::{Operand, TypeInfo};
 use crate::common::scalar_values::decimal_scalar;
+use crate::error::Error;
 use crate::semantics::functions::aggregates::{correct_for_intervals, correct_in_window};
 use crate::semantics::functions::date_time::{DateBin, DateTrunc, MicrosOfMinute, TIMESTAMP};
 use crate::semantics::functions::decimal_arithmetic::{
@@ -123,6 +124,21 @@ pub(super) fn scalar(function: &ScalarUDF, args: &mut [Operand<'_>]) -> Result<O
         }
         ("to_timestamp", [seconds]) if seconds.data_type().is_numeric() => {
             Some(from_epoch_seconds(seconds))
+        }
+        // These would use Arrow's time zone database, which is older than that of `Zone`.
+        ("from_unixtime", [_, _]) => {
+            let hint = "use to_timestamp(seconds) AT TIME ZONE 'Europe/Berlin'";
+            return Err(
+                Error::unsupported_with_hint("from_unixtime with a time zone", hint).external(),
+            );
+        }
+        (name, [_, formats @ ..])
+            if (name == "to_date" || name.starts_with("to_timestamp"))
+                && formats.iter().any(|own| shared::may_name_zone(own.expr)) =>
+        {
+            let what = format!("this call of {name} with %Z or a computed format");
+            let hint = "use to_timestamp(string, format) with one format";
+            return Err(Error::unsupported_with_hint(what, hint).external());
         }
         ("ceil", [number]) if number.is_decimal() => Some(call(DecimalRounding::Ceil, args)),
         ("floor", [number]) if number.is_decimal() => Some(call(DecimalRounding::Floor, args)),
