@@ -33,6 +33,12 @@ pub struct DeclaredIndex {
         skip_serializing_if = "SqlVersion::is_default"
     )]
     pub sql_version: SqlVersion,
+    /// The Unicode version that has computed the lower-case keys and the values of `conditions`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unicode_version: Option<(u8, u8, u8)>,
+    /// The version of the time zone database that has computed the values of `conditions`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone_version: Option<String>,
 }
 
 /// A column or an expression of an index.
@@ -89,6 +95,11 @@ impl IndexDef {
             .zip(&declared.keys)
             .filter(|(column, key)| column.is_citext() || key.expression.is_some());
         declared.lowered = lowered.map(|(column, _)| column.id).collect();
+        if !declared.lowered.is_empty() {
+            declared
+                .unicode_version
+                .get_or_insert(char::UNICODE_VERSION);
+        }
         self.method = match declared.lowered.is_empty() && declared.conditions.is_empty() {
             true => IndexMethod::BTree,
             false => IndexMethod::Uniqueness,

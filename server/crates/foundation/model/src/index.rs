@@ -181,7 +181,7 @@ impl IndexDef {
     /// Returns whether this is a full-text index whose entries queries cannot use, because an older analyzer computes them.
     #[must_use]
     pub fn is_outdated(&self) -> bool {
-        (self.method.analyzer()).is_some_and(|own| self.analyzer_version < own.latest_version())
+        self.method.analyzer().is_some() && self.analyzer_version < AnalyzerVersion::CURRENT
     }
 
     /// Returns the definition for a build that starts over.
@@ -198,12 +198,19 @@ impl IndexDef {
     /// Returns whether both indexes have the same table, method, columns, order and uniqueness.
     #[must_use]
     pub fn is_equivalent(&self, other: &Self) -> bool {
+        let written = |index: &Self| {
+            index.declared.as_deref().map(|declared| DeclaredIndex {
+                unicode_version: None,
+                time_zone_version: None,
+                ..declared.clone()
+            })
+        };
         self.table == other.table
             && self.method == other.method
             && self.columns == other.columns
             && self.included == other.included
             && self.is_unique == other.is_unique
-            && self.declared == other.declared
+            && written(self) == written(other)
     }
 
     /// Returns whether this version of the table has all columns that the index uses.

@@ -224,3 +224,15 @@ pub fn normalize_address(text: &str) -> Option<String> {
             .all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
     is_name.then(|| format!("{}:{port}", host.to_ascii_lowercase()))
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn i2_a_new_unicode_version_needs_a_new_protocol_and_a_new_analyzer_version() {
+        assert_eq!(
+            char::UNICODE_VERSION,
+            (18, 0, 0),
+            "`apply` computes lower-case keys and postings: raise `PROTOCOL`, add an `AnalyzerVersion`, and update this test"
+        );
+    }
+}

@@ -26,10 +26,12 @@ pub enum AnalyzerVersion {
     V2,
     /// Changes only the lexemes of `to_tsvector`: a word keeps its combining marks, and an underscore can end a host name.
     V3,
+    /// Has the letters and the case pairs of Unicode 18.
+    V4,
 }
 
 impl AnalyzerVersion {
-    pub const CURRENT: Self = Self::V3;
+    pub const CURRENT: Self = Self::V4;
 
     #[must_use]
     pub const fn is_first(&self) -> bool {
@@ -118,15 +120,6 @@ impl Analyzer {
     #[must_use]
     pub const fn is_lexemes(self) -> bool {
         self as usize >= LANGUAGES.len()
-    }
-
-    /// Returns the last version that has changed the analyzer's terms. An index with that version needs no rebuild.
-    #[must_use]
-    pub const fn latest_version(self) -> AnalyzerVersion {
-        match self {
-            Self::SimpleLexemes | Self::EnglishLexemes => AnalyzerVersion::V3,
-            _ => AnalyzerVersion::V2,
-        }
     }
 
     /// Returns `None` for a language.

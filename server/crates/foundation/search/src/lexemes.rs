@@ -110,7 +110,7 @@ impl Configuration {
 fn read_token(text: &str, version: AnalyzerVersion, add: &mut impl FnMut(&str, bool)) -> usize {
     let (compound, word_length): (_, fn(&str) -> usize) = match version {
         AnalyzerVersion::V1 | AnalyzerVersion::V2 => (&COMPOUND_BEFORE_V3, letters_length),
-        AnalyzerVersion::V3 => (&COMPOUND, marked_word_length),
+        AnalyzerVersion::V3 | AnalyzerVersion::V4 => (&COMPOUND, marked_word_length),
     };
     let mut end = word_length(text);
     let may_be_compound = text[end..].starts_with(['<', '&', ':', '@', '.', '/', '+', '-', '_'])

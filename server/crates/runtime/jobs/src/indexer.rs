@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kalam_model::{
-    Analyzer, ApplyResult, Command, ErrorCode, IndexDef, IndexEntry, IndexNumber, IndexState,
-    MetaCommand, RaftGroup, Rejection, Scope, TableId, Timestamp,
+    AnalyzerVersion, ApplyResult, Command, ErrorCode, IndexDef, IndexEntry, IndexNumber,
+    IndexState, MetaCommand, RaftGroup, Rejection, Scope, TableId, Timestamp,
 };
 use kalam_state::{Error, InjectedBug, NodeState, Proposer};
 use kalam_store::Store;
@@ -186,16 +186,13 @@ impl IndexWorker {
     fn upgrade_analyzer(&self, suspended: &mut Suspended) -> Result<(), Error> {
         for table in self.state.catalog().tables() {
             for index in table.indexes.iter().filter(|index| index.is_outdated()) {
-                let Some(version) = index.method.analyzer().map(Analyzer::latest_version) else {
-                    continue;
-                };
                 tracing::info!(index = index.name, table = %table.def.id, "rebuilding a full-text index");
                 let (table, index) = (index.table, index.number);
                 suspended.remove(&index);
                 let rebuild = MetaCommand::RebuildIndex {
                     table,
                     index,
-                    version,
+                    version: AnalyzerVersion::CURRENT,
                 };
                 self.proposer.propose_blocking(Command::Meta(rebuild))?;
             }

@@ -20,6 +20,7 @@ use crate::column_restrictions::RestrictionExtractor;
 use crate::column_restrictions::lexemes_source;
 use crate::error::Error;
 use crate::expr::{ColumnScope, Comparison, Node, RowValues, TypedNode, compile_stored};
+use crate::functions::time_zones;
 use crate::parse::index::{CreateIndex, IndexedName, is_plain};
 use crate::parse::parse_expr;
 use crate::primary_key_filter::conjuncts;
@@ -320,7 +321,7 @@ fn unique(
         let hint = "test columns with IS [NOT] NULL, or against constants with =, <> and [NOT] IN, and combine the tests with AND";
         declared.conditions =
             predicate_conditions(sql, table).ok_or_else(|| unsupported(sql, hint))?;
-        declared.sql_version = SqlVersion::CURRENT;
+        record_versions(declared);
     }
     let is_btree = declared.lowered.is_empty() && declared.conditions.is_empty();
     Ok((
@@ -331,6 +332,15 @@ fn unique(
         },
         columns,
     ))
+}
+
+/// Records that this release has computed the keys and the conditions of a unique index.
+pub fn record_versions(declared: &mut DeclaredIndex) {
+    declared.unicode_version = Some(char::UNICODE_VERSION);
+    if declared.predicate.is_some() {
+        declared.sql_version = SqlVersion::CURRENT;
+        declared.time_zone_version = Some(time_zones::database_version().to_owned());
+    }
 }
 
 /// Returns the tests that the predicate of a unique index stands for, or `None` if an index cannot enforce it.

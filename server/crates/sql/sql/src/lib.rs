@@ -54,7 +54,9 @@ pub use expr::inputs::{InputType, compile_with_inputs, row_to_json};
 pub use expr::literal::{DecimalRecovery, recover_decimal};
 pub use expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
 
-pub use index_mapping::{ConflictTarget, declared_index, map_index, predicate_conditions};
+pub use index_mapping::{
+    ConflictTarget, declared_index, map_index, predicate_conditions, record_versions,
+};
 pub use kalam_functions::array_literal::parse_array_literal;
 pub use kalam_functions::cast::timestamp_in_text;
 pub use kalam_functions::coerce::assignment_cast::{

@@ -80,3 +80,46 @@ async fn i11_the_replacement_of_an_index_continues_after_a_crash_at_each_step() 
     }
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_unique_indexes_are_rebuilt_when_the_unicode_or_zone_version_changes() {
+    let node = TestNode::start().await;
+    let setup = [
+        "CREATE SHARED TABLE names (id INT PRIMARY KEY, name TEXT, code TEXT)",
+        "CREATE UNIQUE INDEX lowered ON names (lower(name))",
+        "CREATE UNIQUE INDEX partial ON names (code) WHERE code = 'new'",
+        "INSERT INTO names VALUES (1, 'Ann', 'new')",
+    ];
+    run(&node, &setup).await;
+    let outdate = |data: &Path| {
+        let store = Store::open(&data.join("db"), &StoreOptions::default()).unwrap();
+        let mut batch = store.batch();
+        for mut index in system_records::INDEXES.all(&store.snapshot()).unwrap() {
+            let declared = index.declared.as_mut().unwrap();
+            assert_eq!(declared.unicode_version, Some(char::UNICODE_VERSION));
+            if let Some(condition) = declared.conditions.first_mut() {
+                condition.values = vec![Value::Text("old".to_owned())];
+                declared.time_zone_version = Some("2025b".to_owned());
+            } else {
+                declared.unicode_version = Some((17, 0, 0));
+            }
+            system_records::INDEXES.put(&mut batch, &(index.table, index.number), &index);
+        }
+        batch.commit(Sync::Yes).unwrap();
+    };
+    let node = node.restart_after(outdate).await;
+    eventually("the replaced indexes", async || {
+        let catalog = node.catalog();
+        let table = catalog.tables().find(|own| &*own.def.id.name == "names")?;
+        let is_current = |index: &kalam_model::IndexDef| {
+            table.upgraded_index(index).is_none() && !index.name.ends_with("_upgrade")
+        };
+        table.indexes.iter().all(is_current).then_some(())
+    })
+    .await;
+    for row in ["(2, 'ANN', NULL)", "(3, NULL, 'new')"] {
+        let insert = format!("INSERT INTO names VALUES {row}");
+        error_message(&node, &insert, "CONSTRAINT_VIOLATION").await;
+    }
+    node.stop().await;
+}

@@ -39,7 +39,7 @@ fn create_answers(indexed: &[&[u32]]) -> Command {
     for index in &mut indexes {
         index.name = format!("answers_{}", index.name);
         index.method = IndexMethod::FullText(Analyzer::English);
-        index.analyzer_version = AnalyzerVersion::V2;
+        index.analyzer_version = AnalyzerVersion::CURRENT;
     }
     Command::Meta(MetaCommand::CreateTableWithIndexes { table, indexes })
 }

@@ -1,4 +1,4 @@
-//! Replaces each unique index whose predicate selects other rows since an upgrade.
+//! Replaces each unique index whose predicate selects other rows since an upgrade, or whose lower-case keys are outdated.
 //!
 //! The old index is enforced until its replacement is ready. Each step can be derived from the catalog, so the next leader
 //! continues after a crash. If the rows have duplicates, the build fails and the old index stays.
@@ -24,7 +24,7 @@ impl IndexWorker {
                 if !checked.contains(&old.number)
                     && let Some(upgraded) = table.upgraded_index(old)
                 {
-                    tracing::warn!(index = old.name, table = %table.def.id, "rebuilding a unique index, because the result of its predicate has changed");
+                    tracing::warn!(index = old.name, table = %table.def.id, "rebuilding a unique index, because an upgrade has changed its predicate or the rules for lower case");
                     let index = IndexDef {
                         name: format!("{}{SUFFIX}", old.name),
                         state: IndexState::Building,

@@ -9,6 +9,7 @@ use kalam_model::{
     WriteCommand,
 };
 use kalam_sql::changed_constructs::{in_column, in_condition, with_parentheses};
+use kalam_sql::functions::time_zones::database_version;
 use kalam_sql::parse::topic::bind_condition;
 
 use super::{Catalog, Table};
@@ -127,15 +128,29 @@ impl Catalog {
 }
 
 impl Table {
-    /// Returns the replacement for a unique index whose predicate selects other rows than those that have entries.
+    /// Returns the replacement for a unique index whose lower-case keys are those of another Unicode version, or whose
+    /// predicate selects other rows than those that have entries.
     #[must_use]
     pub fn upgraded_index(&self, index: &IndexDef) -> Option<IndexDef> {
         let mut declared = index.declared.clone().filter(|_| index.is_unique)?;
-        let predicate = kalam_sql::declared_index(index, &self.def)?.predicate?;
-        in_condition(&predicate, &self.def, declared.sql_version)?;
-        let conditions = kalam_sql::predicate_conditions(&predicate, &self.def);
-        declared.conditions = conditions.filter(|own| *own != declared.conditions)?;
-        declared.sql_version = SqlVersion::CURRENT;
+        let has_other_unicode = declared.unicode_version != Some(char::UNICODE_VERSION);
+        // During a rolling upgrade, a leader with older zone data must not undo the replacement.
+        let has_older_zones = declared.time_zone_version.as_deref() < Some(database_version());
+        let predicate = kalam_sql::declared_index(index, &self.def)?.predicate;
+        let conditions = predicate
+            .filter(|sql| {
+                has_other_unicode
+                    || has_older_zones
+                    || in_condition(sql, &self.def, declared.sql_version).is_some()
+            })
+            .and_then(|sql| kalam_sql::predicate_conditions(&sql, &self.def))
+            .filter(|own| *own != declared.conditions);
+        match conditions {
+            Some(conditions) => declared.conditions = conditions,
+            None if has_other_unicode && !declared.lowered.is_empty() => {}
+            None => return None,
+        }
+        kalam_sql::record_versions(&mut declared);
         Some(IndexDef {
             declared: Some(declared),
             ..index.clone()

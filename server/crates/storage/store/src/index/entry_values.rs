@@ -48,7 +48,7 @@ pub fn values_of(index: &IndexDef, table: &TableDef, row: &Row) -> IndexValues {
     }
     for (column, position) in index.columns.iter().zip(index.positions(table)) {
         let value = match &row.0[position] {
-            // Unicode never changes the case pairs of assigned characters, so releases agree on them (I2).
+            // Nodes with the same cluster protocol have the same Unicode version (I2).
             Value::Text(text) if lowered.contains(&column.id) => &Value::Text(text.to_lowercase()),
             other => other,
         };

@@ -54,8 +54,8 @@ async fn create(env: &StatementEnv<'_>, statement: &CreateIndex) -> Result<State
     for _ in 0..ATTEMPTS_MAX {
         let table = tables::target_table(env, &statement.table)?;
         let mut index = definition(&table, &mapped(&table, statement)?, env.now)?;
-        if let Some(analyzer) = index.method.analyzer() {
-            index.analyzer_version = analyzer.latest_version();
+        if index.method.analyzer().is_some() {
+            index.analyzer_version = AnalyzerVersion::CURRENT;
         }
         let catalog = env.state.engine.catalog();
         let namespace = &table.def.id.namespace;
