@@ -32,7 +32,7 @@ use crate::workarounds::functional_dependencies::with_correct_dependencies;
 use crate::workarounds::subqueries::{
     exists_and_in_as_values, lateral_joins, non_equi_scalar_to_join,
 };
-use crate::workarounds::{keep_filter_above_aggregate, keep_nulls_in_simplifier};
+use crate::workarounds::{keep_filter_above_aggregate, keep_regex_backslashes};
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
 type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
@@ -43,7 +43,7 @@ pub fn optimizer_rules() -> Vec<Rule> {
     wrap_rule(
         &mut rules,
         SimplifyExpressions::new(),
-        keep_nulls_in_simplifier::simplify,
+        keep_regex_backslashes::simplify,
     );
     wrap_rule(
         &mut rules,

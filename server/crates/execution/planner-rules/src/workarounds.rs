@@ -15,7 +15,7 @@ pub(crate) mod except_intersect_all;
 pub(crate) mod failed_limits;
 pub(crate) mod functional_dependencies;
 pub(crate) mod keep_filter_above_aggregate;
-pub(crate) mod keep_nulls_in_simplifier;
+pub(crate) mod keep_regex_backslashes;
 pub(crate) mod lateral_unnest;
 
 pub(crate) mod qualify_wildcards;
