@@ -7,12 +7,12 @@ use std::time::Duration;
 use kalam_model::Timestamp;
 use kalam_store::Batch;
 use openraft::type_config::TypeConfigExt as _;
-use openraft::{BasicNode, RaftTypeConfig};
+use openraft::{BasicNode, ChangeMembers, RaftTypeConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 
 use crate::proposal::Proposal;
-use crate::types::{Entry, LeaderId, NodeId, Payload, Vote};
+use crate::types::{Entry, LeaderId, Membership, NodeId, Payload, Vote};
 
 /// Everything that a node needs and that is not deterministic.
 pub trait Environment: Send + Sync + Sized + 'static {
@@ -26,6 +26,8 @@ pub trait Environment: Send + Sync + Sized + 'static {
             Term = u64,
             LeaderId = LeaderId,
             Vote = Vote,
+            Membership = Membership,
+            MembershipEdit = ChangeMembers<NodeId, BasicNode>,
             Payload = Payload,
             Entry = Entry,
         >;

@@ -34,7 +34,8 @@ use crate::proposal::{Proposal, Sender};
 use crate::records::{AppliedState, Position};
 use crate::send_queue::SendQueue;
 use crate::types::{
-    Entry, LeaderId, LogId, NodeId, Payload, SnapshotMeta, StoredMembership, entry_bytes,
+    Entry, LeaderId, LogId, Membership, NodeId, Payload, SnapshotMeta, StoredMembership,
+    entry_bytes,
 };
 use crate::watched::Watched;
 use apply::Worker;
@@ -307,7 +308,7 @@ impl<E: Environment> RaftStateMachine<E::Types> for StateMachine<E> {
 /// A RocksDB snapshot in the role of openraft's snapshot builder.
 pub(crate) struct SnapshotBuilder(Snapshot, RaftGroup);
 
-type RaftSnapshot = openraft::Snapshot<LeaderId, NodeId, openraft::BasicNode, SnapshotData>;
+type RaftSnapshot = openraft::Snapshot<LeaderId, Membership, SnapshotData>;
 
 impl SnapshotBuilder {
     fn pin(&self) -> io::Result<RaftSnapshot> {
@@ -326,6 +327,7 @@ where
             Node = openraft::BasicNode,
             Term = u64,
             LeaderId = LeaderId,
+            Membership = Membership,
         >,
 {
     type SnapshotData = SnapshotData;

@@ -62,7 +62,7 @@ impl<E: Environment> ReplicaState<E> {
         };
         let is_idle = has_leader || (previous.is_overdue() && !has_turn && !is_leader);
         if is_idle != previous.is_idle {
-            self.raft.runtime_config().tick(!is_idle);
+            self.raft.runtime_config().elect(!is_idle);
         }
         if is_leader && report.applied == previous.applied && self.has_disagreeing_follower(&report)
         {

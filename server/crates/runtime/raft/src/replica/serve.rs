@@ -102,11 +102,14 @@ impl<E: Environment> ReplicaState<E> {
         connection: &mut Connection<E::Stream>,
     ) -> io::Result<()> {
         let reply = |vote: Result<_, _>| vote.map(VoteReply::new::<E>).map_err(Refusal::failed);
+        let own_vote = || self.read_metrics(|metrics| metrics.vote);
         match request {
             Request::Vote(candidacy) => {
                 respond::<E, _>(
                     connection,
-                    self.raft.vote(candidacy.into_raft::<E>()).map(reply),
+                    self.raft
+                        .vote(candidacy.into_raft::<E>(own_vote()))
+                        .map(reply),
                 )
                 .await
             }
@@ -120,7 +123,9 @@ impl<E: Environment> ReplicaState<E> {
             Request::PreVote(candidacy) => {
                 respond::<E, _>(
                     connection,
-                    self.raft.pre_vote(candidacy.into_raft::<E>()).map(reply),
+                    self.raft
+                        .pre_vote(candidacy.into_raft::<E>(own_vote()))
+                        .map(reply),
                 )
                 .await
             }

@@ -64,7 +64,7 @@ impl<E: Environment> ReplicaState<E> {
                     .filter(is_pending)
                     .map(member_id)
                     .collect(),
-                learners: membership.learner_ids().map(member_id).collect(),
+                learners: membership.non_write_voter_ids().map(member_id).collect(),
                 followers: followers.collect(),
                 leader_changes: self.leader_changes.load(Ordering::Relaxed),
                 snapshots_sent: self.transfers.sent.load(Ordering::Relaxed),

@@ -8,16 +8,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use kalam_model::{ClusterId, Generation, MemberId, RaftGroup, Timestamp};
 use kalam_state::cluster::Term;
-use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use serde::{Deserialize, Serialize};
 
 use crate::environment::Environment;
 use crate::options::Secrets;
 use crate::proposal::{Commands, ProposalId};
 use crate::records::{AppliedState, EntryRecord, Position, VoteRecord};
-use crate::types::{Entry, NodeId};
+use crate::types::{Entry, NodeId, Vote};
 
 /// The advice for a node whose peer has another protocol.
 pub(crate) const UPGRADE_STEP: &str =
@@ -263,15 +261,19 @@ impl Candidacy {
         Self {
             vote: request.vote.into(),
             last: request.last_log_id.map(Into::into),
-            is_transfer: request.leadership_transfer,
+            is_transfer: request.leadership_transfer_from.is_some(),
         }
     }
 
-    pub fn into_raft<E: Environment>(self) -> VoteRequest<E::Types> {
+    /// Returns the request for a receiver whose vote is `current`. A transfer overrides only the lease of the previous term's
+    /// leader, so a delayed request cannot depose a later one.
+    pub fn into_raft<E: Environment>(self, current: Vote) -> VoteRequest<E::Types> {
+        let vote = Vote::from(self.vote);
+        let is_next_term = vote.leader_id.term == current.leader_id.term + 1;
         VoteRequest {
-            vote: self.vote.into(),
+            vote,
             last_log_id: self.last.map(Into::into),
-            leadership_transfer: self.is_transfer,
+            leadership_transfer_from: (self.is_transfer && is_next_term).then_some(current),
         }
     }
 }
@@ -344,19 +346,22 @@ pub(crate) enum AppendResponse {
 }
 
 impl AppendResponse {
-    pub fn new<E: Environment>(result: StreamAppendResult<E::Types>) -> Self {
+    pub fn new<E: Environment>(result: AppendResult<E::Types>) -> Self {
         match result {
             Ok(matched) => Self::Matched(matched.map(Into::into)),
-            Err(StreamAppendError::Conflict(log_id)) => Self::Conflict(log_id.into()),
-            Err(StreamAppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
+            Err(AppendError::Conflict { log_id, hint: _ }) => Self::Conflict(log_id.into()),
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
         }
     }
 
-    pub fn into_raft<E: Environment>(self) -> StreamAppendResult<E::Types> {
+    pub fn into_raft<E: Environment>(self) -> AppendResult<E::Types> {
         match self {
             Self::Matched(matched) => Ok(matched.map(Into::into)),
-            Self::Conflict(position) => Err(StreamAppendError::Conflict(position.into())),
-            Self::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote.into())),
+            Self::Conflict(position) => Err(AppendError::Conflict {
+                log_id: position.into(),
+                hint: None,
+            }),
+            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
         }
     }
 }

@@ -10,8 +10,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{BasicNode, RaftNetworkFactory, RaftNetworkV2};
@@ -23,7 +23,7 @@ use super::messages::{
 };
 use super::peers::{Peer, Peers};
 use super::send_snapshot::SnapshotTransfers;
-use crate::environment::Environment;
+use crate::environment::{Environment, sleep, timeout};
 use crate::state_machine::SnapshotData;
 use crate::types::{NodeId, Vote, entry_bytes};
 
@@ -75,18 +75,24 @@ pub(crate) struct Client<E: Environment> {
 }
 
 impl<E: Environment> Client<E> {
-    async fn request<T: DeserializeOwned>(
+    /// Sends a request with a time limit, because openraft would wait for every response forever.
+    async fn request<T: DeserializeOwned + Send>(
         &self,
         request: Request,
+        option: RPCOption,
     ) -> Result<T, RPCError<E::Types>> {
-        self.peers
-            .request(&self.peer, &request)
+        timeout::<E, _>(option.hard_ttl(), self.peers.request(&self.peer, &request))
             .await
+            .ok_or_else(no_response::<E>)?
             .map_err(|error| Unreachable::new(&error).into())
     }
 }
 
-type AppendResults<'a, C> = BoxStream<'a, Result<StreamAppendResult<C>, RPCError<C>>>;
+fn no_response<E: Environment>() -> RPCError<E::Types> {
+    Unreachable::from_string("the node has not responded in time").into()
+}
+
+type AppendResults<'a, C> = BoxStream<'a, Result<AppendResult<C>, RPCError<C>>>;
 
 impl<E: Environment> RaftNetworkV2<E::Types> for Client<E> {
     type SnapshotData = SnapshotData;
@@ -96,16 +102,16 @@ impl<E: Environment> RaftNetworkV2<E::Types> for Client<E> {
         &mut self,
         _: AppendEntriesRequest<E::Types>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<E::Types>, RPCError<E::Types>> {
+    ) -> Result<AppendResult<E::Types>, RPCError<E::Types>> {
         Err(Unreachable::from_string("entries are sent only as a stream").into())
     }
 
     async fn vote(
         &mut self,
         request: VoteRequest<E::Types>,
-        _: RPCOption,
+        option: RPCOption,
     ) -> Result<VoteResponse<E::Types>, RPCError<E::Types>> {
-        self.request(Request::Vote(Candidacy::new::<E>(request)))
+        self.request(Request::Vote(Candidacy::new::<E>(request)), option)
             .await
             .map(VoteReply::into_raft::<E>)
     }
@@ -113,9 +119,9 @@ impl<E: Environment> RaftNetworkV2<E::Types> for Client<E> {
     async fn pre_vote(
         &mut self,
         request: VoteRequest<E::Types>,
-        _: RPCOption,
+        option: RPCOption,
     ) -> Result<VoteResponse<E::Types>, RPCError<E::Types>> {
-        self.request(Request::PreVote(Candidacy::new::<E>(request)))
+        self.request(Request::PreVote(Candidacy::new::<E>(request)), option)
             .await
             .map(VoteReply::into_raft::<E>)
     }
@@ -123,14 +129,14 @@ impl<E: Environment> RaftNetworkV2<E::Types> for Client<E> {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<E::Types>,
-        _: RPCOption,
+        option: RPCOption,
     ) -> Result<TransferLeaderResponse<E::Types>, RPCError<E::Types>> {
         let request = Request::TransferLeader {
             from: (*request.from_leader()).into(),
             to: *request.to_node_id(),
             last: request.last_log_id().map(|last| (*last).into()),
         };
-        self.request(request).await.map(Ok)
+        self.request(request, option).await.map(Ok)
     }
 
     async fn full_snapshot(
@@ -152,7 +158,7 @@ impl<E: Environment> RaftNetworkV2<E::Types> for Client<E> {
     fn stream_append<'s, S>(
         &'s mut self,
         requests: S,
-        _: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<'s, Result<AppendResults<'s, E::Types>, RPCError<E::Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<E::Types>> + Send + Unpin + 'static,
@@ -164,17 +170,27 @@ impl<E: Environment> RaftNetworkV2<E::Types> for Client<E> {
             if Pin::new(&mut requests).peek().await.is_none() {
                 return Ok(stream::empty().boxed());
             }
+            // openraft sends no heartbeat while the previous one is in flight, so a lost heartbeat must expire.
+            let wait_max = (self.class == TrafficClass::Control).then(|| option.hard_ttl());
+            let mut expired = Box::pin(async move {
+                match wait_max {
+                    Some(wait_max) => sleep::<E>(wait_max).await,
+                    None => std::future::pending().await,
+                }
+            });
             let connection = match self
                 .appends
                 .take()
                 .and_then(|mut kept| kept.is_reusable().then_some(kept))
             {
                 Some(connection) => connection,
-                None => self
-                    .peers
-                    .connect(&self.peer, Purpose::Append, Some(self.class))
-                    .await
-                    .map_err(|error| Unreachable::new(&error))?,
+                None => tokio::select! {
+                    biased;
+                    connected = self.peers.connect(&self.peer, Purpose::Append, Some(self.class)) => {
+                        connected.map_err(|error| Unreachable::new(&error))?
+                    }
+                    () = &mut expired => return Err(no_response::<E>()),
+                },
             };
             let pipeline = AppendPipeline {
                 client: self,
@@ -186,7 +202,7 @@ impl<E: Environment> RaftNetworkV2<E::Types> for Client<E> {
             let results = stream::unfold(Some(pipeline), |pipeline| async move {
                 pipeline?.next_result().await
             });
-            Ok(results.boxed())
+            Ok(results.take_until(expired).boxed())
         })
     }
 }
@@ -209,7 +225,7 @@ impl<E: Environment, S: Stream<Item = AppendEntriesRequest<E::Types>> + Send + U
     async fn next_result(
         mut self,
     ) -> Option<(
-        Result<StreamAppendResult<E::Types>, RPCError<E::Types>>,
+        Result<AppendResult<E::Types>, RPCError<E::Types>>,
         Option<Self>,
     )> {
         match self.next_response().await {

@@ -1,4 +1,4 @@
-//! Deterministic simulation of a cluster of three to five nodes, in one thread and on a virtual clock.
+//! Deterministic simulation of a cluster of three to five nodes, in one thread and on Tokio's paused clock.
 //!
 //! The nodes run the real `Endpoint`, `Replica`, openraft, `Applier` and `Live`. The network, the disks, the clients and
 //! the flush job are simulated. A seed determines the whole run: its faults, its delays and its order of tasks.
@@ -17,8 +17,10 @@ mod environment;
 mod faults;
 mod flush;
 mod history;
+mod idle_groups;
 mod liveness;
 mod network;
+mod ordered_watch;
 mod random;
 mod report;
 mod runtime;
@@ -170,9 +172,10 @@ fn a_cluster_keeps_its_guarantees_under_faults() {
 #[ignore = "slow"]
 fn the_same_seed_gives_the_same_run() {
     let simulator = Simulator::new();
-    let first = simulator.trace(1);
-    assert!(simulator.trace(2) != first);
-    let again = simulator.trace(1);
+    let trace = |seed| runtime::trace(|| drop(simulator.run(seed, None, &[])));
+    let first = trace(1);
+    assert!(trace(2) != first);
+    let again = trace(1);
     assert_eq!(first.iter().zip(&again).find(|(a, b)| a != b), None);
     assert_eq!(first.len(), again.len());
 }

@@ -11,10 +11,9 @@ use kalam_model::{RaftGroup, Timestamp};
 use kalam_raft::{Environment, InjectedBug, Proposal};
 use kalam_store::raft_records::RaftKey;
 use kalam_store::{Batch, Family, RawWrite};
-use openraft_rt_sim::SimSleep;
 
 use super::network::Stream;
-use super::runtime::{Process, ProcessRuntime, Status, sleep};
+use super::runtime::{Process, ProcessRuntime, Sleep, Status, sleep};
 use super::world::{Host, World, host_at};
 use super::{Bug, random, report};
 
@@ -115,7 +114,7 @@ impl Environment for SimulatedEnvironment {
         _: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> io::Result<()> {
-        let (mut task, mut delay) = (Box::pin(task), None::<SimSleep>);
+        let (mut task, mut delay) = (Box::pin(task), None::<Sleep>);
         self.spawn(poll_fn(move |context| {
             ready!(Pin::new(delay.get_or_insert_with(|| sleep(random::latency(1)))).poll(context));
             delay = None;

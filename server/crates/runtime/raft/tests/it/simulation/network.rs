@@ -8,12 +8,11 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft_rt_sim::SimSleep;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::random;
-use super::runtime::{now, sleep};
+use super::runtime::{Sleep, now, sleep};
 
 /// The interval at which a connection attempt is repeated while the other host is unreachable.
 const CONNECT_RETRY: Duration = Duration::from_millis(200);
@@ -62,7 +61,7 @@ pub struct Stream {
     network: Network,
     /// The pipe from which this end reads.
     pipe: u64,
-    timer: Option<SimSleep>,
+    timer: Option<Sleep>,
 }
 
 impl Network {

@@ -2,19 +2,26 @@
 //! a pause stops them all at the same instant.
 
 use std::any::Any;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 use std::{fmt, mem};
 
-use openraft_rt::{AsyncRuntime, OptionalSend};
-use openraft_rt_sim::{SimInstant, SimRuntime, SimSleep};
+use futures::FutureExt as _;
+use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
+use openraft_rt::deterministic_rng::DeterministicRng;
 use parking_lot::Mutex;
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::task::{JoinError, JoinHandle};
+use tokio::time;
 use tracing_subscriber::fmt::format::Writer;
 
+use super::ordered_watch::OrderedWatch;
+use super::random;
 use super::report::{self, Check};
 
 /// A group of tasks on one host.
@@ -35,7 +42,17 @@ pub enum Status {
 thread_local! {
     /// The process whose task is being polled.
     static CURRENT: RefCell<Option<Process>> = const { RefCell::new(None) };
+    /// The virtual time at which the run started.
+    static START: Cell<Option<time::Instant>> = const { Cell::new(None) };
+    /// The polls so far, while [`trace`] records them.
+    static TRACE: RefCell<Option<Vec<TracedPoll>>> = const { RefCell::new(None) };
 }
+
+/// The time of a poll, the number of polls before its task was spawned, and the task's host.
+pub type TracedPoll = (Duration, usize, Option<usize>);
+
+/// A timer that can be polled without pinning.
+pub type Sleep = Pin<Box<time::Sleep>>;
 
 impl Process {
     pub fn new(host: usize) -> Self {
@@ -57,18 +74,19 @@ impl Process {
     }
 
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        drop(SimRuntime::spawn(supervise(Some(self.clone()), task)));
+        drop(tokio::spawn(supervise(Some(self.clone()), task)));
     }
 }
 
 /// Starts a task that belongs to no process.
 pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
-    drop(SimRuntime::spawn(supervise(None, task)));
+    drop(tokio::spawn(supervise(None, task)));
 }
 
 /// Polls a task while its process is running, and reports its panic.
 fn supervise<F: Future>(process: Option<Process>, task: F) -> impl Future<Output = F::Output> {
     let (mut task, mut is_registered) = (Some(Box::pin(task)), false);
+    let spawned_after = TRACE.with_borrow(|trace| trace.as_ref().map_or(0, Vec::len));
     poll_fn(move |context| {
         if let Some(process) = &process
             && !mem::replace(&mut is_registered, true)
@@ -83,6 +101,15 @@ fn supervise<F: Future>(process: Option<Process>, task: F) -> impl Future<Output
             }
             (Some(Status::Running) | None, Some(running)) => running,
         };
+        TRACE.with_borrow_mut(|trace| {
+            if let Some(trace) = trace {
+                trace.push((
+                    now(),
+                    spawned_after,
+                    process.as_ref().map(|process| process.host),
+                ));
+            }
+        });
         CURRENT.set(process.clone());
         let polled = catch_unwind(AssertUnwindSafe(|| running.as_mut().poll(context)));
         CURRENT.set(None);
@@ -92,6 +119,13 @@ fn supervise<F: Future>(process: Option<Process>, task: F) -> impl Future<Output
             Poll::Pending
         })
     })
+}
+
+/// Returns every poll of a task during `run`.
+pub fn trace(run: impl FnOnce()) -> Vec<TracedPoll> {
+    TRACE.set(Some(Vec::new()));
+    run();
+    TRACE.take().unwrap()
 }
 
 pub fn report_panic(panic: &(dyn Any + Send)) {
@@ -105,11 +139,12 @@ pub fn report_panic(panic: &(dyn Any + Send)) {
 
 /// Returns the virtual time since the start of the run.
 pub fn now() -> Duration {
-    SimInstant::try_now().map_or(Duration::ZERO, SimInstant::elapsed_since_start)
+    let start = START.get().filter(|_| Handle::try_current().is_ok());
+    start.map_or(Duration::ZERO, |start| start.elapsed())
 }
 
-pub fn sleep(duration: Duration) -> SimSleep {
-    SimRuntime::sleep(duration)
+pub fn sleep(duration: Duration) -> Sleep {
+    Box::pin(time::sleep(duration))
 }
 
 /// Prints the log if `KALAMDB_SIMULATION_LOG` is set. Each line starts with the virtual time and the host.
@@ -129,63 +164,70 @@ pub fn enable_log() {
     }
 }
 
-/// openraft's simulated runtime, whose new tasks inherit the process of the spawning task.
+/// A single-threaded Tokio runtime on a paused clock, which jumps to the next timer when no task can run. Timers have a
+/// resolution of one millisecond. New tasks inherit the process of the spawning task.
 #[derive(Debug)]
-pub struct ProcessRuntime(SimRuntime);
+pub struct ProcessRuntime(pub Runtime);
+
+type SeededRuntime = DeterministicRng<TokioRuntime>;
 
 impl AsyncRuntime for ProcessRuntime {
-    type JoinError = <SimRuntime as AsyncRuntime>::JoinError;
-    type JoinHandle<T: OptionalSend + 'static> = <SimRuntime as AsyncRuntime>::JoinHandle<T>;
-    type Sleep = SimSleep;
-    type Instant = SimInstant;
-    type TimeoutError = <SimRuntime as AsyncRuntime>::TimeoutError;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = openraft_rt_sim::SimTimeout<T>;
-    type ThreadLocalRng = <SimRuntime as AsyncRuntime>::ThreadLocalRng;
-    type Mpsc = <SimRuntime as AsyncRuntime>::Mpsc;
-    type Watch = <SimRuntime as AsyncRuntime>::Watch;
-    type Oneshot = <SimRuntime as AsyncRuntime>::Oneshot;
-    type Mutex<T: OptionalSend + 'static> = <SimRuntime as AsyncRuntime>::Mutex<T>;
+    type JoinError = JoinError;
+    type JoinHandle<T: OptionalSend + 'static> = JoinHandle<T>;
+    type Sleep = time::Sleep;
+    type Instant = <TokioRuntime as AsyncRuntime>::Instant;
+    type TimeoutError = time::error::Elapsed;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = time::Timeout<T>;
+    type ThreadLocalRng = <SeededRuntime as AsyncRuntime>::ThreadLocalRng;
+    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
+    type Watch = OrderedWatch;
+    type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
+    type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 
     fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
     where
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        SimRuntime::spawn(supervise(CURRENT.with_borrow(Clone::clone), future))
+        tokio::spawn(supervise(CURRENT.with_borrow(Clone::clone), future))
     }
 
-    fn sleep(duration: Duration) -> SimSleep {
-        SimRuntime::sleep(duration)
+    fn sleep(duration: Duration) -> time::Sleep {
+        time::sleep(duration)
     }
 
-    fn sleep_until(deadline: SimInstant) -> SimSleep {
-        SimRuntime::sleep_until(deadline)
+    fn sleep_until(deadline: Self::Instant) -> time::Sleep {
+        TokioRuntime::sleep_until(deadline)
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        SimRuntime::timeout(duration, future)
+        time::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
-        deadline: SimInstant,
+        deadline: Self::Instant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        SimRuntime::timeout_at(deadline, future)
+        TokioRuntime::timeout_at(deadline, future)
     }
 
-    fn is_panic(error: &Self::JoinError) -> bool {
-        SimRuntime::is_panic(error)
+    fn is_panic(error: &JoinError) -> bool {
+        error.is_panic()
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        SimRuntime::thread_rng()
+        let seeding = SeededRuntime::scope(random::next(), async { SeededRuntime::thread_rng() });
+        seeding.now_or_never().unwrap()
     }
 
-    fn new(threads: usize) -> Self {
-        Self(SimRuntime::new(threads))
+    fn new(_threads: usize) -> Self {
+        let mut builder = Builder::new_current_thread();
+        let runtime = builder.enable_time().start_paused(true).build().unwrap();
+        START.set(Some(runtime.block_on(async { time::Instant::now() })));
+        Self(runtime)
     }
 
     fn block_on<F, T>(&mut self, future: F) -> T

@@ -9,14 +9,13 @@ use kalam_model::RaftGroup;
 use kalam_raft::InjectedBug;
 use kalam_store::replicated_keys::Parts;
 use kalam_store::{Store, StoreOptions};
-use openraft_rt::AsyncRuntime as _;
-use openraft_rt_sim::SimRuntime;
+use openraft::AsyncRuntime as _;
 
 use super::clients::Client;
 use super::faults::Fault;
 use super::history::Outcome;
 use super::report::{self, Check, Report, check};
-use super::runtime::{self, now, sleep};
+use super::runtime::{self, ProcessRuntime, now, sleep};
 use super::world::{Duty, HOSTS, Node, Split, World};
 use super::{Bug, liveness, random, subscriber, tables};
 
@@ -55,8 +54,7 @@ impl Simulator {
 
     /// Runs a seed to its end, or until one of `stopping` is violated.
     pub fn run(&self, seed: u64, bug: Option<Bug>, stopping: &[Check]) -> Report {
-        let mut executor = SimRuntime::with_seed(seed);
-        self.run_on(&mut executor, seed, bug, stopping, simulate)
+        self.run_with(seed, bug, stopping, simulate)
     }
 
     /// Runs a script on three members, once they have formed a cluster.
@@ -70,27 +68,18 @@ impl Simulator {
             settled.expect("the cluster has formed");
             script(world).await;
         };
-        let mut executor = SimRuntime::with_seed(seed);
-        self.run_on(&mut executor, seed, None, &[], with_cluster)
+        self.run_with(seed, None, &[], with_cluster)
     }
 
-    /// Returns every poll, wake-up and timer of a run.
-    pub fn trace(&self, seed: u64) -> Vec<String> {
-        let mut executor = SimRuntime::with_seed(seed);
-        executor.record_trace(true);
-        self.run_on(&mut executor, seed, None, &[], simulate);
-        executor.take_trace()
-    }
-
-    fn run_on(
+    fn run_with(
         &self,
-        executor: &mut SimRuntime,
         seed: u64,
         bug: Option<Bug>,
         stopping: &[Check],
         script: impl AsyncFnOnce(&Arc<World>),
     ) -> Report {
         random::set_seed(seed);
+        let ProcessRuntime(executor) = ProcessRuntime::new(1);
         let world = Arc::new(World::new(&self.stores, bug));
         let must_stop = || {
             stopping.iter().copied().any(report::is_violated)
@@ -106,6 +95,7 @@ impl Simulator {
             }
         };
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| executor.block_on(running))) {
+            let _context = executor.enter();
             runtime::report_panic(&*panic);
         }
         executor.block_on(async {
@@ -114,6 +104,7 @@ impl Simulator {
                 world.hosts[host].disk.wipe();
             }
         });
+        drop(executor);
         report::take()
     }
 }
