@@ -18,7 +18,7 @@ use datafusion::logical_expr::{
     ScalarUDFImpl, Signature, Volatility, lit,
 };
 
-use super::plan_size::{check_growth, own_nodes};
+use super::plan_size::{check_growth, own_nodes, too_complex};
 use crate::common::plan_inspection::{is_comparison, operand_count};
 use crate::common::udf::shaped_like;
 use crate::error::Error;
@@ -30,6 +30,9 @@ const COPIED_NODES_MAX: usize = 256;
 /// The levels of `coalesce` and CASE around which a `coalesce` may become CASE. The time to derive the type of a CASE doubles
 /// with each level that has a call in it, as in `coalesce(a, abs(coalesce(b, abs(…))))`.
 const CASE_LEVELS_MAX: usize = 4;
+
+/// The levels of the same expressions that `nvl2` may contain. It always becomes CASE.
+const NVL2_LEVELS_MAX: usize = 10;
 
 /// Returns whether the simplifier may repeat an operand of `expr`.
 pub(crate) fn may_repeat_operand(expr: &Expr) -> bool {
@@ -43,14 +46,18 @@ pub(crate) fn may_repeat_operand(expr: &Expr) -> bool {
 pub(crate) fn limit_repetition(expr: Expr) -> Result<Transformed<Expr>> {
     // The predicted sizes of the expressions whose parent has not been visited yet.
     let (mut sizes, mut written) = (Vec::<usize>::new(), 0);
-    // The levels of `coalesce` and CASE in the same expressions.
+    // The levels of `coalesce`, `nvl2` and CASE in the same expressions.
     let mut levels = Vec::<usize>::new();
     let limited = expr.transform_up(|mut part| {
         let operands = sizes.split_off(sizes.len() - operand_count(&part)?);
         let copied = copied_nodes(&part, &operands);
         let inner_levels = levels.drain(sizes.len()..).max().unwrap_or(0);
-        levels
-            .push(inner_levels + usize::from(is_coalesce(&part) || matches!(part, Expr::Case(_))));
+        let is_nvl2 = matches!(&part, Expr::ScalarFunction(call) if call.name() == "nvl2");
+        if is_nvl2 && inner_levels > NVL2_LEVELS_MAX {
+            return Err(too_complex().external());
+        }
+        let is_level = is_nvl2 || is_coalesce(&part) || matches!(part, Expr::Case(_));
+        levels.push(inner_levels + usize::from(is_level));
         // With a volatile argument, DataFusion would evaluate all arguments, even those that fail.
         let is_kept = is_coalesce(&part) && (inner_levels > CASE_LEVELS_MAX || part.is_volatile());
         let is_changed = (is_kept || copied > COPIED_NODES_MAX) && evaluate_once(&mut part);

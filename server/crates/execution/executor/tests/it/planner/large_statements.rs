@@ -169,6 +169,10 @@ async fn statements_that_need_too_many_copies_are_rejected() {
             &text[..],
         ),
         (
+            format!("SELECT {} FROM t", nested(30, "nvl2(c#, 1, abs(@))", "c40")),
+            &[][..],
+        ),
+        (
             format!(
                 "WITH w AS (SELECT * FROM {wide}) SELECT 1 FROM {}",
                 list(40, "w w#", ", ")
