@@ -26,7 +26,7 @@ pub enum AnalyzerVersion {
     V2,
     /// Changes only the lexemes of `to_tsvector`: a word keeps its combining marks, and an underscore can end a host name.
     V3,
-    /// Has the letters and the case pairs of Unicode 18.
+    /// Has the letters and the case pairs of Unicode 18, and stems the Greek words that earlier releases left whole.
     V4,
 }
 
@@ -210,8 +210,8 @@ impl Analyzer {
     }
 }
 
-/// Returns a word's stem, or the word itself if the stemmer panics. The Greek stemmer of rust-stemmers 1.2 does so for
-/// "αντιθετε", and a panic in `apply` would stop every member of a cluster.
+/// Returns a word's stem, or the word itself if the stemmer panics. Stemmers slice strings by byte offsets, and a panic in
+/// `apply` would stop every member of a cluster.
 fn run_stemmer(algorithm: Algorithm, word: &str) -> Cow<'_, str> {
     catch_unwind(|| Stemmer::create(algorithm).stem(word)).unwrap_or(Cow::Borrowed(word))
 }
@@ -283,11 +283,12 @@ mod tests {
     }
 
     #[test]
-    fn a_word_on_which_its_stemmer_panics_is_its_own_stem() {
-        for version in [AnalyzerVersion::V1, AnalyzerVersion::V2] {
-            let terms = Analyzer::Greek.analyze("αντίθετε", version).frequencies;
-            assert_eq!(Vec::from_iter(terms.into_keys()), ["αντιθετε"]);
-        }
+    fn a_greek_word_with_a_stale_slice_offset_is_stemmed() {
+        let analyzed = Analyzer::Greek.analyze("αντίθετε", AnalyzerVersion::CURRENT);
+        assert_eq!(
+            Vec::from_iter(analyzed.frequencies.into_keys()),
+            ["αντιθετ", "αντιθετε!"]
+        );
     }
 
     #[test]
