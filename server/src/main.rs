@@ -1,7 +1,5 @@
 //! The `kalamdb-server` binary.
 
-mod allocator;
-
 use std::io::{IsTerminal as _, Write as _};
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -13,9 +11,10 @@ use kalam_server::args::Args;
 use kalam_server::config::{Config, Scheme};
 use kalam_server::{DiscoveryFile, Error, IfDamaged, Node, backup_commands, logging};
 use kalam_serving::shutdown::Signals;
+use mimalloc::sys;
 
 #[global_allocator]
-static ALLOCATOR: allocator::Allocator = allocator::Allocator;
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The stack size of the runtime's threads, which parse and plan deeply nested statements. Untouched stack pages use no
 /// memory.
@@ -60,9 +59,6 @@ static BEFORE_ALL: extern "C" fn() = use_small_pages;
 /// connections is spread over twice as many pages.
 const FREE_MEMORY_KEPT_MS: std::ffi::c_long = 10;
 
-/// `mi_option_purge_delay` from mimalloc.h, which the bindings do not export.
-const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
-
 /// How often free memory is returned to the OS. The allocator only does this while it is active, so after a burst it
 /// would keep the memory until the next one.
 const MEMORY_RETURNED_EVERY: Duration = Duration::from_secs(2);
@@ -75,14 +71,17 @@ const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_millis(500);
 fn return_memory(all: bool) {
     // SAFETY: the function may be called at any time and never frees memory that is in use.
     unsafe {
-        libmimalloc_sys::mi_collect(all);
+        sys::mi_collect(all);
     }
 }
 
 async fn keep_returning_memory() {
-    // SAFETY: the call only sets an option that the allocator reads when memory is freed.
+    // SAFETY: the calls only set options that the allocator reads when memory is freed.
     unsafe {
-        libmimalloc_sys::mi_option_set_default(PURGE_DELAY, FREE_MEMORY_KEPT_MS);
+        sys::mi_option_set_default(sys::mi_option_purge_delay, FREE_MEMORY_KEPT_MS);
+        sys::mi_option_set_default(sys::mi_option_arena_purge_mult, 1);
+        // By default, the allocator returns only whole huge pages of 2 MiB, even though this process has disabled them.
+        sys::mi_option_set_default(sys::mi_option_allow_thp, 0);
     }
     let mut ticks = tokio::time::interval(MEMORY_RETURNED_EVERY);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

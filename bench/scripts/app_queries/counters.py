@@ -15,7 +15,7 @@ from .statements import ROOT
 
 # mimalloc also replaces malloc and operator new, so it serves RocksDB too.
 MIMALLOC = re.compile(
-    r"mi_((theap|heap)_)?(malloc|zalloc|calloc|realloc|rezalloc|new|memalign)\w*|(m|c|re|aligned_)alloc|posix_memalign|operator new.*"
+    r"mi_((theap|heap)_)?(w?malloc|w?zalloc|calloc|realloc|rezalloc|new|memalign)\w*|(m|c|re|aligned_)alloc|posix_memalign|operator new.*"
 )
 PALLOC = re.compile(r"(re)?palloc\w*|MemoryContextAlloc(Zero|Extended|Huge|Aligned|ZeroAligned)?")
 WAKE_INTERVAL_S, COMMAND_TIMEOUT_S = 0.1, 60

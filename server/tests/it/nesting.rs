@@ -31,7 +31,7 @@ const WIDE_COLUMN_MAX: usize = 255;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Forms {
-    address_space_bytes: u64,
+    data_bytes: u64,
     cpu_ms_until_response_max: u64,
     cpu_ms_after_response_max: u64,
     settings: Vec<(String, String)>,
@@ -90,9 +90,9 @@ async fn i13_nested_forms_succeed_or_are_rejected_within_the_limits() {
             server.nest(&form, NESTING_MAX, &mut rng).await;
         }
     }
-    let peak_mib = server.address_space_peak() >> 20;
+    let peak_mib = server.resident_peak() >> 20;
     eprintln!(
-        "{:#?}\naddress space: {peak_mib} MiB",
+        "{:#?}\npeak resident memory: {peak_mib} MiB",
         server.summary.borrow()
     );
 }
@@ -138,7 +138,7 @@ struct Summary {
     after_response: (u64, String),
 }
 
-/// A server process with a short statement timeout and a limited address space.
+/// A server process with a short statement timeout and limited memory.
 struct LimitedServer<'a> {
     process: ServerProcess,
     listener: SocketAddr,
@@ -161,16 +161,22 @@ impl<'a> LimitedServer<'a> {
             summary: RefCell::default(),
         };
         let limit = libc::rlimit {
-            rlim_cur: forms.address_space_bytes,
-            rlim_max: forms.address_space_bytes,
+            rlim_cur: forms.data_bytes,
+            rlim_max: forms.data_bytes,
         };
         let pid = server.process.pid().cast_signed();
         // SAFETY: `limit` is valid for the call, and the process has not been reaped.
-        let status =
-            unsafe { libc::prlimit(pid, libc::RLIMIT_AS, &raw const limit, std::ptr::null_mut()) };
+        let status = unsafe {
+            libc::prlimit(
+                pid,
+                libc::RLIMIT_DATA,
+                &raw const limit,
+                std::ptr::null_mut(),
+            )
+        };
         assert_eq!(status, 0);
         // The startup has kept the limit too.
-        assert!(server.address_space_peak() <= forms.address_space_bytes);
+        assert!(server.resident_peak() <= forms.data_bytes);
         server
     }
 
@@ -258,10 +264,10 @@ impl<'a> LimitedServer<'a> {
         ticks.map(Result::unwrap).sum::<u64>() * MS_PER_TICK
     }
 
-    fn address_space_peak(&self) -> u64 {
+    fn resident_peak(&self) -> u64 {
         let path = format!("/proc/{}/status", self.process.pid());
         let status = std::fs::read_to_string(path).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmPeak:"));
+        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
         let kib = line.unwrap().trim().trim_end_matches(" kB");
         kib.parse::<u64>().unwrap() << 10
     }
