@@ -174,7 +174,7 @@ test-js: setup-js python-module
 check: check-rust check-js check-python
 
 # bench/scripts/pyproject.toml lists the checked scripts. The directory's name has the versions, so a change installs them again.
-RUFF := 0.17.8
+RUFF := 0.17.9
 MYPY := 2.5.0
 PYTHON_LINT := $(HOME)/.cache/kalamdb/ruff-$(RUFF)-mypy-$(MYPY)
 

@@ -16,9 +16,10 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# The minimum Node version. If Node is too old, that version is installed, with this npm.
+# The minimum Node version. If Node is too old, that version is installed, with the npm that it ships with.
 NODE_MAJOR=26
 NPM_INSTALLED=11
+# The latest releases that conda-forge has built. A later one would be compiled on every new machine, for minutes each.
 WASM_PACK=0.14.0
 NEXTEST=0.9.132
 MDBOOK=0.5.2
