@@ -6,10 +6,9 @@ mod connector;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustls::RootCertStore;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, RootCertStore};
-use rustls_platform_verifier::BuilderVerifierExt;
 
 use self::any_certificate::AnyCertificate;
 pub(super) use self::connector::Connector;
@@ -26,22 +25,18 @@ pub(super) fn connector(parameters: &mut Parameters) -> Result<Connector, Import
         other => (other, false),
     };
     parameters.insert("sslmode".to_owned(), mode.to_owned());
-    #[expect(deprecated, reason = "the other provider needs a large C library")]
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let unverified = Arc::new(AnyCertificate(provider.signature_verification_algorithms));
-    let builder = ClientConfig::builder_with_provider(provider.clone())
-        .with_safe_default_protocol_versions()?;
+    let provider = kalam_tls::provider();
     let roots = take_file(parameters, "sslrootcert", ".postgresql/root.crt");
     let builder = match roots.filter(|_| mode == "require") {
         Some(path) if path != Path::new("system") => {
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(read_pem(path)?);
-            builder.with_root_certificates(roots)
+            kalam_tls::trust_roots(roots)
         }
-        None if !verifies => builder
-            .dangerous()
-            .with_custom_certificate_verifier(unverified),
-        _ => builder.with_platform_verifier()?,
+        None if !verifies => {
+            kalam_tls::trust_verifier(AnyCertificate(provider.signature_verification_algorithms))
+        }
+        _ => kalam_tls::trust_system()?,
     };
     let key = take_file(parameters, "sslkey", ".postgresql/postgresql.key");
     let certificate = take_file(parameters, "sslcert", ".postgresql/postgresql.crt");

@@ -288,9 +288,6 @@ fn reachable(address: SocketAddr) -> SocketAddr {
 }
 
 pub fn client() -> reqwest::Client {
-    // reqwest needs a crypto provider even for plain HTTP. Only the first call installs one.
-    #[expect(deprecated, reason = "the other provider needs a large C library")]
-    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     reqwest::Client::builder()
         // Some tests count connections, so keep no spare ones.
         .pool_max_idle_per_host(1)

@@ -5,17 +5,21 @@ use std::sync::{Arc, Mutex};
 
 use axum::Router;
 use axum::body::Body;
-use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade};
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::http::header::AUTHORIZATION;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::any;
-use futures::StreamExt as _;
+use futures::{SinkExt as _, StreamExt as _};
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
 use kalam_link::{Json, json};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, Role};
 
 /// A mock server on a free loopback port.
 pub struct Server {
@@ -39,7 +43,7 @@ pub struct Exchange {
 
 /// The server's end of a WebSocket. Dropping it breaks the connection.
 pub struct Peer {
-    socket: WebSocket,
+    socket: WebSocketStream<TokioIo<Upgraded>>,
     /// The `Authorization` header of the upgrade request.
     pub authorization: String,
     pub query: String,
@@ -156,21 +160,26 @@ async fn exchange(State(channels): State<Channels>, request: Request) -> Respons
 }
 
 async fn upgrade(State(channels): State<Channels>, request: Request) -> Response {
-    use axum::extract::FromRequest as _;
     let rejection = channels.upgrade_rejections.lock().unwrap().pop_front();
     if let Some(status) = rejection {
         return status.into_response();
     }
     let authorization = header(&request);
     let query = request.uri().query().unwrap_or_default().to_owned();
-    let upgrade = WebSocketUpgrade::from_request(request, &()).await.unwrap();
-    upgrade.on_upgrade(move |socket| async move {
-        let _ = channels.sockets.send(Peer {
-            socket,
-            authorization,
-            query,
-        });
-    })
+    let response = create_response_with_body(&request, Body::empty).unwrap();
+    tokio::spawn(async move {
+        // The client may disconnect before the upgrade.
+        if let Ok(stream) = hyper::upgrade::on(request).await {
+            let socket =
+                WebSocketStream::from_raw_socket(TokioIo::new(stream), Role::Server, None).await;
+            let _ = channels.sockets.send(Peer {
+                socket,
+                authorization,
+                query,
+            });
+        }
+    });
+    response
 }
 
 fn header(request: &Request) -> String {
@@ -248,11 +257,11 @@ impl Peer {
     /// Receives the client's next message, or `None` once it has disconnected.
     pub async fn next(&mut self) -> Option<Json> {
         loop {
-            match self.socket.recv().await? {
+            match self.socket.next().await? {
                 Ok(Message::Text(text)) => return Some(serde_json::from_str(&text).unwrap()),
                 Ok(Message::Ping(_) | Message::Pong(_)) => {}
                 Ok(Message::Close(_)) | Err(_) => return None,
-                Ok(Message::Binary(bytes)) => panic!("not text: {bytes:?}"),
+                Ok(other) => panic!("not text: {other:?}"),
             }
         }
     }
@@ -310,7 +319,7 @@ impl Peer {
     }
 
     pub async fn close(mut self, code: u16) {
-        let reason = "".into();
+        let (code, reason) = (code.into(), "".into());
         let frame = Message::Close(Some(CloseFrame { code, reason }));
         self.send_frame(frame).await;
     }
@@ -318,9 +327,9 @@ impl Peer {
     /// Waits for the client to disconnect. Returns its close code, if it sent one.
     pub async fn wait_for_close(mut self) -> Option<u16> {
         let mut code = None;
-        while let Some(Ok(frame)) = self.socket.recv().await {
+        while let Some(Ok(frame)) = self.socket.next().await {
             if let Message::Close(frame) = frame {
-                code = frame.map(|frame| frame.code);
+                code = frame.map(|frame| frame.code.into());
             }
         }
         code

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use axum::extract::ws::Message;
 use kalam_link::{
     Auth, Client, DisconnectReason, Error, HeartbeatOptions, Json, Link, NetworkHint, QueryError,
     Role, SqlRequest, SubscribeOptions, Transport, json,
 };
 use tokio::join;
+use tokio_tungstenite::tungstenite::Message;
 
 use crate::mock_server::{ClosedPort, Peer, Server, ack, failure, success};
 use crate::{NO_BACKOFF, builder, client, next_summaries, next_summary};

@@ -12,7 +12,9 @@ use std::thread::JoinHandle;
 use kalam_link::{Auth, Client, Error, json};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore, ServerConfig, ServerConnection, StreamOwned};
+use rustls::{
+    ClientConfig, NamedGroup, RootCertStore, ServerConfig, ServerConnection, StreamOwned,
+};
 use tokio_tungstenite::tungstenite::{self, Message};
 
 use crate::mock_server::success;
@@ -30,11 +32,9 @@ fn serve<T: Send + 'static>(
 ) -> (String, JoinHandle<T>) {
     let key = PrivateKeyDer::from_pem_slice(include_bytes!("tls/key.pem"))
         .expect("the file is valid PEM");
-    #[expect(deprecated, reason = "the other provider needs a large C library")]
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let config = ServerConfig::builder_with_provider(provider)
+    let config = ServerConfig::builder_with_provider(kalam_tls::provider())
         .with_safe_default_protocol_versions()
-        .expect("ring supports the default TLS versions")
+        .expect("the provider supports the default TLS versions")
         .with_no_client_auth()
         .with_single_cert(vec![certificate()], key)
         .expect("the key matches the certificate");
@@ -54,13 +54,7 @@ fn trusting(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> 
     for certificate in certificates {
         roots.add(certificate).expect("the certificate is valid");
     }
-    #[expect(deprecated, reason = "the other provider needs a large C library")]
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .expect("ring supports the default TLS versions")
-        .with_root_certificates(roots)
-        .with_no_client_auth()
+    kalam_tls::trust_roots(roots).with_no_client_auth()
 }
 
 /// Reads a request up to the end of its JSON body, and responds to it.
@@ -82,6 +76,23 @@ fn respond_to_sql(mut stream: Encrypted) -> String {
     .expect("the client is connected");
     stream.flush().expect("the client is connected");
     String::from_utf8(request).expect("the request is UTF-8")
+}
+
+#[tokio::test]
+async fn the_key_exchange_is_post_quantum() {
+    let (url, server) = serve(|mut stream| {
+        stream.conn.complete_io(&mut stream.sock).unwrap();
+        let group = stream.conn.negotiated_key_exchange_group().unwrap().name();
+        respond_to_sql(stream);
+        group
+    });
+    let client = Client::builder(url)
+        .auth(Auth::jwt("secret"))
+        .ca_certificates(include_str!("tls/certificate.pem"))
+        .build()
+        .unwrap();
+    client.query("SELECT 1", &[]).await.unwrap();
+    assert_eq!(server.join().unwrap(), NamedGroup::X25519MLKEM768);
 }
 
 #[tokio::test]

@@ -1,12 +1,15 @@
 //! A mock OIDC provider on loopback, with a discovery document, a replaceable key set and signed tokens. The private
 //! keys in `mock_oidc_provider/` are used only by these tests.
 
+use std::process::Command;
 use std::sync::{Arc, Mutex};
 
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey, Header, get_current_timestamp};
 use serde_json::{Value, json};
@@ -41,11 +44,6 @@ impl Key {
         Self::new(format!("{algorithm:?}"), algorithm, private)
     }
 
-    pub fn weak() -> Self {
-        let private = EncodingKey::from_rsa_der(include_bytes!("mock_oidc_provider/rsa-1024.der"));
-        Self::new("weak".to_owned(), Algorithm::RS256, private)
-    }
-
     /// Returns a deterministic Ed25519 key, different for each number.
     pub fn numbered(number: u8) -> Self {
         const PKCS8: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
@@ -68,6 +66,26 @@ impl Key {
     pub fn sign(&self, claims: &Value) -> String {
         jsonwebtoken::encode(&self.header, claims, &self.private).unwrap()
     }
+}
+
+/// Returns the JWK of an RSA key with 1,024 bits, and a token that it has signed. jsonwebtoken cannot load such a key.
+pub fn weak_key_and_token(claims: &Value) -> (Value, String) {
+    let header = json!({"alg": "RS256", "kid": "weak"});
+    let message = [&header, claims]
+        .map(|part| BASE64.encode(part.to_string()))
+        .join(".");
+    let directory = crate::package_dir().join("tests/it/auth/mock_oidc_provider");
+    let script = r#"printf %s "$0" | openssl dgst -sha256 -keyform DER -sign rsa-1024.der"#;
+    let signed = Command::new("sh")
+        .args(["-c", script, &message])
+        .current_dir(directory)
+        .output()
+        .unwrap();
+    assert!(signed.status.success(), "{signed:?}");
+    // The modulus follows the version in the PKCS #1 encoding.
+    let modulus = &include_bytes!("mock_oidc_provider/rsa-1024.der")[11..139];
+    let jwk = json!({"kty": "RSA", "kid": "weak", "n": BASE64.encode(modulus), "e": "AQAB"});
+    (jwk, format!("{message}.{}", BASE64.encode(signed.stdout)))
 }
 
 /// The mock's response for one path.

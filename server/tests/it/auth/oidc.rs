@@ -65,18 +65,23 @@ async fn only_asymmetric_algorithms_are_accepted() {
         RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, EdDSA,
     ]
     .map(Key::of);
-    let (weak, encrypting) = (Key::weak(), Key::numbered(1));
+    let (issuer, encrypting) = (Issuer::start().await, Key::numbered(1));
+    let claims = issuer.claims("42");
+    let (weak_key, weak_token) = super::mock_oidc_provider::weak_key_and_token(&claims);
     let mut published = keys.iter().map(Key::public).collect::<Vec<_>>();
+    // Some providers publish integers with leading zeros.
+    for field in ["n", "e"] {
+        published[1][field] = json!(format!("AAAA{}", published[1][field].as_str().unwrap()));
+    }
     published.extend([
-        weak.public(),
+        weak_key,
         with(encrypting.public(), &json!({"use": "enc"})),
         json!({"kty": "oct", "k": "c2hhcmVk"}),
         json!({"kty": "OKP", "crv": "Ed25519", "x": "c2hvcnQ"}),
         json!("no key"),
     ]);
-    let issuer = Issuer::start().await;
     issuer.publish(&published);
-    let (node, claims) = (issuer.node(&[]).await, issuer.claims("42"));
+    let node = issuer.node(&[]).await;
     for mut key in keys {
         assert_eq!(user_or_error_code(&node, &key.sign(&claims)).await, "ann");
         key.header.kid = None;
@@ -84,7 +89,8 @@ async fn only_asymmetric_algorithms_are_accepted() {
     }
     let mut other_algorithm = Key::of(RS256);
     other_algorithm.header.alg = PS256;
-    for key in [weak, encrypting, other_algorithm] {
+    assert_eq!(user_or_error_code(&node, &weak_token).await, UNSIGNED);
+    for key in [encrypting, other_algorithm] {
         assert_eq!(
             user_or_error_code(&node, &key.sign(&claims)).await,
             UNSIGNED

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::mock_bucket::{Conditions, MockBucket, Operation, PAGE_KEYS};
 use super::{FLUSH, TABLE, TOTALS, error_message, insert, run, until};
-use crate::harness::TestNode;
+use crate::harness::{ServerProcess, TestNode};
 
 /// Disables the cache, so that every read goes to the bucket. The long timeout keeps a paused bucket paused for the
 /// rest of the test.
@@ -37,6 +37,28 @@ async fn check(node: &TestNode) -> Vec<String> {
     let rows = run(node, &[CHECK]).await;
     let line = |row: &Value| format!("{}: {}", row[1].as_str().unwrap(), row[3].as_str().unwrap());
     rows.as_array().unwrap().iter().map(line).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plain_http_bucket_works_without_ca_certificates() {
+    let bucket = MockBucket::start().await;
+    let empty = tempfile::tempdir().unwrap();
+    let settings = [
+        ("SSL_CERT_FILE", "/dev/null"),
+        ("SSL_CERT_DIR", empty.path().to_str().unwrap()),
+    ];
+    let server = ServerProcess::start(&settings).await;
+    let table = format!("{TABLE} WITH (STORAGE_ID='far')");
+    for sql in [
+        bucket.create_storage("s3").as_str(),
+        &table,
+        &insert(1, 10),
+        FLUSH,
+    ] {
+        server.sql_ok(sql).await;
+    }
+    assert_eq!(bucket.segments("user/").len(), 1);
+    server.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -123,11 +145,7 @@ async fn a_lease_is_renewed_in_a_bucket_that_wants_unquoted_etags() {
     bucket.state().conditions = Conditions::Unquoted;
     let node = node.restart().await;
     run(&node, &[&insert(11, 11), FLUSH]).await;
-    let findings = check(&node).await;
-    assert!(
-        matches!(&findings[..], [only] if only.starts_with("healthy")),
-        "{findings:?}"
-    );
+    std::assert_matches!(&check(&node).await[..], [only] if only.starts_with("healthy"));
     let keys = Vec::from_iter(bucket.state().objects.keys().cloned());
     assert!(!keys.iter().any(|key| key.ends_with(".check")), "{keys:?}");
     node.stop().await;

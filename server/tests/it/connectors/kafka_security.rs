@@ -28,8 +28,9 @@ async fn start_gateway(broker: String, host: &str, is_ca: IsCa) -> (u16, String)
     let key = KeyPair::generate().unwrap();
     let certificate = parameters.self_signed(&key).unwrap();
     let key = PrivatePkcs8KeyDer::from(key.serialize_der());
-    #[expect(deprecated, reason = "the other provider needs a large C library")]
-    let config = rustls::ServerConfig::builder()
+    let config = rustls::ServerConfig::builder_with_provider(kalam_tls::provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
         .with_no_client_auth()
         .with_single_cert(vec![certificate.der().clone()], key.into());
     let (tls, listener) = (

@@ -16,8 +16,6 @@ pub enum Error {
     WrongKey,
     #[error("the owner '{0}' must be an existing account with the role service or higher")]
     UnfitOwner(UserId),
-    #[error("cannot configure TLS: {0}")]
-    Tls(#[from] rustls::Error),
     #[error("the request failed: {cause}")]
     Request { cause: String },
     #[error("the receiver returned status {status}")]
@@ -72,7 +70,6 @@ impl Error {
             Self::Option { .. }
             | Self::WrongKey
             | Self::UnfitOwner(_)
-            | Self::Tls(_)
             | Self::NoPartition { .. }
             | Self::AmbiguousOffset
             | Self::Cron(_)

@@ -19,7 +19,6 @@ mod replicas;
 mod storage;
 pub mod storage_lease;
 mod storage_registry;
-pub mod system_tls;
 pub mod uploaded_file;
 mod validate_storage;
 mod write;

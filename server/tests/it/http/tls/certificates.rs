@@ -88,12 +88,7 @@ impl Certificates {
         roots
             .add(CertificateDer::from_pem_file(self.path("ca.crt")).unwrap())
             .unwrap();
-        #[expect(deprecated, reason = "the other provider needs a large C library")]
-        let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-        #[expect(deprecated, reason = "the other provider needs a large C library")]
-        let tls = rustls::ClientConfig::builder()
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let tls = kalam_tls::trust_roots(roots).with_no_client_auth();
         reqwest::Client::builder()
             .tls_backend_preconfigured(tls)
             .no_proxy()

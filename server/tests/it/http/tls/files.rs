@@ -13,9 +13,10 @@ async fn files_are_accepted_in_their_usual_forms() {
     files.run(
         "openssl genrsa -traditional -out rsa.key 2048
          openssl ecparam -genkey -name secp384r1 -out sec1.key
+         openssl ecparam -genkey -name secp521r1 -out p521.key
          openssl genpkey -algorithm ed25519 -out ed25519.key",
     );
-    for name in ["rsa", "sec1", "ed25519"] {
+    for name in ["rsa", "sec1", "p521", "ed25519"] {
         files.issue_for_key(name, "127.0.0.1", 30);
     }
     let issuer = files.read("issuer.crt");
@@ -28,6 +29,7 @@ async fn files_are_accepted_in_their_usual_forms() {
             Some(from_windows(files.read("rsa.key"))),
         ),
         (reversed_with_key, None),
+        (files.read("p521.crt"), Some(files.read("p521.key"))),
         (
             without_newline.replace('\n', "\n    "),
             Some(files.read("ed25519.key")),

@@ -55,8 +55,7 @@ impl PemFiles {
     }
 
     pub(super) fn parse(&self) -> Result<Certificate, CertificateError> {
-        #[expect(deprecated, reason = "the other provider needs a large C library")]
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let provider = kalam_tls::provider();
         let mut chain = self.chain.certificates()?;
         let key = self.key.private_key(self.key_setting)?;
         // TLS sends the server's own certificate first, but some CAs deliver it last.
@@ -99,7 +98,7 @@ impl PemFiles {
         let key = provider.key_provider.load_private_key(key.clone_key());
         let key = key.map_err(|_| {
             self.key.error(
-                "the key is damaged or of an unsupported type: use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519",
+                "the key is damaged or of an unsupported type: use RSA with 2048 to 8192 bits, ECDSA with P-256, P-384 or P-521, or Ed25519",
             )
         })?;
         let mut failure = self.key.error(format!(

@@ -59,9 +59,7 @@ impl Tls {
             .clone();
         let mut roots = RootCertStore::empty();
         roots.add(certificate.clone())?;
-        #[expect(deprecated, reason = "the other provider needs a large C library")]
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let (roots, provider) = (Arc::new(roots), provider);
+        let (roots, provider) = (Arc::new(roots), kalam_tls::provider());
         let client = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&version::TLS13])?
             .with_root_certificates(Arc::clone(&roots))

@@ -18,8 +18,8 @@ use object_store::memory::InMemory;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 
 use super::content_md5::WithContentMd5;
+use crate::address_guard;
 use crate::credentials::Credentials;
-use crate::{address_guard, system_tls};
 
 /// The pauses between the attempts add up to about 3.5 seconds. That outlasts throttling and still leaves time for the
 /// statement.
@@ -66,7 +66,6 @@ pub(crate) fn build(
     def: &StorageDef,
     credentials: Option<&Credentials>,
 ) -> object_store::Result<BucketClient> {
-    system_tls::install_provider();
     let retry = RetryConfig {
         max_retries: RETRIES_MAX,
         retry_timeout: RETRY_TIMEOUT,
@@ -177,7 +176,7 @@ struct GuardedConnector;
 
 impl HttpConnector for GuardedConnector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        let client = address_guard::http_client(system_tls::client_config())
+        let client = address_guard::http_client(kalam_tls::system_config())
             .connect_timeout(CONNECT_TIMEOUT)
             .build();
         client

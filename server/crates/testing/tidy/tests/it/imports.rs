@@ -7,13 +7,14 @@ use super::{check, files, root};
 /// The workspace crates and the heavy dependencies that each crate may depend on. Names omit the prefix `kalam-`.
 const ALLOWED_IMPORTS: &str = "
 link-core     | |
-link          | link-core | futures reqwest tokio tokio-tungstenite
+tls           | |
+link          | link-core tls | futures reqwest tokio tokio-tungstenite
 python        | link | futures tokio
 link-wasm     | link-core | futures js-sys wasm-bindgen web-sys
 link-npm      | link-wasm |
 rust-browser  | link-wasm | wasm-bindgen web-sys
 cli-common    | | clap tokio
-cli           | link cli-common | arrow clap futures parquet tokio
+cli           | link tls cli-common | arrow clap futures parquet tokio
 bench         | link-core cli-common | axum clap futures hyper tokio
 search        | |
 model         | link-core search |
@@ -21,15 +22,15 @@ functions     | link-core search model | sqlparser
 sql           | link-core search model functions | sqlparser
 direct-read   | link-core search model functions sql | sqlparser
 policy        | link-core model functions sql | sqlparser
-segment       | link-core model | arrow futures object_store parquet reqwest tokio
+segment       | link-core tls model | arrow futures object_store parquet reqwest tokio
 range-cache   | |
 store         | link-core search model segment range-cache | arrow futures rocksdb
 state         | link-core model sql segment store | futures tokio
 live          | link-core model sql segment store state | futures tokio
 jobs          | model segment store state | futures tokio
 engine        | link-core model sql segment store state live jobs | futures tokio
-raft          | model store state live | futures openraft tokio
-connectors    | link-core model segment store engine | futures kafka-protocol reqwest tokio
+raft          | tls model store state live | futures openraft tokio
+connectors    | link-core tls model segment store engine | futures kafka-protocol reqwest tokio
 backup        | model sql segment store engine | arrow futures tokio
 arrow-results | link-core model functions segment | arrow
 query-runtime | link-core model sql segment arrow-results store engine connectors backup | arrow futures tokio
@@ -38,7 +39,7 @@ planner       | link-core search model sql segment arrow-results store engine qu
 routines      | link-core model functions sql policy engine query-runtime |
 query         | link-core search model sql direct-read store engine backup query-runtime routines | arrow futures sqlparser tokio
 executor      | link-core model sql policy segment store engine connectors backup query-runtime routines query | arrow futures tokio
-serving       | link-core model segment store engine raft backup executor | axum futures reqwest tokio
+serving       | link-core tls model segment store engine raft backup executor | axum futures reqwest tokio
 postgres      | link-core model sql engine executor serving | futures sqlparser tokio
 server        | link-core model segment store engine raft connectors backup planner executor serving postgres | arrow axum clap futures hyper reqwest rust-embed tokio tower tower-http
 testkit       | |

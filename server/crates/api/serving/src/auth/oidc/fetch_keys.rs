@@ -61,7 +61,7 @@ pub(super) struct KeyFetcher {
 impl KeyFetcher {
     pub(super) fn new(setting: &ProviderSetting, timeout: Duration) -> reqwest::Result<Self> {
         let mut client = Client::builder()
-            .tls_backend_preconfigured(kalam_segment::system_tls::client_config())
+            .tls_backend_preconfigured(kalam_tls::system_config())
             .user_agent(concat!("kalamdb/", env!("CARGO_PKG_VERSION")))
             .redirect(redirect::Policy::none())
             .pool_max_idle_per_host(0);

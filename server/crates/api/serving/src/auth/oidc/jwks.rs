@@ -73,11 +73,11 @@ impl Jwk {
     fn public(&self) -> Option<(DecodingKey, &'static [Algorithm])> {
         match (self.kty.as_str(), self.crv.as_deref()) {
             ("RSA", _) => {
-                let modulus = decoded(self.n.as_deref())?;
-                let length = modulus.iter().skip_while(|byte| **byte == 0).count();
-                let exponent = decoded(self.e.as_deref())?;
+                let modulus = unsigned_integer(self.n.as_deref())?;
+                let exponent = unsigned_integer(self.e.as_deref())?;
                 let public = DecodingKey::from_rsa_raw_components(&modulus, &exponent);
-                (length >= RSA_BYTES_MIN).then_some((public, AlgorithmFamily::Rsa.algorithms()))
+                (modulus.len() >= RSA_BYTES_MIN)
+                    .then_some((public, AlgorithmFamily::Rsa.algorithms()))
             }
             ("EC", Some("P-256")) => Some((self.point(32)?, &[Algorithm::ES256])),
             ("EC", Some("P-384")) => Some((self.point(48)?, &[Algorithm::ES384])),
@@ -101,6 +101,16 @@ impl Jwk {
 
 fn coordinate(text: Option<&str>, bytes: usize) -> Option<Vec<u8>> {
     decoded(text).filter(|coordinate| coordinate.len() == bytes)
+}
+
+/// Removes leading zeros, which some providers publish and the verifier rejects.
+fn unsigned_integer(text: Option<&str>) -> Option<Vec<u8>> {
+    Some(
+        decoded(text)?
+            .into_iter()
+            .skip_while(|byte| *byte == 0)
+            .collect(),
+    )
 }
 
 fn decoded(text: Option<&str>) -> Option<Vec<u8>> {
