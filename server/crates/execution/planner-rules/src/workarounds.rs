@@ -2,7 +2,8 @@
 //!
 //! Each module comment shows a query that DataFusion gets wrong, and links to the upstream issue if one is known. It names
 //! the latest version in which the query was seen to fail. When DataFusion is upgraded, run that query without the
-//! workaround to find out whether it is still needed.
+//! workaround to find out whether it is still needed. A module that names an older version may be needless. Delete it
+//! once its tests and the random queries pass without it.
 //!
 //! The examples use these tables, whose `id` columns are NOT NULL:
 //! - `t (id, a)` has the rows `(1, 1)`, `(2, 2)` and `(3, NULL)`.

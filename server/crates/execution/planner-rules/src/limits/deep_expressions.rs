@@ -4,7 +4,7 @@
 //! cancellation. The function fails once the query is cancelled, which ends such a pass.
 //!
 //! A physical cast also asks its operand twice whether it can be NULL, so `((a = b)::TEXT::BOOLEAN = b)::TEXT::BOOLEAN …`
-//! takes exponential time in DataFusion 55. A physical function call stores that property, and so ends the recursion.
+//! takes exponential time in DataFusion 56. A physical function call stores that property, and so ends the recursion.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Turns `CASE WHEN c …` into `CASE TRUE WHEN c …` if `c` contains several levels of CASE.
 //!
-//! To find out whether the first form can be NULL, DataFusion 55 derives the nullability of every subexpression of `c`
+//! To find out whether the first form can be NULL, DataFusion 56 derives the nullability of every subexpression of `c`
 //! separately. `CASE WHEN to_json(CASE WHEN … THEN a END)::TEXT::BOOLEAN THEN a END` therefore takes four times as long
 //! with each level, and cannot be interrupted. The conditions of the second form are not examined.
 

@@ -83,8 +83,7 @@ pub fn rewrite_names<R: RelationLookup>(
     mut query: Query,
     relations: &R,
 ) -> Result<(Query, SeqColumn), R::Error> {
-    // DataFusion 55 collapses identical consecutive projections, so `SELECT i + 1 AS i FROM (SELECT i + 1 AS i FROM t)` would
-    // add 1 only once. An alias keeps them apart. Upstream: <https://github.com/apache/datafusion/pull/24686>
+    // An alias keeps DataFusion from merging the select lists of nested subqueries, which can take exponential time.
     kalam_sql::from_items::name_subqueries(&mut query);
     repeated_names::number_repeated_aliases(&mut query.body, relations);
     repeated_names::distinguish_unnest_arguments(&mut query);

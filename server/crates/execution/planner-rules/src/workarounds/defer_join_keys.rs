@@ -1,6 +1,6 @@
 //! Keeps two kinds of join key in the join's filter until the logical optimizer has finished, because it mishandles them.
 //!
-//! DataFusion 55 has one flag per join for whether NULLs are equal, and later moves `=` conditions into such a join:
+//! DataFusion 56 has one flag per join for whether NULLs are equal, and later moves `=` conditions into such a join:
 //! `SELECT count(*) FROM t x JOIN t y ON x.id IS NOT DISTINCT FROM y.id WHERE x.a = y.a` returns 3 instead of 2.
 //!
 //! It also drops a key that reads several tables, if it reorders those tables:

@@ -1,6 +1,6 @@
 //! Makes `EXCEPT ALL` and `INTERSECT ALL` count duplicate rows.
 //!
-//! DataFusion 55 plans them as anti and semi joins, which remove or keep all copies of a row together.
+//! DataFusion 56 plans them as anti and semi joins, which remove or keep all copies of a row together.
 //! `SELECT * FROM (VALUES (1), (1)) EXCEPT ALL SELECT 1` returns no rows instead of one, and the same query with
 //! `INTERSECT ALL` returns two rows instead of one.
 //!

@@ -1,6 +1,6 @@
 //! Finds the error of a LIMIT or OFFSET that the optimizer could not evaluate.
 //!
-//! DataFusion 55 leaves such an expression in the plan, and then rejects `SELECT id FROM t LIMIT 1 / 0` as unsupported.
+//! DataFusion 56 leaves such an expression in the plan, and then rejects `SELECT id FROM t LIMIT 1 / 0` as unsupported.
 
 use std::sync::Arc;
 

@@ -1,13 +1,10 @@
 //! Corrects DataFusion's functional dependencies, its record of the columns that are unique or that determine others.
 //!
-//! With `g` as `SELECT a FROM t GROUP BY a`, DataFusion 55 takes `a` for unique in both of these queries:
-//! - `SELECT a, unnest(ARRAY[2, 1]) AS x FROM g ORDER BY a, x`
-//! - `SELECT a, u.id AS x FROM g JOIN u ON t_id = a GROUP BY a, u.id ORDER BY a, x DESC`
+//! With `g` as `SELECT a FROM t GROUP BY a`, DataFusion 56 takes `a` for unique in
+//! `SELECT a, u.id AS x FROM g JOIN u ON t_id = a GROUP BY a, u.id ORDER BY a, x DESC`.
 //!
 //! It therefore does not sort by `x`. It also drops a DISTINCT, a grouping column or a join of such rows. A rebuilt node
 //! has the wrong dependencies again, so they are corrected before each use.
-//!
-//! Upstream, for `unnest`: <https://github.com/apache/datafusion/pull/24787>
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

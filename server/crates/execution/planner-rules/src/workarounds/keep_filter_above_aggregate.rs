@@ -1,7 +1,7 @@
 //! Stops DataFusion from pushing a filter below an aggregate without GROUP BY, which returns a row even for empty
 //! input. The same applies to grouping sets.
 //!
-//! DataFusion 55 pushes down any predicate that refers to no column:
+//! DataFusion 56 pushes down any predicate that refers to no column:
 //! `SELECT count(*) FROM t HAVING (SELECT max(id) FROM u) > 5` returns a row with 0 instead of no rows.
 //!
 //! No upstream issue is known.

@@ -1,6 +1,6 @@
 //! Turns an inner join with a lateral `unnest` into an `unnest` of the join's left input.
 //!
-//! DataFusion 55 plans `SELECT * FROM t, unnest(ARRAY[t.id, t.a]) AS n (x)`, but cannot execute the references to `t`.
+//! DataFusion 56 plans `SELECT * FROM t, unnest(ARRAY[t.id, t.a]) AS n (x)`, but cannot execute the references to `t`.
 
 use datafusion::common::tree_node::{Transformed, TreeNode as _};
 use datafusion::common::{DFSchema, JoinType, Result, TableReference};

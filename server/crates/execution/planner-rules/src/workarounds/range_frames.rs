@@ -1,6 +1,6 @@
 //! Corrects RANGE frames, which are the default for a window with ORDER BY.
 //!
-//! - `rank() OVER (ORDER BY CAST('x' AS BYTEA))` fails, as it does for a TIME or a difference of timestamps.
+//! - In DataFusion 55, `rank() OVER (ORDER BY CAST('x' AS BYTEA))` fails, as it does for a TIME or a difference of timestamps.
 //! - `count(*) OVER (ORDER BY a RANGE BETWEEN CURRENT ROW AND 2147483647 FOLLOWING)` includes the row in which `a` is
 //!   NULL, because a bound that overflows the key's type counts as unbounded.
 

@@ -1,6 +1,6 @@
 //! Removes the sort keys of DISTINCT ON that repeat an earlier one, and so cannot affect the order.
 //!
-//! DataFusion 55 panics in `first_value` for `SELECT DISTINCT ON (a) id FROM t ORDER BY a, a DESC, id`.
+//! DataFusion 56 fails with an internal error for `SELECT DISTINCT ON (a, a) id FROM t ORDER BY a, a DESC, id`.
 //!
 //! No upstream issue is known.
 

@@ -1,6 +1,6 @@
 //! Supports subqueries in VALUES, by rewriting the list as a UNION ALL of its rows.
 //!
-//! DataFusion 55 evaluates VALUES during planning, so `VALUES ((SELECT max(id) FROM t))` fails.
+//! DataFusion 56 evaluates VALUES during planning, so `VALUES ((SELECT max(id) FROM t))` fails.
 
 use std::ops::ControlFlow;
 

@@ -1,7 +1,5 @@
 //! `lead`, `lag` and `nth_value` for the calls that DataFusion cannot evaluate: those whose offset or default differs
-//! between rows, and `lead` and `lag` with IGNORE NULLS.
-//!
-//! With IGNORE NULLS, DataFusion 55 miscounts the values: <https://github.com/apache/datafusion/issues/25471>.
+//! between rows. It also evaluates `lead` and `lag` with IGNORE NULLS.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -102,7 +102,7 @@ impl VisitorMut for OperatorRewriter {
     }
 }
 
-/// Rewrites an `ARRAY[…]` that contains names as `make_array(…)`. DataFusion 55 plans its elements without the outer columns
+/// Rewrites an `ARRAY[…]` that contains names as `make_array(…)`. DataFusion 56 plans its elements without the outer columns
 /// and the CTEs, so `SELECT x FROM t, unnest(ARRAY[t.id]) x` would fail.
 fn array_constructors_to_calls(query: &mut Query) {
     let is_name = |part: &Expr| matches!(part, Expr::Identifier(_) | Expr::CompoundIdentifier(_));

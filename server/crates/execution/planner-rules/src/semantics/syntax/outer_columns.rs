@@ -1,6 +1,6 @@
 //! Makes `x.y` in a subquery refer to the relation `x` of an enclosing query, even if the subquery has a column `x`.
 //!
-//! DataFusion 55 looks for a field of the column `x` before it looks at enclosing queries. It therefore rejects
+//! DataFusion 56 looks for a field of the column `x` before it looks at enclosing queries. It therefore rejects
 //! `SELECT (SELECT count(*) FROM post WHERE post.room = room.id) FROM room`. It also compares only those parts of two
 //! qualifiers that both have, so `x.y` with a prefix that no column has still finds the relation.
 

@@ -1,6 +1,6 @@
 //! Supports correlated scalar subqueries that have no aggregate, and so may match several rows.
 //!
-//! DataFusion 55 rejects `SELECT (SELECT b FROM u WHERE u.id = t.id) FROM t` with "Correlated scalar subquery must be
+//! DataFusion 56 rejects `SELECT (SELECT b FROM u WHERE u.id = t.id) FROM t` with "Correlated scalar subquery must be
 //! aggregated to return at most one row". This module adds the aggregate:
 //! - With `ORDER BY … LIMIT 1`, the aggregate selects the first row.
 //! - Without LIMIT, a second row is an error, but only if an outer row matches it. The aggregate therefore returns the

@@ -1,11 +1,9 @@
 //! Keeps a filter in place until its subquery has become a join.
 //!
-//! DataFusion 55 decorrelates a subquery only in a filter or a projection. A subquery in a join condition, or one that
+//! DataFusion 56 decorrelates a subquery only in a filter or a projection. A subquery in a join condition, or one that
 //! an aggregate repeats, gets there after filter pushdown has run. Pushdown ignores outer references, so below an alias
 //! it confuses them with the columns of the aliased table:
-//! - `SELECT sum((SELECT max(id) FROM t s WHERE s.a = t.a) + (SELECT max(id) FROM t s WHERE s.a = t.a)) FROM t` compares
-//!   `t.a` with itself, and joins every row with every group.
-//! - `SELECT t.id FROM t s JOIN t ON EXISTS (SELECT 1 FROM u WHERE u.t_id = t.id)` tests `s.id` instead of `t.id`.
+//! `SELECT t.id FROM t s JOIN t ON EXISTS (SELECT 1 FROM u WHERE u.t_id = t.id)` tests `s.id` instead of `t.id`.
 //!
 //! Pushdown would also undo the unique names that `pull_up_correlated_filters` assigns. No upstream issue is known.
 

@@ -1,7 +1,7 @@
 //! Supports scalar aggregate subqueries that are correlated by a condition other than equality, such as a count of the
 //! messages that are newer than a read marker.
 //!
-//! DataFusion 55 decorrelates a subquery by grouping it by the columns that must equal outer columns. It therefore
+//! DataFusion 56 decorrelates a subquery by grouping it by the columns that must equal outer columns. It therefore
 //! fails on `SELECT (SELECT count(*) FROM u WHERE u.id > t.id) FROM t` with "Physical plan does not support logical
 //! expression ScalarSubquery".
 //!

@@ -1,10 +1,9 @@
 //! Brings correlated subqueries into a form that DataFusion decorrelates correctly, and rejects those that have no such
 //! form.
 //!
-//! DataFusion 55 removes the conditions on outer columns from a subquery and joins on them. The rest of the subquery
+//! DataFusion 56 removes the conditions on outer columns from a subquery and joins on them. The rest of the subquery
 //! then runs once over all rows, instead of once per outer row.
-//! `SELECT id FROM t WHERE EXISTS (SELECT 1 FROM u WHERE u.t_id = t.id LIMIT 1 OFFSET 1)` returns 1 and 2 instead of
-//! only 1.
+//! `SELECT id FROM t WHERE EXISTS (SELECT 1 FROM u WHERE u.t_id = t.id LIMIT 1 OFFSET 1)` therefore fails.
 //!
 //! The join also identifies columns by their unqualified names.
 //! `SELECT id FROM t WHERE EXISTS (SELECT 1 FROM u x, u y WHERE x.id = t.id AND y.id = t.a + 1)` returns no rows
