@@ -68,7 +68,7 @@ async fn i11_the_replacement_of_an_index_continues_after_a_crash_at_each_step() 
                 system_records::INDEXES.delete(&mut batch, &(index.table, index.number));
             }
             (index.number, index.state) = (IndexNumber(1_000), state);
-            index.name += "_kalam_upgrade";
+            index.name += r"\upgrade";
             let declared = index.declared.as_mut().unwrap();
             declared.conditions[0].values = vec![Value::Text("YQ==".to_owned())];
             declared.sql_version = SqlVersion::CURRENT;
@@ -121,5 +121,27 @@ async fn i11_unique_indexes_are_rebuilt_when_the_unicode_or_zone_version_changes
         let insert = format!("INSERT INTO names VALUES {row}");
         error_message(&node, &insert, "CONSTRAINT_VIOLATION").await;
     }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_users_index_is_never_taken_for_a_replacement() {
+    let node = TestNode::start().await;
+    run(
+        &node,
+        &["CREATE SHARED TABLE t (id INT PRIMARY KEY, a INT, b INT)"],
+    )
+    .await;
+    let reserved = node
+        .sql("root", r#"CREATE INDEX "a\upgrade" ON t (a)"#)
+        .await;
+    assert!(!reserved["error"].is_null(), "{reserved}");
+    run(&node, &["CREATE INDEX a_kalam_upgrade ON t (a)"]).await;
+    run(&node, &["CREATE INDEX b ON t (b)"]).await;
+    let names = "SELECT index_name FROM system.indexes WHERE table_name = 't' ORDER BY 1";
+    assert_eq!(
+        run(&node, &[names]).await,
+        json!([["a_kalam_upgrade"], ["b"]])
+    );
     node.stop().await;
 }

@@ -10,8 +10,8 @@ use kalam_state::Error;
 
 use super::IndexWorker;
 
-/// The end of a replacement's name, until the old index is dropped.
-const SUFFIX: &str = "_kalam_upgrade";
+/// The end of a replacement's name, until the old index is dropped. No user's index can have a backslash in its name.
+const SUFFIX: &str = r"\upgrade";
 
 impl IndexWorker {
     /// Creates the replacements. `checked` has the indexes that need no further attempt before a restart.
