@@ -133,7 +133,7 @@ pub(crate) fn has_missed_rows(
     own_rows::has_other_owner(env, id, |account| env.caller.may_impersonate(account))
 }
 
-fn has_own_rows(env: &StatementEnv<'_>, id: &TableId) -> Result<bool, Error> {
+pub(super) fn has_own_rows(env: &StatementEnv<'_>, id: &TableId) -> Result<bool, Error> {
     let ReadView { snapshot, catalog } = ReadView::now(&env.state.engine);
     let Some((table, own)) = table_lookup::readable(&catalog, env.caller, id) else {
         return Ok(false);

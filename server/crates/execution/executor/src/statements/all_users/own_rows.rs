@@ -1,12 +1,13 @@
 //! Rejects an administrator's statement that would silently skip the other accounts' rows of a per-user table.
 //!
 //! Every statement is scoped to its caller, but an administrator's backfill, cleanup or export is usually meant for everyone.
+//! A service also has rows of its own, so only its backfills are rejected.
 //! `notice` covers the queries whose results can carry a notice.
 
 use std::collections::BTreeSet;
 
-use kalam_engine::{Catalog, ReadView};
-use kalam_model::{Namespace, RowKey, Scope, TableDef, TableId, TableKind, UserRecord};
+use kalam_engine::{Catalog, ReadView, Table};
+use kalam_model::{Namespace, Role, RowKey, Scope, TableDef, TableId, TableKind, UserRecord};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::long_polls;
 use kalam_query::request::statement_env::StatementEnv;
@@ -14,12 +15,14 @@ use kalam_query::write_set::{SliceId, WriteSet};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::names::table_references::visit_table_references;
 use kalam_query_runtime::names::{table_lookup, visibility};
-use kalam_sql::statement::{Cell, InsertSource, Statement, TableRef, Write, WriteSources};
+use kalam_sql::statement::{Cell, InsertSource, Statement, TableRef, Update, Write, WriteSources};
 use kalam_sql::text_search_call::searched_tables;
 use kalam_sql::{ast, primary_key_lookup, walk};
 use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::system_records::USERS;
 use kalam_store::{key_encoding, stream_table};
+
+use super::notice;
 
 /// The moment at which [`check_keys`] runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,6 +38,11 @@ pub(crate) fn check(
     prepared: &Prepared,
     statement: &Statement,
 ) -> Result<(), Error> {
+    if env.caller.role == Role::Service
+        && let Statement::Update(update) = statement
+    {
+        return check_backfill(env, update);
+    }
     for id in unchosen_tables(env, prepared, statement)? {
         if has_other_owner(env, &id, |_| true)? {
             return Err(Error::OtherUsersRows {
@@ -54,8 +62,91 @@ pub(crate) fn check_query(env: &StatementEnv<'_>, prepared: &Prepared) -> Result
         query @ Statement::Select(_) if rejects_partial_reads || parsed.has_assertion => {
             check(env, prepared, query)
         }
+        Statement::Select(_) if !has_chosen(env) => check_backfill_query(env, prepared),
         _ => Ok(()),
     }
+}
+
+/// Rejects a query that would find no rows in a table with a new column, so that a backfill loop would do nothing.
+fn check_backfill_query(env: &StatementEnv<'_>, prepared: &Prepared) -> Result<(), Error> {
+    let catalog = env.catalog();
+    if let Some(plan) = prepared.cached_direct(&catalog)
+        && plan.query.is_ok()
+        && !plan.tables.iter().any(|table| has_new_column(table))
+    {
+        return Ok(());
+    }
+    for id in unchosen_tables(env, prepared, &prepared.parsed.statement)? {
+        if catalog
+            .table(&id)
+            .is_some_and(|table| has_new_column(table))
+            && notice::has_missed_rows(env, &id, true)?
+        {
+            return Err(Error::OtherUsersRows {
+                table: id.to_string(),
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether a USER table has gained a column, and has lost none since.
+fn has_new_column(table: &Table) -> bool {
+    let counts = table.history.iter().map(|def| def.columns.len());
+    let count = table.def.columns.len();
+    table.def.kind == TableKind::User
+        && counts
+            .rev()
+            .find(|earlier| *earlier != count)
+            .is_some_and(|earlier| earlier < count)
+}
+
+/// Rejects a service's UPDATE that fills one column from another for only its own rows, although it may impersonate other owners.
+/// A filter other than IS NULL shows that the service means some of its own rows, if it has any.
+fn check_backfill(env: &StatementEnv<'_>, update: &Update) -> Result<(), Error> {
+    let (catalog, filter) = (env.catalog(), update.filter.as_ref());
+    let id = table_lookup::table_id(&env.namespace, &update.table);
+    let Some(def) = id
+        .and_then(|id| catalog.table(&id))
+        .map(|table| &*table.def)
+    else {
+        return Ok(());
+    };
+    if def.kind != TableKind::User
+        || has_scope(env)
+        || env.caller.is_definer()
+        || !copies_column(update, def)
+        || filter.is_some_and(|filter| names_rows(filter, def, update.alias.as_deref()))
+    {
+        return Ok(());
+    }
+    let account = env.state.engine.users().get(&env.caller.user)?;
+    if account.is_none_or(|own| own.is_isolated || own.uses_own_rows) {
+        return Ok(());
+    }
+    let is_null_test = |part: &ast::Expr| matches!(part, ast::Expr::IsNull(_));
+    let is_selective = filter.is_some_and(|filter| !walk::any_expression(filter, is_null_test));
+    if notice::has_missed_rows(env, &def.id, is_selective)? {
+        return Err(Error::OtherUsersRows {
+            table: def.id.to_string(),
+        });
+    }
+    Ok(())
+}
+
+/// Returns whether an UPDATE computes a column from another column of its table.
+fn copies_column(update: &Update, table: &TableDef) -> bool {
+    update.assignments.iter().any(|one| {
+        let is_other = |name: &ast::Ident| {
+            let is_named = |column: &str| column.eq_ignore_ascii_case(&name.value);
+            !is_named(&one.column) && table.columns.iter().any(|column| is_named(&column.name))
+        };
+        matches!(&one.value, Cell::Expr(value) if walk::any_expression(value, |part| match part {
+            ast::Expr::Identifier(name) => is_other(name),
+            ast::Expr::CompoundIdentifier(names) => names.last().is_some_and(is_other),
+            _ => false,
+        }))
+    })
 }
 
 /// Like [`check`], for an UPDATE or DELETE by key of a per-user table. It fails if the caller lacks one of the rows, because
@@ -167,9 +258,13 @@ pub(super) fn has_other_owner(
 
 /// Returns whether the request can only mean the caller's own rows.
 fn has_chosen(env: &StatementEnv<'_>) -> bool {
+    !env.caller.role.is_admin() || has_scope(env)
+}
+
+/// Returns whether the request itself determines whose rows it uses.
+fn has_scope(env: &StatementEnv<'_>) -> bool {
     // A trigger works on the rows of the user who fires it, and an agent on those of its user.
-    !env.caller.role.is_admin()
-        || env.caller.actor.is_some()
+    env.caller.actor.is_some()
         || env.caller.agent.is_some()
         || env.routines.is_in_trigger
         || env.meta.settings.uses_own_rows
