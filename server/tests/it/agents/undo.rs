@@ -617,6 +617,28 @@ async fn i25_a_restart_keeps_what_a_backfill_or_a_reused_parent_key_would_lose()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i25_a_migrations_trigger_copies_the_restored_values() {
+    let node = start("CREATE USER TABLE tasks (id INT PRIMARY KEY, name TEXT)").await;
+    node.sql_ok("ann", "INSERT INTO tasks VALUES (1, 'a'), (2, 'b')")
+        .await;
+    let token = token_for_all(&node, &["tasks"]).await;
+    run_ok(&node, &token, "DELETE FROM tasks WHERE id = 1").await;
+    run_ok(&node, &token, "UPDATE tasks SET name = 'c' WHERE id = 2").await;
+    for step in [
+        "ALTER TABLE tasks ADD COLUMN title TEXT",
+        "CREATE FUNCTION copy_name() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.title := NEW.name; RETURN NEW; END $$",
+        "CREATE TRIGGER copy_name BEFORE INSERT OR UPDATE ON tasks FOR EACH ROW EXECUTE FUNCTION copy_name()",
+        "EXECUTE FOR ALL USERS (UPDATE tasks SET title = name)",
+    ] {
+        node.sql_ok("root", step).await;
+    }
+    node.sql_ok("ann", "UNDO RUN 'r'").await;
+    let restored = rows(&node, "SELECT name, title FROM tasks ORDER BY id").await;
+    assert_eq!(restored, json!([["a", "a"], ["b", "b"]]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i25_the_values_of_a_dropped_column_stay_in_the_journal() {
     for clause in ["SKIP CONFLICTS", "RESTART"] {
         let node = start(

@@ -171,11 +171,17 @@ impl RowWriter<'_, '_> {
         if is_exact {
             // The triggers have accepted the row, but may have replaced its values.
             let completed = self.complete(write).await?;
+            self.transaction.roll_back_to(checkpoint);
+            // The history lacks the values that triggers have supplied for the reversal of a later change.
+            let current = match completed {
+                Some(_) => self.read(history).await?,
+                None => None,
+            };
             let write = RowWrite {
+                from: write.from.map(|from| current.as_ref().unwrap_or(from)),
                 to: completed.as_ref().or(write.to),
                 ..write
             };
-            self.transaction.roll_back_to(checkpoint);
             let mut env = env.clone();
             env.routines.skips_triggers = true;
             self.write_row(&env, write).await?;
@@ -190,14 +196,17 @@ impl RowWriter<'_, '_> {
         }))
     }
 
-    /// Returns the inserted row with the values that triggers have supplied for its NOT NULL columns, if it has lacked any.
+    /// Returns the row with the values that triggers have supplied for its new columns, and for an insert's empty NOT NULL columns.
+    /// A migration's trigger can keep a new column equal to an old one. Returns `None` if the row has no such column.
     async fn complete(&mut self, write: RowWrite<'_>) -> Result<Option<Row>, Error> {
-        let (None, Some(to)) = (write.from, write.to) else {
+        let Some(to) = write.to else {
             return Ok(None);
         };
-        let columns = &write.history.table.def.columns;
+        let (columns, added) = (&write.history.table.def.columns, &write.change.shape.added);
         let mut missing = Vec::from_iter(0..columns.len());
-        missing.retain(|at| to.0[*at].is_null() && !columns[*at].nullable);
+        let lacks_value =
+            |at: usize| write.from.is_none() && to.0[at].is_null() && !columns[at].nullable;
+        missing.retain(|at| added.contains(at) || lacks_value(*at));
         if missing.is_empty() {
             return Ok(None);
         }
