@@ -9,6 +9,7 @@
 //! A backlog of any length therefore takes constant memory, and does not hide the messages of other queues behind it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use kalam_model::UserId;
 use kalam_model::topic::{AckedOffsets, Incarnation, QueueId};
@@ -20,7 +21,7 @@ const QUEUES_MAX: usize = 100_000;
 /// The maximum number of open messages in one queue.
 const QUEUE_OPEN_MAX: usize = 100_000;
 
-/// The maximum number of open messages, at about 100 bytes each. A queue without open messages may always open one.
+/// The maximum number of open messages, at about 150 bytes each. A queue without open messages may always open one.
 const OPEN_MAX: usize = 2 * QUEUE_OPEN_MAX;
 
 /// A newly read message is deferred if its queue has this many waiting messages.
@@ -59,6 +60,26 @@ pub struct Assignment {
     /// The open messages whose last attempt needs a worker to itself, because the previous worker never reported. Any of
     /// them may have crashed that worker.
     isolated: BTreeSet<u64>,
+    /// The last messages of the latest HTTP response that share their previous response: both responses, and the first offset.
+    http_run: Option<(Instant, Option<Instant>, u64)>,
+}
+
+/// The HTTP responses that have had a message, in constant space. A late acknowledgement can refer to any of them.
+#[derive(Clone, Copy)]
+struct HttpResponses {
+    /// The first expiry of the latest response's leases, which identifies that response.
+    latest: Instant,
+    /// The hash of all the responses.
+    hash: u64,
+    /// From this offset on, the earlier messages of the latest response were in all the responses.
+    common_from: u64,
+}
+
+impl HttpResponses {
+    /// Returns whether each of these responses has also had the earlier message `offset`, whose responses are `other`.
+    fn all_have(&self, offset: u64, other: &Self) -> bool {
+        other.hash == self.hash || (other.latest == self.latest && offset >= self.common_from)
+    }
 }
 
 /// A message that was read from the topic and is not yet acknowledged.
@@ -70,6 +91,7 @@ struct OpenMessage {
     is_counted: bool,
     /// The worker to which the message was last delivered, and the first expiry of that lease, which identifies the response.
     receiver: Option<(LeaseHolder, Instant)>,
+    http: Option<HttpResponses>,
     /// The lease expiry, if the message is leased.
     until: Option<Instant>,
 }
@@ -105,6 +127,7 @@ impl Assignment {
             expiries: BTreeSet::new(),
             attempts_max: None,
             isolated: BTreeSet::new(),
+            http_run: None,
         }
     }
 
@@ -146,6 +169,7 @@ impl Assignment {
             attempts: 0,
             is_counted: false,
             receiver: None,
+            http: None,
             until: None,
         };
         self.open.insert(offset, open);
@@ -188,12 +212,34 @@ impl Assignment {
     /// Leases an open message that [`next`](Self::next) returned, and returns its delivery count.
     pub fn lease(&mut self, offset: u64, holder: LeaseHolder, until: Instant) -> u32 {
         self.hold(offset, holder, until);
+        if holder == LeaseHolder::Http {
+            self.add_http_response(offset, until);
+        }
         self.open.get_mut(&offset).map_or(0, |open| {
             open.attempts = open.attempts.saturating_add(1);
             open.is_counted = true;
             open.receiver = Some((holder, until));
             open.attempts
         })
+    }
+
+    /// Records that a response has the message. The messages of a response must arrive in offset order.
+    fn add_http_response(&mut self, offset: u64, latest: Instant) {
+        let Some(open) = self.open.get_mut(&offset) else {
+            return;
+        };
+        let previous = open.http.map(|own| own.latest);
+        let start = match self.http_run {
+            Some((response, before, start)) if (response, before) == (latest, previous) => start,
+            _ => offset,
+        };
+        self.http_run = Some((latest, previous, start));
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        open.http = Some(HttpResponses {
+            latest,
+            hash: hasher.hash_one((open.http.map(|own| own.hash), latest)),
+            common_from: open.http.map_or(0, |own| own.common_from.max(start)),
+        });
     }
 
     /// Returns the delivery count of an open message.
@@ -243,15 +289,23 @@ impl Assignment {
     }
 
     /// Returns `last`, and the open messages before it that `holder` has received. Nothing tells HTTP consumers apart, so for
-    /// them these are the messages of the response that had `last`.
+    /// them these are the messages that were in every response that had `last`.
     pub fn received_up_to(&self, last: u64, holder: LeaseHolder) -> Vec<u64> {
-        let response = self.open.get(&last).and_then(|open| open.receiver);
-        let own = self.open.range(..last).filter(|(_, open)| {
-            open.receiver.is_some_and(|receiver| match holder {
-                LeaseHolder::Http => Some(receiver) == response,
-                _ => receiver.0 == holder,
-            })
-        });
+        let named = self.open.get(&last);
+        let (response, http) = (
+            named.and_then(|open| open.receiver),
+            named.and_then(|open| open.http),
+        );
+        let own = self
+            .open
+            .range(..last)
+            .filter(|(offset, open)| match (holder, http) {
+                (LeaseHolder::Http, Some(http)) => open
+                    .http
+                    .is_some_and(|other| http.all_have(**offset, &other)),
+                (LeaseHolder::Http, None) => response.is_some() && open.receiver == response,
+                _ => open.receiver.is_some_and(|receiver| receiver.0 == holder),
+            });
         own.map(|(offset, _)| *offset).chain([last]).collect()
     }
 

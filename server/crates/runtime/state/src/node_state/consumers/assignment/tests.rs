@@ -68,3 +68,25 @@ fn messages_behind_a_retried_one_use_no_attempts() {
     assignment.nack(holder, &[0, 1, 2], now);
     assert_eq!(deliver(&mut assignment), [4, 2, 1]);
 }
+
+#[test]
+fn i17_an_http_acknowledgement_covers_only_what_every_receiver_of_its_offset_had() {
+    let check = |responses: &[&[u64]], expected: &[u64]| {
+        let (mut assignment, mut until) = (read(4, 4), Instant::now());
+        for response in responses {
+            assignment.expire_leases(until);
+            until += Duration::from_secs(60);
+            for &offset in *response {
+                assignment.lease(offset, LeaseHolder::Http, until);
+            }
+        }
+        let acknowledged = assignment.received_up_to(3, LeaseHolder::Http);
+        assert_eq!(acknowledged, expected, "{responses:?}");
+    };
+    let all: &[u64] = &[0, 1, 2, 3];
+    check(&[all, all], all);
+    check(&[&[0], &[0, 1], all], all);
+    check(&[&[0], &[0, 1, 2], all, all], all);
+    check(&[&[0, 2], &[1, 3], all], &[1, 3]);
+    check(&[&[2, 3], all, all], &[2, 3]);
+}
