@@ -98,7 +98,8 @@ async fn run_attempts(
         None => None,
     };
     let stored = || request.map_or(Ok(None), |(key, slots)| key.stored(engine, slots));
-    if let Some((first_seq, results)) = stored()? {
+    if let Some((first_seq, mut results)) = stored()? {
+        (results.iter_mut()).try_for_each(|result| result.reserve(&env.state.unsent))?;
         return Ok(finish(results, first_seq));
     }
     let (attempts_max, immediate_attempts) = match engine.cluster() {

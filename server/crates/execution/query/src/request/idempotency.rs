@@ -15,7 +15,7 @@ use kalam_model::{Caller, Field, RequestRecord, Scope, Slot, TableNumber, Timest
 use kalam_query_runtime::Error;
 use kalam_query_runtime::output::json_encoding;
 use kalam_query_runtime::output::result::StatementResult;
-use kalam_query_runtime::output::unsent_responses::GrowingReservation;
+use kalam_query_runtime::output::unsent_responses::{GrowingReservation, UnsentResponses};
 use kalam_store::idempotent_requests;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -262,6 +262,12 @@ impl WriteResult {
             Some((&FORMAT_VERSION, json)) => serde_json::from_slice(json).map_err(|_| corrupt()),
             _ => Err(corrupt()),
         }
+    }
+
+    /// Reserves the memory of a stored result before its replay. A replay changes nothing, so it can fail like a first attempt.
+    pub fn reserve(&mut self, unsent: &UnsentResponses) -> Result<(), Error> {
+        (self.memory.grow_to(unsent, &self.as_user, self.rows.len()))
+            .map_err(|_| Error::ReturningMemory)
     }
 
     /// Fills in the sequence numbers and returns the result for the client. `first_seq` belongs to the command's first

@@ -143,7 +143,8 @@ impl Records<'_> {
             }
             (WriterOutcome::Committed(_), Some(stored)) => {
                 let first_seq = stored.outcome.first_seq;
-                let results = WriteResult::decode_all(&stored.into_answer(Timestamp::now()))?;
+                let mut results = WriteResult::decode_all(&stored.into_answer(Timestamp::now()))?;
+                (results.iter_mut()).try_for_each(|result| result.reserve(&self.state.unsent))?;
                 commit::finish(results, first_seq)
             }
             (WriterOutcome::Committed(row_counts), None) => {

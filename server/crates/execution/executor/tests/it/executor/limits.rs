@@ -416,6 +416,29 @@ async fn i13_wide_results_count_while_they_are_built() {
 }
 
 #[tokio::test]
+async fn i13_a_replayed_response_must_fit_beside_the_unread_ones() {
+    let db = limited(Limits {
+        unsent_answers_bytes: 1 << 20,
+        ..Limits::default()
+    })
+    .await;
+    let root = root();
+    let request = SqlRequest {
+        sql: "INSERT INTO t VALUES (1, repeat('x', 500000)) RETURNING x".to_owned(),
+        request_id: Some("once".to_owned()),
+        ..SqlRequest::default()
+    };
+    let send = || db.executor.execute(&root, &request, RequestMeta::default());
+    let unread = send().await;
+    assert_eq!(unread.error, None);
+    let code = send().await.error.map(|error| error.code);
+    assert_eq!(code, Some(ErrorCode::RateLimitExceeded));
+    drop(unread);
+    assert_eq!(send().await.error, None);
+    assert_eq!(db.rows(&root, "SELECT id FROM t").await, "[[1]]");
+}
+
+#[tokio::test]
 #[ignore = "slow"]
 async fn copying_functions_accept_batches_of_any_size() {
     let db = limited(Limits::default()).await;
