@@ -15,6 +15,9 @@ pub struct Proposal {
     pub(crate) at: Timestamp,
     pub(crate) sender: Sender,
     pub(crate) commands: Commands,
+    /// The protocol of the leader that appended the entry. Leaders up to protocol 21 recorded none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) protocol: Option<u32>,
 }
 
 /// Shows no commands, because they contain users' data and openraft logs its entries.

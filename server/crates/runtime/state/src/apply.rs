@@ -49,6 +49,7 @@ mod write;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kalam_model::topic::TopicDef;
 use kalam_model::{
     ApplyResult, Command, FileTask, GroupLayout, IndexDef, OutboxRecord, PendingSegment, RaftGroup,
     Rejection, Scope, SeqId, TableDef, TableKind, TableNumber, UserId,
@@ -117,6 +118,8 @@ pub struct Applier {
     foreign_keys: Arc<ForeignKeys>,
     /// The data group's copies of the topic definitions.
     topic_sources: TopicSources,
+    /// The last topic whose outdated condition a command has evaluated.
+    outdated_topic: Option<Arc<TopicDef>>,
     /// The segments that are being written, at most one per slice.
     pending_segments: BTreeMap<Slice, PendingSegment>,
     /// The ids of the storages that are buckets. `None` on a single node, which maintains all storages alike.
@@ -178,6 +181,7 @@ impl Applier {
             catalog: Arc::new(catalog.unwrap_or_default()),
             catalog_changed: false,
             topic_sources: TopicSources::new(topics, &schemas),
+            outdated_topic: None,
             member_queries: member_queries(&schemas),
             foreign_keys: Arc::default(),
             schemas,
@@ -226,6 +230,11 @@ impl Applier {
     #[must_use]
     pub fn has_changed_catalog(&self) -> bool {
         self.catalog_changed
+    }
+
+    /// Returns a topic whose condition was evaluated since the last call, if an earlier release may have had another result.
+    pub fn take_outdated_topic(&mut self) -> Option<Arc<TopicDef>> {
+        self.outdated_topic.take()
     }
 
     /// Collects the row changes of `tables` in the effects, starting with the next command.

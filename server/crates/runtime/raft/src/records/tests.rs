@@ -65,6 +65,7 @@ fn i11_log_entries_keep_their_format() {
             at: Timestamp(7),
             sender,
             commands,
+            protocol: None,
         }))
     };
     check(
@@ -83,6 +84,8 @@ fn i11_log_entries_keep_their_format() {
         normal(Sender::Job { number: 8 }),
         b"\x92\x93\x02\x03\x04\x81\xa6Normal\x93\x07\x81\xa3Job\x91\x08\xc4\x0a\0\0\0\0\0\0\0\x02xy",
     );
+    // A proposal with its protocol.
+    check_decoded::<Proposal>(b"\x94\x07\x81\xa3Job\x91\x08\xc4\x00\x16");
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kalam_model::member::PROTOCOL;
 use kalam_model::{ApplyResult, Command, MemberId, MetaCommand, Rejection};
 use kalam_state::Error;
 use kalam_state::cluster::{JobResult, Leader, Term};
@@ -115,6 +116,7 @@ impl<E: Environment> ReplicaState<E> {
             at: self.time_of_entry(None, &commands),
             sender: Sender::Job { number },
             commands,
+            protocol: Some(PROTOCOL),
         };
         let leader = LeaderId {
             term: term.0,
@@ -154,6 +156,7 @@ impl<E: Environment> ReplicaState<E> {
             at: self.time_of_entry(Some(member), &commands),
             sender: Sender::Member(member, id),
             commands,
+            protocol: Some(PROTOCOL),
         };
         self.raft.write(proposal).await.map_err(io::Error::other)
     }

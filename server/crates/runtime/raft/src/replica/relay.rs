@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kalam_model::member::PROTOCOL;
 use kalam_model::{Command, RaftGroup};
 use kalam_store::Outbox;
 
@@ -82,6 +83,7 @@ impl<E: Environment> ReplicaState<E> {
             at: receiver.time_of_entry(None, &commands),
             sender,
             commands,
+            protocol: Some(PROTOCOL),
         };
         receiver
             .raft

@@ -5,11 +5,13 @@ use std::io;
 use std::iter::Peekable;
 use std::sync::Arc;
 
+use kalam_model::member::PROTOCOL;
 use kalam_model::{ApplyResult, Command, MemberCommand, MetaCommand};
 use kalam_state::cluster::MarkedSnapshot;
 use kalam_state::{Applier, Draft, Drafter};
 use kalam_store::{Batch, Store, raft_groups};
 
+use super::apply_log::NO_MEMBER;
 use super::{ExpectedWrite, Outputs};
 use crate::environment::{Environment, InjectedBug};
 use crate::proposal::{Proposal, Sender};
@@ -233,6 +235,7 @@ impl<E: Environment> Worker<E> {
             }
             let result = self.applier.apply_with_follow_up(batch, command);
             results.push(result.map_err(|failure| io::Error::other(failure.error))?);
+            self.check_topic_conditions(proposal)?;
         }
         if !was_split && let Some((_, membership)) = &self.state.membership {
             for group in self.applier.layout().user_groups() {
@@ -245,5 +248,22 @@ impl<E: Environment> Worker<E> {
             }
         }
         Ok(results)
+    }
+
+    /// Fails if an entry of an earlier release has evaluated a topic condition whose result may have changed, because other
+    /// replicas may have applied the entry before their upgrade (I2). A recovery has no other replicas.
+    fn check_topic_conditions(&mut self, proposal: &Proposal) -> io::Result<()> {
+        match self.applier.take_outdated_topic() {
+            Some(topic)
+                if proposal.protocol < Some(PROTOCOL) && self.outputs.member != NO_MEMBER =>
+            {
+                Err(io::Error::other(format!(
+                    "this node cannot apply a write from before the upgrade, because the result of a condition of topic `{}` may have changed: \
+                    replace its data directory, or use --recover-single if a majority has stopped",
+                    topic.id
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 }

@@ -16,7 +16,7 @@ use crate::log::Log;
 use crate::records::{AppliedState, Position};
 
 /// An id that no member has, so that no result is kept for the node that proposed an entry.
-const NO_MEMBER: MemberId = MemberId(0);
+pub(super) const NO_MEMBER: MemberId = MemberId(0);
 
 /// Applies the remaining entries of the applier's group, and returns the position of the final one. A user group stops at the first
 /// entry that needs more of the main group's log than this node has.

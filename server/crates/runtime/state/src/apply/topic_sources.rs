@@ -13,6 +13,7 @@ use kalam_model::{
     WriteCommand,
 };
 use kalam_sql::Predicate;
+use kalam_sql::changed_constructs::in_condition;
 use kalam_sql::parse::topic::bind_condition;
 use kalam_store::{Batch, Layouts, topic};
 
@@ -38,6 +39,8 @@ pub(super) struct BoundTopicSource {
     topic: Arc<TopicDef>,
     pub(super) operation: Operation,
     condition: Option<Predicate>,
+    /// Whether an earlier release may have had another result for the condition.
+    is_outdated: bool,
     payload: Payload,
     /// The position of the ordering column.
     ordering_column: Option<usize>,
@@ -114,6 +117,8 @@ impl BoundTopicSource {
             topic: Arc::clone(topic),
             operation: source.operation,
             condition: source.condition.as_deref().and_then(bind),
+            is_outdated: (source.condition.as_ref())
+                .is_some_and(|sql| in_condition(sql, table, source.sql_version).is_some()),
             payload: source.payload,
             ordering_column: source.ordering_column.and_then(|id| table.position_of(id)),
             normalizes_key: source.normalizes_key,
@@ -146,6 +151,24 @@ pub(super) struct CapturedChange<'a> {
     pub(super) user: &'a UserId,
 }
 
+impl CapturedChange<'_> {
+    /// Returns a topic whose outdated condition decides whether the change is published.
+    pub(super) fn outdated_topic(&self, sources: &[BoundTopicSource]) -> Option<Arc<TopicDef>> {
+        let (operation, _) = self.operation_and_row();
+        let mut outdated = sources.iter().filter(|source| source.is_outdated);
+        let source = outdated.find(|source| source.operation == operation)?;
+        Some(Arc::clone(&source.topic))
+    }
+
+    fn operation_and_row(&self) -> (Operation, &Row) {
+        match self.kind {
+            ChangeKind::Insert { new } => (Operation::Insert, new),
+            ChangeKind::Update { new, .. } => (Operation::Update, new),
+            ChangeKind::Delete { old, .. } => (Operation::Delete, old),
+        }
+    }
+}
+
 /// The topic messages of one command, tracked to enforce size limits and to wake consumers.
 #[derive(Default)]
 pub(super) struct MessageWriter {
@@ -176,11 +199,7 @@ impl MessageWriter {
         topic_sources: &[BoundTopicSource],
         change: &CapturedChange<'_>,
     ) -> Result<(), ApplyError> {
-        let (operation, row) = match change.kind {
-            ChangeKind::Insert { new } => (Operation::Insert, new),
-            ChangeKind::Update { new, .. } => (Operation::Update, new),
-            ChangeKind::Delete { old, .. } => (Operation::Delete, old),
-        };
+        let (operation, row) = change.operation_and_row();
         let wants = |bound_source: &&BoundTopicSource| {
             bound_source.operation == operation && bound_source.matches(row, change.seq)
         };

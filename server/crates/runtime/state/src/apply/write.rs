@@ -246,6 +246,9 @@ impl Applier {
                     seq,
                     user,
                 };
+                if let Some(topic) = change.outdated_topic(sources) {
+                    self.outdated_topic = Some(topic);
+                }
                 pending.messages.write(batch, sources, &change)?;
             }
             if let Some(kind) = kind.filter(|_| watched) {
