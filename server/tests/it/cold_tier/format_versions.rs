@@ -8,6 +8,8 @@ mod extended_routines;
 mod failed_messages;
 mod imported_schemas;
 mod integrity;
+#[cfg(target_os = "linux")]
+mod killed_migration;
 mod postgres_schemas;
 mod rewrite_history;
 mod safe_defaults;

@@ -5,10 +5,10 @@ use kalam_model::{IndexNumber, IndexState, SqlVersion};
 use super::*;
 
 const INSERT: &str = "INSERT INTO docs (id, code) VALUES (1, 'YQ'), (2, 'YQ==')";
-const READ: &str = "EXECUTE AS USER 'ann' (SELECT code FROM docs)";
+pub(super) const READ: &str = "EXECUTE AS USER 'ann' (SELECT code FROM docs)";
 
 /// Waits until the index `padded` is the only one, and makes only the padded string unique.
-async fn check_index(node: &TestNode) {
+pub(super) async fn check_index(node: &TestNode) {
     run(node, &[INSERT]).await;
     let duplicate = "INSERT INTO docs (id, code) VALUES (3, 'YQ')";
     eventually("the replaced index", async || {
