@@ -34,10 +34,9 @@ export async function connectRedis() {
 /** Resolves when the rows of a live query satisfy a condition. */
 export async function until(live, condition) {
   if (condition(live.rows)) return;
-  let stop;
-  await new Promise((resolve) => {
-    stop = live.onRows((rows) => condition(rows) && resolve());
-  });
+  const { promise, resolve } = Promise.withResolvers();
+  const stop = live.onRows((rows) => condition(rows) && resolve());
+  await promise;
   stop();
 }
 

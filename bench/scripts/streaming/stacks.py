@@ -21,7 +21,7 @@ KALAMDB, INDEXED, PYTHON, CLUSTER = "kalamdb", "kalamdb-fulltext", "kalamdb-pyth
 REDIS, MINIMAL_REDIS, TUNED_REDIS, ELECTRIC, RELAY = "redis", "redis-minimal", "redis-tuned", "electric", "relay"
 
 SOURCES = Path(__file__).parent
-IOREDIS = "ioredis@5.4.1"
+IOREDIS = "ioredis@6.2.0"
 REDIS_HOME = Path.home() / ".cache/kalamdb" / f"redis-{IOREDIS}"
 # The server is a link to a binary in redis-tools. The libraries are those that a minimal Debian lacks.
 REDIS_PACKAGES = ["redis-server", "redis-tools", "libatomic1", "libjemalloc2", "liblzf1"]

@@ -60,10 +60,7 @@ async function follow(load) {
   const delays = new Float64Array(load.answers * load.tokens);
   const disconnects = [];
   let [count, updates] = [0, 0];
-  let finish;
-  const finished = new Promise((resolve) => {
-    finish = resolve;
-  });
+  const { promise: finished, resolve: finish } = Promise.withResolvers();
   for (let number = 0; number < load.answers; number += 1) {
     let [index, length] = [0, 0];
     const show = (answer) => {

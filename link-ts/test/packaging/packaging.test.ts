@@ -48,14 +48,14 @@ beforeAll(async () => {
     "--no-fund",
     "--no-audit",
     `./${tarball}`,
-    "vite@7",
-    "esbuild@0.25",
+    "vite@8",
+    "esbuild@0.28",
     "webpack@5",
-    "webpack-cli@6",
+    "webpack-cli@8",
     "workerd@1",
     "jest@30",
     "jest-environment-jsdom@30",
-    "vitest@4",
+    "vitest@5",
   ]);
   server = await TestServer.start();
   browser = await launch();
@@ -459,7 +459,7 @@ test("types resolve in every module resolution mode", {
   );
   const tsc = join(
     import.meta.dirname,
-    "../../../node_modules/typescript/bin/tsc",
+    "../../../node_modules/@typescript/native/bin/tsc",
   );
   for (const resolution of ["bundler", "nodenext"]) {
     const module = resolution === "bundler" ? "esnext" : "nodenext";

@@ -1,6 +1,5 @@
 // Exports the displayed rows as CSV, JSON or Parquet, without running the query again.
-import type { SchemaElement } from "hyparquet";
-import { parquetWriteBuffer } from "hyparquet-writer";
+import { parquetWriteBuffer, type SchemaElement } from "hyparquet-writer";
 import type { DataType, Field } from "kalam-link";
 import { cellText, type RowSet } from "./format-cells";
 import { escapeFormula } from "./formula-escaping";
