@@ -18,10 +18,11 @@ pub enum SqlVersion {
     V3,
     V4,
     V5,
+    V6,
 }
 
 impl SqlVersion {
-    pub const CURRENT: Self = Self::V5;
+    pub const CURRENT: Self = Self::V6;
 
     pub(crate) const fn first() -> Self {
         Self::V1
@@ -36,28 +37,57 @@ impl SqlVersion {
     }
 }
 
-/// Stores the version of a column or a CHECK constraint as the boolean of storage format 22, which stands for version 5.
+/// Stores the version of a column or a CHECK constraint. Version 5 is the boolean of storage format 22, and an earlier version
+/// is left out.
 pub(crate) mod as_flag {
-    use serde::{Deserialize as _, Deserializer, Serializer};
+    use serde::{Deserialize, Deserializer, Serialize as _, Serializer};
 
-    use super::SqlVersion::{self, V1, V2, V3, V4, V5};
+    use super::SqlVersion::{self, V3, V5};
+
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Stored {
+        Flag(bool),
+        Version(SqlVersion),
+    }
 
     pub const fn unset() -> SqlVersion {
         V3
     }
 
-    pub const fn is_unset(version: &SqlVersion) -> bool {
-        match version {
-            V1 | V2 | V3 | V4 => true,
-            V5 => false,
-        }
+    pub fn is_unset(version: &SqlVersion) -> bool {
+        *version < V5
     }
 
     pub fn serialize<S: Serializer>(version: &SqlVersion, output: S) -> Result<S::Ok, S::Error> {
+        if *version > V5 {
+            return version.serialize(output);
+        }
         output.serialize_bool(!is_unset(version))
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<SqlVersion, D::Error> {
-        bool::deserialize(input).map(|is_set| if is_set { V5 } else { unset() })
+        Ok(match Stored::deserialize(input)? {
+            Stored::Flag(false) => unset(),
+            Stored::Flag(true) => V5,
+            Stored::Version(version) => version,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Flagged(#[serde(with = "as_flag")] SqlVersion);
+
+    #[test]
+    fn i11_a_column_keeps_its_version() {
+        for version in [SqlVersion::V3, SqlVersion::V5, SqlVersion::CURRENT] {
+            let stored = rmp_serde::to_vec_named(&Flagged(version)).unwrap();
+            let read: Flagged = rmp_serde::from_slice(&stored).unwrap();
+            assert_eq!(read, Flagged(version));
+        }
     }
 }
