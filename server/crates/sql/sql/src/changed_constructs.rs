@@ -7,7 +7,7 @@
 
 use std::ops::ControlFlow;
 
-use kalam_model::SqlVersion::{self, V2, V3, V4, V5};
+use kalam_model::SqlVersion::{self, V2, V3, V4, V5, V6};
 use kalam_model::{ColumnDef, DataType, TableDef, Value};
 use sqlparser::ast::{self, BinaryOperator, Visitor};
 
@@ -26,6 +26,13 @@ use crate::{functions, walk};
 type Construct = (SqlVersion, &'static str, fn(&Part<'_>) -> bool);
 
 const CONSTRUCTS: &[Construct] = &[
+    (V6, "the replacement of regexp_replace()", |part| {
+        let is_plain = |text: &str| {
+            let is_group = |after: &str| matches!(after.as_bytes(), [b'1'..=b'9', rest @ ..] if !rest.first().is_some_and(u8::is_ascii_digit));
+            !text.contains('$') && text.split('\\').skip(1).all(is_group)
+        };
+        part.calls("regexp_replace") && !part.literal(2).is_some_and(is_plain)
+    }),
     (V5, "base64 in encode()", |part| {
         part.calls("encode") && !matches!(part.literal(1), Some("hex" | "base64pad" | "escape"))
     }),

@@ -186,7 +186,7 @@ fn replace<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     let (text, template) = (call.text(0)?, template(call)?);
     let flags = call.optional(3, Call::text)?.unwrap_or_default();
     let mut matches = Matches::new(call, flags, 0, Wanted::Groups)?;
-    let references = template.matches('$').count();
+    let references = template.matches("${").count();
     let (mut result, mut copied) = (String::new(), 0);
     while let Some(found) = matches.advance()? {
         let expanded_max = references.saturating_mul(found.len());
@@ -202,25 +202,22 @@ fn replace<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     Ok(Datum::text(result + &text[copied..]))
 }
 
-/// Returns the replacement with `${1}` in place of `\1` and `\\1`, `${0}` in place of `\&`, and one backslash in place of two.
+/// Returns the replacement with `${1}` in place of `\1`, `${0}` in place of `\&`, one backslash in place of two, and `$$` in
+/// place of a dollar sign.
 fn template(call: &Call<'_>) -> Result<String, Error> {
-    let mut rest = call.text(2)?;
-    let mut template = String::with_capacity(rest.len());
-    while let Some((before, after)) = rest.split_once('\\') {
-        let digits = after.strip_prefix('\\').unwrap_or(after);
-        let (group, following) =
-            digits.split_at(digits.bytes().take_while(u8::is_ascii_digit).count());
-        let parts;
-        (parts, rest) = match after.split_at_checked(1) {
-            _ if !group.is_empty() => (["${", group, "}"], following),
-            Some(("&", following)) => (["${", "0", "}"], following),
-            Some(("\\", following)) => (["\\", "", ""], following),
-            _ => (["\\", "", ""], after),
-        };
-        template.push_str(before);
-        template.extend(parts);
+    let mut characters = call.text(2)?.chars().peekable();
+    let mut template = String::new();
+    while let Some(character) = characters.next() {
+        let escaped =
+            characters.next_if(|next| character == '\\' && matches!(next, '1'..='9' | '&' | '\\'));
+        match (character, escaped) {
+            (_, Some('&')) => template.push_str("${0}"),
+            (_, Some(group @ '1'..='9')) => template.extend(['$', '{', group, '}']),
+            ('$', _) => template.push_str("$$"),
+            _ => template.push(character),
+        }
     }
-    Ok(template + rest)
+    Ok(template)
 }
 
 /// Splits at each match. As in PostgreSQL, an empty match counts only between two characters of a part.
