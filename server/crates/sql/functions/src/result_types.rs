@@ -10,6 +10,7 @@ use kalam_link_core::cell::{UuidText, parse_uuid};
 use kalam_link_core::{DataType, Value};
 use kalam_model::{ColumnDef, DeclaredType};
 
+use crate::cast::{OnFailure, cast};
 use crate::coerce::check_json;
 use crate::decimal_arithmetic::{Arithmetic, DECIMAL_SCALE_DEFAULT, PrecisionScale};
 
@@ -159,13 +160,31 @@ impl Origin {
 }
 
 /// Returns whether the untyped strings of a choice, such as CASE or a column of a UNION, are cast to this type of another
-/// operand. Numbers are missing, because CASE and UNION convert them to strings instead.
+/// operand. Numbers follow the rules of [`untyped_numbers`].
 pub const fn is_type_of_untyped(data_type: DataType) -> bool {
     is_point_in_time(data_type)
         || matches!(
             data_type,
             DataType::Boolean | DataType::Date | DataType::Time | DataType::Bytes
         )
+}
+
+/// Reads the untyped strings of a CASE or a UNION as numbers, if the `others` are numbers. Returns `None` if any string is no
+/// number, as in `CASE WHEN n > 9 THEN 'many' ELSE n END`, whose result is TEXT.
+pub fn untyped_numbers<'a>(
+    texts: impl Iterator<Item = &'a str>,
+    others: impl Iterator<Item = Ty>,
+) -> Option<Vec<Value>> {
+    let target = fold_types(others, union_type)?.known()?;
+    let read = |text: &str| {
+        let exact = || text.trim().parse().ok().map(Value::Decimal);
+        if is_decimal(target) {
+            return exact();
+        }
+        let value = Cow::Owned(Value::Text(text.to_owned()));
+        cast(value, target, OnFailure::Error).ok().or_else(exact)
+    };
+    is_numeric(target).then(|| texts.map(read).collect::<Option<Vec<_>>>())?
 }
 
 /// Returns whether a choice between these types rounds its decimals to FLOAT, which is their common type in PostgreSQL.

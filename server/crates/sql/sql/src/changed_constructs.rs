@@ -33,6 +33,13 @@ const CONSTRUCTS: &[Construct] = &[
         };
         part.calls("regexp_replace") && !part.literal(2).is_some_and(is_plain)
     }),
+    (V6, "a CASE with a number in quotes", |part| {
+        let choices = part.choices();
+        let is_number = |text: &str| text.trim().parse::<f64>().is_ok();
+        matches!(part.value.ast, ast::Expr::Case { .. })
+            && choices.iter().any(|own| !own.ty().may_be_text())
+            && (choices.iter()).any(|own| own.literal().is_some_and(is_number))
+    }),
     (V5, "base64 in encode()", |part| {
         part.calls("encode") && !matches!(part.literal(1), Some("hex" | "base64pad" | "escape"))
     }),

@@ -3,7 +3,9 @@
 
 pub use kalam_functions::cast::OnFailure;
 pub use kalam_functions::decimal_arithmetic::Arithmetic;
-pub use kalam_functions::result_types::{Ty, is_type_of_untyped, rounds_decimals_to_float};
+pub use kalam_functions::result_types::{
+    Ty, is_type_of_untyped, rounds_decimals_to_float, untyped_numbers,
+};
 
 pub use crate::column_restrictions::{RestrictionExtractor, equal_to_one_of};
 

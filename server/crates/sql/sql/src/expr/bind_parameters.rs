@@ -16,6 +16,7 @@ use super::concat::{concatenation, is_json_scalar};
 use super::conditions::{between, in_list};
 use super::json_operands::JSON;
 use super::operand_types::{comparable_pair, unify_branches, unify_compared};
+use super::untyped_operands::read_numbers;
 use super::{Node, OnFailure, RowValues, Ty, TypedNode};
 use crate::error::Error;
 use crate::eval::Context;
@@ -210,11 +211,15 @@ impl Binder<'_> {
     ) -> Result<(Node, Ty), Error> {
         let mut whens = Vec::with_capacity(branches.len());
         let mut results = Vec::with_capacity(branches.len() + 1);
+        let unbound = (branches.iter().map(|(_, result)| result)).chain([&otherwise]);
+        let is_untyped =
+            Vec::from_iter(unbound.map(|own| matches!(own.node, Node::Parameter { .. })));
         for (when, result) in branches {
             whens.push(self.expr(when)?);
             results.push(self.expr(result)?);
         }
         results.push(self.expr(otherwise)?);
+        read_numbers(&mut results, &is_untyped);
         let operand = match operand {
             None => {
                 require(whens.iter().all(|when| when.ty.may_be_boolean()), self.ast)?;

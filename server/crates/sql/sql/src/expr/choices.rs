@@ -9,6 +9,7 @@ use super::json_operands::JSON;
 use super::operand_types::{Purpose, UUID, unify_branches, unify_compared};
 use super::origin::Origin;
 use super::sql_type::SqlType;
+use super::untyped_operands::read_numbers;
 use super::{Node, OnFailure, ResolvedOperand, Ty, TypedNode};
 use crate::error::Error;
 use crate::params::parameter_index;
@@ -49,6 +50,8 @@ impl Compiler<'_> {
             self.operands_with_origins(&result_exprs, Purpose::Choice)?;
         origins.resize(conditions.len() + 1, None);
         results.resize_with(conditions.len() + 1, || constant(Value::Null));
+        let is_untyped = Vec::from_iter(origins.iter().map(Option::is_none));
+        read_numbers(&mut results, &is_untyped);
         let operand = match operand {
             None if whens.iter().all(|when| when.ty.may_be_boolean()) => None,
             None => return Err(needs_planner(ast)),

@@ -3,7 +3,9 @@
 //! The other operands stay bare, so that indexes apply.
 
 use kalam_functions::bytea;
-use kalam_functions::result_types::{comparison_type, fold_types, is_type_of_untyped};
+use kalam_functions::result_types::{
+    comparison_type, fold_types, is_type_of_untyped, untyped_numbers,
+};
 use kalam_link_core::{DataType, Value};
 use kalam_model::DeclaredType;
 use sqlparser::ast;
@@ -122,6 +124,25 @@ impl Compiler<'_> {
             }
         }
         Ok(())
+    }
+}
+
+/// Converts the untyped strings among the results of a CASE, if the other results are numbers.
+pub(super) fn read_numbers(results: &mut [TypedNode], is_untyped: &[bool]) {
+    let (mut strings, mut texts, mut others) = (Vec::new(), Vec::new(), Vec::new());
+    for (at, result) in results.iter().enumerate() {
+        match &result.node {
+            _ if !is_untyped[at] => others.push(result.ty),
+            Node::Constant(Value::Text(text)) => {
+                strings.push(at);
+                texts.push(text.as_str());
+            }
+            _ => {}
+        }
+    }
+    let numbers = untyped_numbers(texts.into_iter(), others.into_iter());
+    for (at, number) in strings.into_iter().zip(numbers.unwrap_or_default()) {
+        results[at] = constant(number);
     }
 }
 

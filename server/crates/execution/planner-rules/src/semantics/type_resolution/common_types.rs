@@ -27,7 +27,7 @@ pub(super) enum CoercionContext {
     Division,
     /// `coalesce`, similar functions, and VALUES. Strings are parsed as the type of the other operands.
     Choice,
-    /// CASE and UNION. If any branch is a string, numbers are converted to strings.
+    /// CASE and UNION. If any branch is a string that is no number, numbers are converted to strings.
     Branches,
 }
 
@@ -38,8 +38,10 @@ pub(super) fn unify(operands: &mut [Operand<'_>], context: CoercionContext) -> R
             untyped_operands::type_compared(operands)?;
             json_values::compare_by_value(operands);
         }
-        CoercionContext::Choice | CoercionContext::Branches => {
+        CoercionContext::Choice => untyped_operands::type_alternatives(operands)?,
+        CoercionContext::Branches => {
             untyped_operands::type_alternatives(operands)?;
+            untyped_operands::read_numbers(operands);
         }
         CoercionContext::Arithmetic | CoercionContext::Division => {}
     }

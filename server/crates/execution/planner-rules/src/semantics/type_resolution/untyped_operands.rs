@@ -6,12 +6,13 @@ use datafusion::common::tree_node::TreeNode as _;
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable as _};
 use kalam_arrow_results::{declared_type, is_time_span, wire_type, wire_type_of};
-use kalam_link_core::DataType;
+use kalam_link_core::{DataType, Value};
 use kalam_model::DeclaredType;
 use kalam_sql::array_operation::ArrayOperation;
-use kalam_sql::expr_tree::Origin;
+use kalam_sql::expr_tree::{Origin, Ty, untyped_numbers};
 
 use super::operand::{Operand, TypeInfo};
+use crate::common::scalar_values::{decimal_scalar, scalar_of};
 use crate::semantics::enum_order::SELECTORS;
 use crate::semantics::functions::array_call::ArrayCall;
 use crate::semantics::functions::scalar_function::sql_error;
@@ -132,6 +133,23 @@ pub(super) fn type_alternatives(operands: &mut [Operand<'_>]) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Converts the untyped strings of a CASE or a UNION, if the other operands are numbers.
+pub(super) fn read_numbers(operands: &mut [Operand<'_>]) {
+    let present = operands.iter_mut().filter(|own| !own.data_type().is_null());
+    let (mut strings, others): (Vec<_>, Vec<_>) = present.partition(|own| is_untyped(own));
+    strings.retain(|own| own.text().is_some());
+    let numbers = untyped_numbers(
+        strings.iter().filter_map(|own| own.text()),
+        (others.iter()).map(|own| Ty::Known(wire_type_of(own.data_type()))),
+    );
+    for (operand, number) in strings.into_iter().zip(numbers.unwrap_or_default()) {
+        operand.replace(match number {
+            Value::Decimal(exact) => decimal_scalar(exact),
+            other => scalar_of(&other, other.data_type().expect("a number is not NULL")),
+        });
+    }
 }
 
 /// Returns whether the operand is NULL, or a string literal without a cast.
