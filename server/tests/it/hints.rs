@@ -6,7 +6,10 @@ use crate::harness::TestNode;
 async fn errors_name_the_next_step() {
     let node = TestNode::start().await;
     node.sql_ok("root", "CREATE NAMESPACE shop; CREATE SHARED TABLE shop.orders (id INT PRIMARY KEY); CREATE TABLE t (id INT PRIMARY KEY, a TEXT, at TIMESTAMP); CREATE TABLE files (id INT PRIMARY KEY, f FILE); INSERT INTO t (id) VALUES (7)").await;
+    let add_column = r#"ALTER TABLE shop.orders ADD COLUMN "dueDate" DATE"#;
+    node.sql_ok("root", add_column).await;
     for (sql, advice) in [
+        ("SELECT dueDate FROM shop.orders", r#"`\"dueDate\"`?"#),
         ("USE shap", "did you mean `shop`?"),
         (
             "CREATE TABLE shops.x (id INT PRIMARY KEY)",

@@ -589,9 +589,11 @@ impl Error {
             Self::NamespaceNotFound { suggestion: None, .. } => {
                 Some("SHOW NAMESPACES lists the namespaces, and CREATE NAMESPACE creates one".to_owned())
             }
+            Self::ColumnNotFound { suggestion: Some(name), .. } => {
+                Some(format!("did you mean `{}`?", quote::if_needed(name)))
+            }
             Self::NamespaceNotFound { suggestion, .. }
-            | Self::IndexNotFound { suggestion, .. }
-            | Self::ColumnNotFound { suggestion, .. } => suggestion
+            | Self::IndexNotFound { suggestion, .. } => suggestion
                 .as_ref()
                 .map(|name| format!("did you mean `{name}`?")),
             Self::FunctionNotFound { name, suggestion } => {

@@ -6,6 +6,7 @@ use kalam_link_core::codec::encode_json;
 use kalam_link_core::message::{
     BatchControl, LiveErrorCode, ResyncReason, ServerMessage, SubscribeOptions,
 };
+use kalam_link_core::quote;
 use kalam_model::name_suggestions::nearest;
 use kalam_model::{Namespace, SeqId, TableDef, TableId};
 use kalam_sql::Subscription;
@@ -328,7 +329,7 @@ fn with_suggestion(error: kalam_sql::Error, table: &TableDef) -> SubscriptionFai
     };
     let mut failure = SubscriptionFailure::from(error);
     if let Some(name) = suggestion {
-        failure.hint = Some(format!("did you mean `{name}`?"));
+        failure.hint = Some(format!("did you mean `{}`?", quote::if_needed(&name)));
     }
     failure
 }
