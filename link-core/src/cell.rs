@@ -233,7 +233,7 @@ fn float(cell: &Json) -> Option<f64> {
 /// Rounds to 32 bits. Returns `None` if a finite number would overflow.
 #[expect(
     clippy::cast_possible_truncation,
-    reason = "rounding to the nearest 32-bit float is what FLOAT means"
+    reason = "rounding to the nearest 32-bit float is what REAL means"
 )]
 fn narrow(number: f64) -> Option<f32> {
     let narrowed = number as f32;

@@ -107,7 +107,7 @@ impl fmt::Display for DataType {
             Self::SmallInt => f.write_str("SMALLINT"),
             Self::Int => f.write_str("INT"),
             Self::BigInt => f.write_str("BIGINT"),
-            Self::Float => f.write_str("FLOAT"),
+            Self::Float => f.write_str("REAL"),
             Self::Double => f.write_str("DOUBLE"),
             Self::Decimal { precision, scale } => write!(f, "DECIMAL({precision},{scale})"),
             Self::Text => f.write_str("TEXT"),

@@ -123,8 +123,7 @@ UNION ALL
     CASE WHEN loss IS NULL THEN regexp_replace(regexp_replace(regexp_replace(pg_get_functiondef(oid), '^CREATE OR REPLACE', 'CREATE'),
       format('\n SET "?(%s)"? TO [^\n]*', replace(tuning, ', ', '|')), '', 'g'),
       '\n(?: SET search_path TO [^\n]*\n)?(AS \$|RETURN )', concat(E'\n', ' SET search_path TO ' || quote_literal(home) || E'\n', '\1')) END,
-    CASE WHEN loss IS NULL THEN concat_ws('; ', 'it runs without its settings for ' || tuning,
-      CASE WHEN prosrc ~* '\mfloat\M' THEN 'FLOAT has 32 bits in its body; write DOUBLE PRECISION' END) END, loss
+    CASE WHEN loss IS NULL THEN concat('it runs without its settings for ' || tuning) END, loss
   FROM routines LEFT JOIN homes ON routine = oid AND (has_path OR home <> nspname)
 UNION ALL
   SELECT 'code', 1, 'view ' || name, ARRAY[name], format('CREATE VIEW %s AS %s', name, rtrim(pg_get_viewdef(oid), ';')), NULL, NULL

@@ -6,7 +6,7 @@ use crate::import_export_harness::{CommandOutput, Node};
 
 const FORMATS: [&str; 5] = ["csv", "tsv", "ndjson", "json", "parquet"];
 
-const COLUMNS: &str = "id INT PRIMARY KEY, b BOOLEAN, s SMALLINT, i INT, l BIGINT, f FLOAT, d DOUBLE, \
+const COLUMNS: &str = "id INT PRIMARY KEY, b BOOLEAN, s SMALLINT, i INT, l BIGINT, f REAL, d DOUBLE, \
     n DECIMAL(38, 3), t TEXT, v VARCHAR(10), ts TIMESTAMP, dt DATETIME, day DATE, clock TIME, j JSON, raw BYTES, u UUID, \
     e EMBEDDING(2)";
 

@@ -71,7 +71,7 @@ async fn values_are_converted_to_the_column_type_or_rejected() {
 async fn row_whose_number_would_be_rounded_is_rejected() {
     let node = Node::start();
     node.rows(
-        "CREATE NAMESPACE io; CREATE SHARED TABLE io.t (id INT PRIMARY KEY, d DOUBLE, f FLOAT)",
+        "CREATE NAMESPACE io; CREATE SHARED TABLE io.t (id INT PRIMARY KEY, d DOUBLE, f REAL)",
     )
     .await;
     let exact = 1_152_921_504_606_846_976_i64;
@@ -91,7 +91,7 @@ async fn row_whose_number_would_be_rounded_is_rejected() {
     assert_eq!(ran.code, Some(1), "{ran:?}");
     for expected_message in [
         "line 2: `d`: a DOUBLE cannot store 9007199254740993 exactly",
-        "line 3: `f`: a FLOAT cannot store 16777217 exactly",
+        "line 3: `f`: a REAL cannot store 16777217 exactly",
         "line 4: ",
         "imported 1 row into io.t, 3 rejected",
     ] {

@@ -172,7 +172,7 @@ test("values of every type round-trip, including their extremes", async () => {
   const page = await chat();
   const differing = await page.evaluate(async () => {
     await client.query(`CREATE TABLE web.everything (
-      id BIGINT PRIMARY KEY, b BOOLEAN, s SMALLINT, i INT, f FLOAT, d DOUBLE, n DECIMAL(38,10), t TEXT,
+      id BIGINT PRIMARY KEY, b BOOLEAN, s SMALLINT, i INT, f REAL, d DOUBLE, n DECIMAL(38,10), t TEXT,
       ts TIMESTAMP, dt DATETIME, da DATE, ti TIME, j JSON, by BYTES, u UUID, e EMBEDDING(3)
     ) WITH (TYPE='SHARED')`);
     const extremes = {

@@ -37,7 +37,7 @@ interface Message {
 describe("queries", () => {
   test("values of every type round-trip", async () => {
     await client.query(`CREATE TABLE chat.everything (
-      id BIGINT PRIMARY KEY, b BOOLEAN, s SMALLINT, i INT, f FLOAT, d DOUBLE, n DECIMAL(20,4), t TEXT,
+      id BIGINT PRIMARY KEY, b BOOLEAN, s SMALLINT, i INT, f REAL, d DOUBLE, n DECIMAL(20,4), t TEXT,
       ts TIMESTAMP, dt DATETIME, da DATE, ti TIME, j JSON, by BYTES, u UUID, e EMBEDDING(3)
     ) WITH (TYPE='SHARED')`);
     const row = {

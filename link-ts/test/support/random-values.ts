@@ -67,7 +67,7 @@ export const SCALARS: Record<string, (random: Random) => Sample> = {
     const value = integer(random, 64n);
     return [`${value}`, value];
   },
-  FLOAT: (random) => number(random.pick([0.1, -3, NaN, Infinity])),
+  REAL: (random) => number(random.pick([0.1, -3, NaN, Infinity])),
   DOUBLE: (random) =>
     number(random.pick([random.next(), 1e300, NaN, -Infinity])),
   "DECIMAL(38,10)": (random) => same(`${integer(random, 64n)}.5000000001`),

@@ -20,7 +20,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
-use kalam_link_core::statements::pieces;
 use kalam_testkit::{by_form, is_long, short_or_long};
 use serde_json::{Value as Json, json};
 use sqllogictest::{AsyncDB, Connection, DBOutput, DefaultColumnType, Record, Runner};
@@ -427,16 +426,8 @@ impl Session {
         client
             .ok(&format!("SET search_path = {}", self.namespace))
             .await;
-        // FLOAT has 64 bits on this listener.
-        let sql = String::from_iter(pieces(sql).map(|(_, piece)| {
-            if piece.eq_ignore_ascii_case("FLOAT") {
-                "REAL"
-            } else {
-                piece
-            }
-        }));
         let mut response = client
-            .run(protocol, &sql, params.as_array().map_or(&[], Vec::as_slice))
+            .run(protocol, sql, params.as_array().map_or(&[], Vec::as_slice))
             .await;
         // The errors that the listener finds itself have only a SQLSTATE.
         match (

@@ -40,7 +40,7 @@ export function canBeEmpty(type: string): boolean {
 }
 
 export function isNumberType(type: string): boolean {
-  return /^(SMALLINT|INT|BIGINT|FLOAT|DOUBLE|DECIMAL)[^[]*$/.test(type);
+  return /^(SMALLINT|INT|BIGINT|REAL|DOUBLE|DECIMAL)[^[]*$/.test(type);
 }
 
 /**

@@ -12,7 +12,7 @@ use super::create_table::assert_columns;
 
 const CREATE: &str = "in.parquet --create --key id";
 const EVERY_TYPE: &str = "id BIGINT, t TEXT, j JSON, y BYTES, n DECIMAL(30,4), ts TIMESTAMP, dt DATETIME, d DATE, \
-    c TIME, b BOOLEAN, f DOUBLE, g FLOAT, s SMALLINT, i INT, u UUID, e EMBEDDING(2), unset EMBEDDING(3), PRIMARY KEY (id)";
+    c TIME, b BOOLEAN, f DOUBLE, g REAL, s SMALLINT, i INT, u UUID, e EMBEDDING(2), unset EMBEDDING(3), PRIMARY KEY (id)";
 
 #[tokio::test]
 async fn every_codec_is_read() {
@@ -61,7 +61,7 @@ async fn logical_types_choose_the_column_types() {
             "1,67e55044-10b1-426f-9247-bb680e5fe0c8,\"{\"\"a\"\":1}\",18446744073709551615,12.500000000000000000,1.5,\
              18:30:00,2024-06-01T10:00:00Z,red,\"[0.5,-1.0]\"\n2,,,,,,,,,\n",
         ),
-        "id INT, uuid UUID, doc JSON, unsigned DECIMAL(20,0), wide DECIMAL(38,18), half FLOAT, clock TIME, \
+        "id INT, uuid UUID, doc JSON, unsigned DECIMAL(20,0), wide DECIMAL(38,18), half REAL, clock TIME, \
          zoned DATETIME, category TEXT, vector EMBEDDING(2), PRIMARY KEY (id)",
     );
 }

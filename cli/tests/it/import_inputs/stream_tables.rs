@@ -38,7 +38,7 @@ async fn batches_are_sent_as_arrow() {
 
 #[tokio::test]
 async fn an_invalid_row_is_rejected_alone() {
-    let columns = "id BIGINT PRIMARY KEY, code VARCHAR(1), f FLOAT, j JSON, at TIMESTAMP, u UUID";
+    let columns = "id BIGINT PRIMARY KEY, code VARCHAR(1), f REAL, j JSON, at TIMESTAMP, u UUID";
     let rows = "id,code,f,j,at,u\n9007199254740993,a,NaN,[1],1700000000,\n2,long,1,1,,\n3,,0.1,,2024-01-05,00000000-0000-0000-0000-000000000007\n";
     assert!(check(columns, "in.csv", rows) > 1);
 }

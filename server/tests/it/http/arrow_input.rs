@@ -86,7 +86,7 @@ pub(super) async fn rows(session: &Session, sql: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_streamed_result_of_every_type_inserts_the_same_rows() {
-    let (node, root) = start(r#"CREATE TABLE t (id BIGINT PRIMARY KEY, flag BOOLEAN, small SMALLINT, n INT, f FLOAT, d DOUBLE, price DECIMAL(38, 2), body TEXT, at TIMESTAMP, utc DATETIME, day DATE, clock TIME, j JSON, raw BYTES, u UUID, e EMBEDDING(2));
+    let (node, root) = start(r#"CREATE TABLE t (id BIGINT PRIMARY KEY, flag BOOLEAN, small SMALLINT, n INT, f REAL, d DOUBLE, price DECIMAL(38, 2), body TEXT, at TIMESTAMP, utc DATETIME, day DATE, clock TIME, j JSON, raw BYTES, u UUID, e EMBEDDING(2));
         INSERT INTO t VALUES (-1, true, 2, 3, 0.1, 'NaN', '123456789012345678901234567890.10', 'é"', now(), now(), '2020-10-10', '10:00', '{"a": 1}', X'00ff', gen_random_uuid(), '[0.1, 2]');
         INSERT INTO t (id) VALUES (2)"#).await;
     let all = "SELECT * FROM t ORDER BY id";

@@ -39,7 +39,7 @@ fn fits(value: &Json, column: &Json) -> bool {
     match name.split('(').next().unwrap() {
         _ if value.is_null() => column["nullable"] == true,
         _ if name.ends_with("[]") => value.is_array(),
-        "RECORD" | "FLOAT" | "DOUBLE" => true,
+        "RECORD" | "REAL" | "DOUBLE" => true,
         "BOOLEAN" => value.is_boolean(),
         "SMALLINT" | "INT" | "TIMESTAMP" | "DATETIME" | "DATE" | "TIME" => value.is_number(),
         "BYTES" | "EMBEDDING" => value.is_array(),

@@ -92,7 +92,7 @@ async fn a_restore_changes_only_the_rows_of_one_user_that_differ() {
 async fn a_restore_follows_schema_changes() {
     let node = TestNode::start().await;
     node.create_user("ann", "user").await;
-    let tables = "CREATE USER TABLE altered (id INT PRIMARY KEY, title TEXT, gone TEXT, size INT, ratio FLOAT);
+    let tables = "CREATE USER TABLE altered (id INT PRIMARY KEY, title TEXT, gone TEXT, size INT, ratio REAL);
         CREATE USER TABLE recreated (id INT PRIMARY KEY, a TEXT, b INT);
         CREATE USER TABLE rekeyed (id INT PRIMARY KEY); CREATE USER TABLE dropped (id INT PRIMARY KEY)";
     node.sql_ok("root", tables).await;

@@ -26,7 +26,7 @@ const TYPES: [(&str, &str); 20] = [
     (r"U?Int8|Int16", "SMALLINT"),
     (r"UInt16|Int32", "INT"),
     (r"UInt32|U?Int64", "BIGINT"),
-    (r"Float(?:16|32)", "FLOAT"),
+    (r"Float(?:16|32)", "REAL"),
     (r"Float64", "DOUBLE"),
     (r"Decimal(?:32|64|128|256)", "DECIMAL"),
     (r"Date(?:32|64)", "DATE"),

@@ -1,6 +1,6 @@
 //! Assignment coercion: converts a value to the type of a column without loss, or fails.
 //!
-//! Values are never truncated, wrapped or rounded. The exceptions are a DOUBLE assigned to a FLOAT and a decimal
+//! Values are never truncated, wrapped or rounded. The exceptions are a DOUBLE assigned to a REAL and a decimal
 //! assigned to either float type, which become the nearest representable value. TIMESTAMP(p) rounds too, and CHAR(n)
 //! drops trailing spaces.
 //!
@@ -10,7 +10,7 @@
 //! |---|---|
 //! | BOOLEAN | no others |
 //! | SMALLINT, INT, BIGINT | integers in range, decimals and floats without a fraction, integer strings |
-//! | FLOAT, DOUBLE | exactly representable integers, decimals, floats, numeric strings |
+//! | REAL, DOUBLE | exactly representable integers, decimals, floats, numeric strings |
 //! | DECIMAL | integers, decimals, floats with at most 15 digits, numeric strings |
 //! | TEXT | JSON and UUID |
 //! | TIMESTAMP | DATETIME, DATE, ISO 8601 strings without a time zone or with `Z` |
@@ -275,7 +275,7 @@ fn to_double(value: &Value, target: DataType) -> Result<f64, Error> {
 
 #[expect(
     clippy::cast_possible_truncation,
-    reason = "FLOAT is the nearest 32-bit float"
+    reason = "REAL is the nearest 32-bit float"
 )]
 fn to_float(value: &Value) -> Result<f32, Error> {
     let out_of_range = Error::out_of_range(DataType::Float);
@@ -400,7 +400,7 @@ pub fn check_json(text: &str) -> Result<(), Error> {
         .map_err(|_| invalid(text, DataType::Json))
 }
 
-/// Converts a vector of any dimension to a JSON array of its FLOAT values.
+/// Converts a vector of any dimension to a JSON array of its REAL values.
 fn to_unsized_vector(value: Value) -> Result<Value, Error> {
     let floats = match value {
         Value::Embedding(floats) => floats,

@@ -40,6 +40,17 @@ const CONSTRUCTS: &[Construct] = &[
             && choices.iter().any(|own| !own.ty().may_be_text())
             && (choices.iter()).any(|own| own.literal().is_some_and(is_number))
     }),
+    (V6, "a cast to FLOAT", |part| {
+        let written = match &part.value.ast {
+            ast::Expr::Cast { data_type, .. } => data_type,
+            ast::Expr::TypedString(typed) => &typed.data_type,
+            _ => return false,
+        };
+        matches!(
+            crate::element_type(written).unwrap_or(written),
+            ast::DataType::Float(_)
+        )
+    }),
     (V5, "base64 in encode()", |part| {
         part.calls("encode") && !matches!(part.literal(1), Some("hex" | "base64pad" | "escape"))
     }),
@@ -69,7 +80,7 @@ const CONSTRUCTS: &[Construct] = &[
         (part.calls("concat concat_ws") && part.has_type(DataType::Boolean))
             || (part.calls("format") && part.has(is_list_or_span))
     }),
-    (V4, "a function of a FLOAT", |part| {
+    (V4, "a function of a REAL", |part| {
         let is_function = !part.function.is_empty() && !part.is_operator() && !part.calls("abs");
         ((is_function || part.is_choice()) && part.has_type(DataType::Float))
             || (part.calls("sign") && part.has(Operand::is_float))
@@ -139,7 +150,7 @@ const CONSTRUCTS: &[Construct] = &[
     (V2, "a function of a string or a time", |part| {
         part.calls("split_part text_match text_highlights date_part")
     }),
-    (V2, "a computation with a FLOAT or a NUMERIC", |part| {
+    (V2, "a computation with a REAL or a NUMERIC", |part| {
         let is_cast = matches!(part.value.ast, ast::Expr::Cast { .. });
         (part.calls("+ - * / %") && part.has_type(DataType::Float))
             || (is_cast && matches!(part.value.ty(), Ty::Known(DataType::Decimal { .. })))

@@ -10,7 +10,7 @@ use sqlparser::ast::{
 use crate::enum_names::written_name;
 use crate::error::Error;
 
-pub(crate) const HINT: &str = "the supported types are BOOLEAN, SMALLINT, INT, BIGINT, FLOAT, DOUBLE, DECIMAL(p,s), TEXT, VARCHAR(n), CHAR(n), \
+pub(crate) const HINT: &str = "the supported types are BOOLEAN, SMALLINT, INT, BIGINT, REAL, DOUBLE, DECIMAL(p,s), TEXT, VARCHAR(n), CHAR(n), \
                     TIMESTAMP, DATETIME, DATE, TIME, JSON, BYTES, UUID, EMBEDDING(n)";
 
 /// Resolves the type in a column definition.
@@ -127,10 +127,13 @@ pub fn column_type(written: &Written) -> Result<ColumnType, Error> {
         Written::SmallInt(None) | Written::Int2(None) => DataType::SmallInt,
         Written::Int(None) | Written::Integer(None) | Written::Int4(None) => DataType::Int,
         Written::BigInt(None) | Written::Int8(None) => DataType::BigInt,
-        Written::Float(ExactNumberInfo::None) | Written::Real | Written::Float4 => DataType::Float,
-        Written::Double(ExactNumberInfo::None) | Written::DoublePrecision | Written::Float8 => {
-            DataType::Double
+        Written::Float(ExactNumberInfo::Precision(1..=24)) | Written::Real | Written::Float4 => {
+            DataType::Float
         }
+        Written::Float(ExactNumberInfo::None | ExactNumberInfo::Precision(25..=53))
+        | Written::Double(ExactNumberInfo::None)
+        | Written::DoublePrecision
+        | Written::Float8 => DataType::Double,
         Written::Decimal(info) | Written::Numeric(info) | Written::Dec(info) => decimal(*info)?,
         Written::Text | Written::String(None) => DataType::Text,
         Written::Varchar(length)

@@ -159,7 +159,7 @@ async fn a_batch_that_the_rows_fill_exactly_is_the_last() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_are_encoded_as_in_a_select() {
     let node = prepared(&[
-        "CREATE TABLE app.all_types (id BIGINT PRIMARY KEY, b BOOLEAN, si SMALLINT, i INT, f FLOAT, d DOUBLE, dec DECIMAL(10,2), \
+        "CREATE TABLE app.all_types (id BIGINT PRIMARY KEY, b BOOLEAN, si SMALLINT, i INT, f REAL, d DOUBLE, dec DECIMAL(10,2), \
          t TEXT, ts TIMESTAMP, dt DATETIME, da DATE, ti TIME, j JSON, by BYTES, u UUID, e EMBEDDING(3)) WITH (TYPE='SHARED')",
         "INSERT INTO app.all_types VALUES (1, true, -7, 2147483647, 1.5, 0.1, 12.30, 'naïve \"text\" 👍', \
          '2026-01-02T03:04:05.678901', '2026-01-02T03:04:05Z', '2026-01-02', '03:04:05', '{\"a\":[1,null]}', X'00ff', \

@@ -42,12 +42,9 @@ impl Cursor<'_> {
     }
 }
 
-/// Applies PostgreSQL's meaning of `FLOAT`, `IDENTITY`, `now()`, `version()` and `pg_catalog.function()`.
+/// Applies PostgreSQL's meaning of `IDENTITY`, `now()`, `version()` and `pg_catalog.function()`.
 pub(crate) fn postgres_syntax(sql: &str) -> String {
-    replace(&float_in_body(sql), &|cursor| {
-        if let Some(replacement) = float(cursor) {
-            return Some(replacement);
-        }
+    replace(sql, &|cursor| {
         // With an option, a BIGINT identity counts from 1. JavaScript ORMs would round snowflake ids.
         if cursor.is(0, &["IDENTITY"])
             && cursor.is(-1, &["AS"])
@@ -205,66 +202,6 @@ fn creates(code: &[&str], objects: &[&str]) -> bool {
     matches!((words.next(), words.next()), (Some(first), Some(second)) if is_any(first, &["CREATE"]) && is_any(second, objects))
 }
 
-/// Applies [`float`] to the body of a routine or a DO block.
-fn float_in_body(sql: &str) -> Cow<'_, str> {
-    let first = sql
-        .trim_start()
-        .as_bytes()
-        .first()
-        .map(u8::to_ascii_uppercase);
-    // Most statements are queries and writes, which need not be split twice.
-    if matches!(first, Some(b'S' | b'I' | b'U' | b'W')) {
-        return Cow::Borrowed(sql);
-    }
-    let (starts, code) = code_pieces(sql);
-    let is_block = code.first().is_some_and(|first| is_any(first, &["DO"]));
-    if !is_block && !defines_routine(&code) {
-        return Cow::Borrowed(sql);
-    }
-    let is_body = |at: &usize| {
-        let is_in_place =
-            is_any(code[at - 1], &["AS"]) || (is_block && !is_any(code[at - 1], &["LANGUAGE"]));
-        is_in_place && code[*at].starts_with(['$', '\''])
-    };
-    let Some(at) = (1..code.len()).find(is_body) else {
-        return Cow::Borrowed(sql);
-    };
-    let (before, after) = (&sql[..starts[at]], &sql[starts[at] + code[at].len()..]);
-    let quoted = match code[at]
-        .strip_prefix('\'')
-        .and_then(|rest| rest.strip_suffix('\''))
-    {
-        Some(body) => Some(quote::literal(&replace(&body.replace("''", "'"), &float))),
-        None => code[at][1..].find('$').and_then(|end| {
-            let (tag, rest) = code[at].split_at(end + 2);
-            Some([tag, &replace(rest.strip_suffix(tag)?, &float), tag].concat())
-        }),
-    };
-    quoted.map_or(Cow::Borrowed(sql), |quoted| {
-        Cow::Owned([before, &quoted, after].concat())
-    })
-}
-
-/// Replaces the type FLOAT, which has 64 bits unless its precision is small.
-fn float(cursor: Cursor<'_>) -> Option<(usize, String)> {
-    if !cursor.is(0, &["FLOAT"]) || !is_type(cursor) {
-        return None;
-    }
-    let (pieces, bits) = match cursor.code[cursor.at + 1..] {
-        ["(", ones, ")", ..] => (4, ones.parse().ok()?),
-        ["(", tens, ones, ")", ..] => (5, [tens, ones].concat().parse().ok()?),
-        _ => (1, f64::MANTISSA_DIGITS),
-    };
-    let name = if bits <= f32::MANTISSA_DIGITS {
-        "REAL "
-    } else {
-        "DOUBLE "
-    };
-    (1..=f64::MANTISSA_DIGITS)
-        .contains(&bits)
-        .then(|| (pieces, name.to_owned()))
-}
-
 /// A function that returns the number of pieces to replace at a position, and their replacement.
 type Rule<'r> = &'r dyn Fn(Cursor<'_>) -> Option<(usize, String)>;
 
@@ -330,11 +267,7 @@ mod tests {
                 "DO $x$ BEGIN IF true THEN {ddl}; END IF; RAISE NOTICE 'CREATE TABLE;'; END $x$"
             )
         };
-        let rewritten = shared_by_default(&postgres_syntax(&block("CREATE TABLE t (a FLOAT)")));
-        assert_eq!(
-            rewritten,
-            block(&postgres_syntax("CREATE SHARED TABLE t (a FLOAT)"))
-        );
-        assert!(!rewritten.contains("FLOAT)"));
+        let rewritten = shared_by_default(&block("CREATE TABLE t (a INT)"));
+        assert_eq!(rewritten, block("CREATE SHARED TABLE t (a INT)"));
     }
 }

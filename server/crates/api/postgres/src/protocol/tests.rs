@@ -217,20 +217,8 @@ proptest! {
 fn rewrites_leave_names_and_strings_alone() {
     for (sql, expected) in [
         (
-            "CREATE TABLE t (float float, b FLOAT(24), UNIQUE (b, float))",
-            "CREATE TABLE t (float DOUBLE , b REAL , UNIQUE (b, float))",
-        ),
-        (
             "(SELECT now() AS float)",
             "(SELECT CAST(now() AS TIMESTAMPTZ) AS float)",
-        ),
-        (
-            "ALTER TABLE t ADD COLUMN float float(53)",
-            "ALTER TABLE t ADD COLUMN float DOUBLE ",
-        ),
-        (
-            "SELECT CAST(float AS FLOAT), 'float'::float AS float",
-            "SELECT CAST(float AS DOUBLE ), 'float'::DOUBLE  AS float",
         ),
         (
             r"SELECT pg_catalog.lower('\x00'), '\x00'::bytea",

@@ -25,7 +25,7 @@ const TYPES: [(DataType, &str, &str); 17] = [
     (DataType::SmallInt, "SMALLINT", "16-bit integer"),
     (DataType::Int, "INT", "32-bit integer"),
     (DataType::BigInt, "BIGINT", "64-bit integer"),
-    (DataType::Float, "FLOAT", "32-bit floating point number"),
+    (DataType::Float, "REAL", "32-bit floating point number"),
     (DataType::Double, "DOUBLE", "64-bit floating point number"),
     (
         DataType::Decimal {

@@ -295,7 +295,7 @@ fn array_reader(array: &ArrayRef) -> Result<ValueReader, ArrowError> {
 fn embedding(numbers: &ArrayRef) -> Result<Value, String> {
     let narrow = |number: Option<f64>| match number {
         Some(wide) if (wide as f32).is_finite() || !wide.is_finite() => Ok(wide as f32),
-        _ => Err("a list element is NULL, or out of range for FLOAT".to_owned()),
+        _ => Err("a list element is NULL, or out of range for REAL".to_owned()),
     };
     let numbers = numbers.as_primitive::<Float64Type>().iter().map(narrow);
     numbers.collect::<Result<_, _>>().map(Value::Embedding)

@@ -272,10 +272,10 @@ impl Compiler<'_> {
             return self.typed_column("", &ValueType::Enum(name));
         }
         let resolved = kalam_sql::column_type(&written)?;
-        let value_type = match written {
-            ast::DataType::Float(ast::ExactNumberInfo::None) => ValueType::Fixed(DataType::Double),
-            _ if kalam_sql::is_unconstrained_decimal(&written) => ValueType::Numeric,
-            _ => ValueType::Fixed(resolved.data_type),
+        let value_type = if kalam_sql::is_unconstrained_decimal(&written) {
+            ValueType::Numeric
+        } else {
+            ValueType::Fixed(resolved.data_type)
         };
         Ok(Column {
             column_type: Some(kalam_sql::defined_type(&written)?)

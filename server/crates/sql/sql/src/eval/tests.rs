@@ -172,7 +172,7 @@ fn any_expression() -> impl Strategy<Value = String> {
             "SMALLINT",
             "INT",
             "BIGINT",
-            "FLOAT",
+            "REAL",
             "DOUBLE",
             "DECIMAL(10,2)",
             "TEXT",

@@ -349,7 +349,7 @@ fn casts_convert_as_the_planner_does() {
         ("TRY_CAST(99999 AS SMALLINT)", V::Null),
         ("TRY_CAST('5' AS INT)", V::Int(5)),
         ("CAST('NaN' AS DOUBLE) > 1", V::Boolean(true)),
-        ("CAST('1e3' AS FLOAT)", V::Float(1000.0)),
+        ("CAST('1e3' AS REAL)", V::Float(1000.0)),
     ]);
     for expression in [
         "CAST('x' AS INT)",
@@ -478,7 +478,7 @@ fn parameters_are_literals_of_their_json_type() {
         ("price + $1", json!(["0.125"]), decimal("12.625")),
         ("price * $1", json!([2]), decimal("25.00")),
         ("single + $1", json!([0.1]), V::Float(1.6)),
-        ("CAST(0.1 AS FLOAT) = $1", json!([0.1]), V::Boolean(true)),
+        ("CAST(0.1 AS REAL) = $1", json!([0.1]), V::Boolean(true)),
         ("single < $1", json!([1e300]), V::Boolean(true)),
         ("json = $1", json!([{"a": 1}]), V::Boolean(true)),
         ("$1 || 'b'", json!(["a"]), text("ab")),

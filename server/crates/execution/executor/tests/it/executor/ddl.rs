@@ -10,7 +10,7 @@ async fn table() -> Db {
     let root = root();
     db.run(
         &root,
-        "CREATE SHARED TABLE t (id INT PRIMARY KEY, s SMALLINT, f FLOAT, p DECIMAL(5,2), v VARCHAR(3), x TEXT)",
+        "CREATE SHARED TABLE t (id INT PRIMARY KEY, s SMALLINT, f REAL, p DECIMAL(5,2), v VARCHAR(3), x TEXT)",
     )
     .await;
     db.run(
@@ -182,7 +182,7 @@ async fn modify_column_widens_a_type() {
         "p DECIMAL(11,4)",
         "p DECIMAL(12,5)",
         "v VARCHAR(10)",
-        "f FLOAT",
+        "f REAL",
         "x INT",
         "s TEXT",
         "x JSON",
@@ -197,7 +197,7 @@ async fn modify_column_widens_a_type() {
     let key = code(&db, &root, "ALTER TABLE t MODIFY COLUMN id BIGINT").await;
     assert_eq!(key, ErrorCode::InvalidInput);
     // ALTER COLUMN … TYPE rewrites the table instead.
-    db.run(&root, "ALTER TABLE t ALTER p TYPE DECIMAL(12,2), ALTER f TYPE FLOAT, ALTER s TYPE TEXT, ALTER id TYPE BIGINT").await;
+    db.run(&root, "ALTER TABLE t ALTER p TYPE DECIMAL(12,2), ALTER f TYPE REAL, ALTER s TYPE TEXT, ALTER id TYPE BIGINT").await;
     assert_eq!(
         db.rows(&root, "SELECT id, s, f, p FROM t WHERE id = 3")
             .await,

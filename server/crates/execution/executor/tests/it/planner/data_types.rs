@@ -13,7 +13,7 @@ async fn table_with_every_type() -> Db {
     db.run(&root, "CREATE NAMESPACE t").await;
     db.run(
         &root,
-        "CREATE SHARED TABLE t.all (id INT PRIMARY KEY, b BOOLEAN, s SMALLINT, l BIGINT, f FLOAT, d DOUBLE, \
+        "CREATE SHARED TABLE t.all (id INT PRIMARY KEY, b BOOLEAN, s SMALLINT, l BIGINT, f REAL, d DOUBLE, \
          n DECIMAL(12,3), x TEXT, ts TIMESTAMP, dt DATETIME, da DATE, ti TIME, j JSON, by BYTES, u UUID, e EMBEDDING(2))",
     )
     .await;

@@ -13,7 +13,7 @@ use serde_json::{Value as Json, json};
 
 use crate::support::database::{Db, caller};
 
-const COLUMNS: &str = "id INT PRIMARY KEY, b BOOLEAN, s SMALLINT, i INT, l BIGINT, f FLOAT, d DOUBLE, \
+const COLUMNS: &str = "id INT PRIMARY KEY, b BOOLEAN, s SMALLINT, i INT, l BIGINT, f REAL, d DOUBLE, \
                        n DECIMAL(12,3), x TEXT, y TEXT, ts TIMESTAMP, da DATE, u UUID, dt DATETIME, ti TIME, j JSON, \
                        r BYTES";
 
@@ -587,7 +587,7 @@ async fn a_parameter_means_the_same_to_a_live_query_and_to_datafusion() {
         rows,
     } = fixture().await;
     for (filter, params) in [
-        ("CAST(d AS FLOAT) = $1", vec![json!(0.1)]),
+        ("CAST(d AS REAL) = $1", vec![json!(0.1)]),
         ("f IN ($1, $2)", vec![json!(1.5), json!("NaN")]),
         ("s * $1 > 100000", vec![json!(1000)]),
         ("u LIKE $1", vec![json!("0190%")]),

@@ -365,7 +365,7 @@ async fn a_number_that_a_column_cannot_hold_is_compared_like_a_literal() {
     let root = caller("root", Role::System);
     db.run(
         &root,
-        "CREATE SHARED TABLE t (id INT PRIMARY KEY, s SMALLINT, b BIGINT, f FLOAT)",
+        "CREATE SHARED TABLE t (id INT PRIMARY KEY, s SMALLINT, b BIGINT, f REAL)",
     )
     .await;
     db.run(&root, "INSERT INTO t VALUES (1, 1, 1, 1), (2, 2, 2, 2)")

@@ -33,7 +33,7 @@ const COLUMNS: [Column; 13] = [
     ),
     ("done", "BOOLEAN", "[true, false]", "[true]"),
     ("ratio", "DOUBLE", "[-1.5, 0, 0.1, 2, 1e300]", "[-0.0, 1]"),
-    ("single", "FLOAT", "[-1.5, 0, 0.1, 2]", "[0.25]"),
+    ("single", "REAL", "[-1.5, 0, 0.1, 2]", "[0.25]"),
     (
         "price",
         "DECIMAL(8,2)",
