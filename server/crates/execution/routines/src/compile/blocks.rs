@@ -3,7 +3,6 @@
 use kalam_link_core::DataType;
 use kalam_model::routine::ValueType;
 use kalam_query_runtime::Error;
-use kalam_sql::ast;
 use kalam_sql::enum_names::written_name;
 use kalam_sql::parse::routine::value_type_of;
 
