@@ -120,6 +120,11 @@ async fn parameters_and_columns_have_their_declared_types() {
             "INSERT INTO b VALUES ($1, 1, $2) RETURNING a",
             "BIGINT TIMESTAMP -> INT",
         ),
+        ("SELECT coalesce(note::JSON, '{}') FROM a", " -> JSON"),
+        (
+            "SELECT max(coalesce(note::JSON, '{}')) FROM a GROUP BY ROLLUP (name)",
+            " -> JSON?",
+        ),
         ("SELECT round($1, 2)", "parameter $1: its type is not known"),
         ("DELETE FROM a", " -> "),
         ("DROP TABLE a", " -> "),

@@ -74,7 +74,7 @@ pub struct Field {
 /// The type that SQL gives the values of a result column, although clients receive them as another type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HiddenType {
-    /// TEXT that holds JSON, such as `coalesce(tags, '[]')`.
+    /// JSON that is computed as a string, such as `coalesce(tags, '[]')`.
     Json,
     /// A TIMESTAMP that denotes an instant, such as `NOW()`.
     Instant,

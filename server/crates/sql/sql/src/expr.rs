@@ -218,6 +218,10 @@ impl Expr {
             Value::Decimal(number) if self.returns_decimal_as_double() => {
                 Value::Double(decimal_arithmetic::to_double(number))
             }
+            Value::Text(text) if self.sql_type == SqlType::JsonText => {
+                crate::check_json(&text)?;
+                Value::Json(text)
+            }
             other => other,
         })
     }

@@ -51,7 +51,7 @@ pub fn resolve_types(
     plan: LogicalPlan,
     consumer: ResultConsumer,
 ) -> Result<(LogicalPlan, Vec<Option<HiddenType>>)> {
-    let mut resolved = TypeResolver::default().node(plan)?;
+    let mut resolved = union_and_values::with_json_types(TypeResolver::default().node(plan)?)?;
     if consumer == ResultConsumer::Client {
         resolved = union_and_values::literals_as_doubles(resolved)?;
     }

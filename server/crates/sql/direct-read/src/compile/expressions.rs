@@ -171,7 +171,7 @@ impl Compiler<'_, '_> {
         self.blame(EXPRESSION, Some(ast), |this| {
             let mut value = this.expr(ast)?;
             let root = &mut this.current.block.exprs[value.id.0].root;
-            // Clients receive other choices between JSON values as TEXT.
+            // The planner casts this choice where it is written, and the others only in the result.
             if value.sql_type == SqlType::JsonText && is_json_aggregate_or_default(ast) {
                 *root = value.sql_type.to_json_argument(root.clone(), ast).ok()?;
                 value.sql_type = SqlType::computed(DataType::Json, Origin::Plain);

@@ -78,7 +78,9 @@ impl Compiler<'_, '_> {
     pub(super) fn convert_results(&mut self) -> Option<()> {
         let PendingBlock { block, outputs, .. } = &mut self.current;
         for (id, Output { value, field, .. }) in block.outputs.iter_mut().zip(outputs) {
-            if value.sql_type == SqlType::Interval || value.sql_type.is_literal_decimal() {
+            if matches!(value.sql_type, SqlType::Interval | SqlType::JsonText)
+                || value.sql_type.is_literal_decimal()
+            {
                 self.has_client_values |= value.sql_type.is_literal_decimal();
                 let (mut converted, name) = (
                     block.exprs[id.0].clone(),

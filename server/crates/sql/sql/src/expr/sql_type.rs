@@ -26,7 +26,7 @@ pub enum SqlType {
     Null,
     /// A type whose values are stored as they are.
     Stored(DataType, Origin),
-    /// A choice between JSON values, such as `coalesce(tags, '[]')`. Clients receive it as TEXT.
+    /// A choice between JSON values, such as `coalesce(tags, '[]')`. Its values are strings until they are returned.
     JsonText,
     /// CHAR(n), which is compared without trailing spaces.
     Char,
@@ -181,9 +181,8 @@ impl SqlType {
         match self {
             _ if self.is_literal_decimal() => (DataType::Double, None),
             Self::Stored(data_type, _) => (*data_type, None),
-            Self::Unknown | Self::Null | Self::JsonText | Self::Char | Self::Tsvector => {
-                (DataType::Text, None)
-            }
+            Self::JsonText => (DataType::Json, None),
+            Self::Unknown | Self::Null | Self::Char | Self::Tsvector => (DataType::Text, None),
             Self::Enum(of) => (DataType::Text, Some(DeclaredType::Enum(Arc::clone(of)))),
             Self::Interval => (DataType::Text, Some(DeclaredType::Interval)),
             Self::Array(element, _) | Self::InferredArray(element, _) => {
@@ -196,6 +195,7 @@ impl SqlType {
     pub fn to_result(&self, value: TypedNode, ast: &ast::Expr) -> Result<TypedNode, Error> {
         match self {
             Self::Interval => SharedCall::new(&INTERVAL_TEXT).with_arguments(vec![value], ast),
+            Self::JsonText => self.to_json_argument(value, ast),
             _ if self.is_literal_decimal() => {
                 cast_to(value, DataType::Double, OnFailure::Error, ast)
             }

@@ -303,6 +303,7 @@ impl<'a> SelectListBinder<'a> {
     fn bind(&mut self, expr: &ast::Expr, compiled: Expr) -> Result<ComputedColumn, Error> {
         let source = self.source(expr, &compiled)?;
         let may_be_double = compiled.returns_decimal_as_double();
+        let is_json = compiled.sql_type.holds_json();
         let binder = Binder {
             params: self.params,
             user: self.user,
@@ -313,6 +314,9 @@ impl<'a> SelectListBinder<'a> {
         compile_patterns(&root, &ScanBudget::new(ScanBudget::SMALL))?;
         if may_be_double && matches!(root.ty.known(), Some(DataType::Decimal { .. })) {
             root = cast_to(root, DataType::Double, OnFailure::Error, expr)?;
+        }
+        if is_json && root.ty.known() == Some(DataType::Text) {
+            root = cast_to(root, DataType::Json, OnFailure::Error, expr)?;
         }
         Ok(ComputedColumn { root, source })
     }

@@ -11,6 +11,8 @@ use datafusion::datasource::{provider_as_source, source_as_provider};
 use datafusion::logical_expr::logical_plan::RecursiveQuery;
 use datafusion::logical_expr::type_coercion::binary::type_union_resolution;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Projection, Union, Values};
+use kalam_arrow_results::wire_type;
+use kalam_link_core::DataType;
 use kalam_sql::expr_tree::Origin;
 
 use super::common_types::{CoercionContext, cast_each, unify, unify_alternatives};
@@ -20,6 +22,8 @@ use super::{ResolvedPlan, TypeResolver};
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::semantics::declared_arrays::element_in;
 use crate::semantics::functions::decimal_to_float::without_decimals;
+use crate::semantics::numeric_casts::OnCastFailure;
+use crate::semantics::uuid_json_casts::validating_cast;
 
 /// The output columns of a plan, in a form in which their types can be changed.
 pub(super) struct OutputColumns {
@@ -103,6 +107,24 @@ pub(super) fn literals_as_doubles(resolved: ResolvedPlan) -> Result<ResolvedPlan
         if column.typed.origin == Origin::Literal {
             column.cast(&ArrowType::Float64);
         }
+    }
+    columns.finish()
+}
+
+/// Gives the type JSON to the result columns that have lost it, as `coalesce(tags, '[]')` has.
+pub(super) fn with_json_types(resolved: ResolvedPlan) -> Result<ResolvedPlan> {
+    let fields = resolved.plan.schema().fields().iter();
+    let is_lost = Vec::from_iter(fields.zip(&resolved.origins).map(|(field, origin)| {
+        *origin == Origin::Json
+            && field.data_type().is_string()
+            && wire_type(field) == DataType::Text
+    }));
+    if !is_lost.contains(&true) {
+        return Ok(resolved);
+    }
+    let mut columns = OutputColumns::of(resolved);
+    for (expr, _) in (columns.exprs.iter_mut().zip(is_lost)).filter(|(_, is_lost)| *is_lost) {
+        *expr = validating_cast(take(expr), DataType::Json, OnCastFailure::Error);
     }
     columns.finish()
 }
