@@ -14,8 +14,9 @@ use kalam_arrow_results::declared_type;
 use kalam_model::DeclaredType;
 
 use super::scalar_function::{Kernel, as_strings, sql_error};
+use super::shared::holds_json;
 
-/// The expression planner for `<=>` when an operand is a vector. For other operands, `<=>` remains DataFusion's
+/// The expression planner for `<=>` when an operand is a vector. For operands other than JSON, `<=>` remains DataFusion's
 /// null-safe equality.
 #[derive(Debug)]
 pub(crate) struct CosineOperator;
@@ -40,9 +41,17 @@ impl ExprPlanner for CosineOperator {
             }
             _ => false,
         };
-        if expr.op != BinaryOperator::Spaceship
-            || !(is_embedding(&expr.left) || is_embedding(&expr.right))
-        {
+        if expr.op != BinaryOperator::Spaceship {
+            return Ok(PlannerResult::Original(expr));
+        }
+        if !is_embedding(&expr.left) && !is_embedding(&expr.right) {
+            // A vector in a JSON column would be tested for equality, and a search would sort by that boolean.
+            if holds_json(&expr.left, schema) || holds_json(&expr.right, schema) {
+                return Err(sql_error(kalam_sql::Error::Invalid {
+                    message: "the operator <=> does not accept JSON".to_owned(),
+                    hint: Some("cast the value to EMBEDDING(n), or use IS NOT DISTINCT FROM"),
+                }));
+            }
             return Ok(PlannerResult::Original(expr));
         }
         let [left, right] = [expr.left, expr.right].map(|side| VectorArgument.call(vec![side]));
