@@ -11,7 +11,7 @@ use crate::compare::{compare, integer};
 use crate::error::Error;
 use crate::library::{Datum, append_json};
 use crate::result_types::Ty;
-use crate::{TEXT_BYTES_MAX, array, bytea};
+use crate::{TEXT_BYTES_MAX, array};
 
 /// An operation on one-dimensional arrays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -358,7 +358,6 @@ pub fn text_of(value: &Value) -> Result<String, Error> {
         Value::Boolean(flag) => if *flag { "t" } else { "f" }.to_owned(),
         Value::Timestamp(micros) => timestamp_in_text(*micros)?,
         Value::DateTime(micros) => timestamp_in_text(*micros)? + "+00",
-        Value::Bytes(bytes) => bytea::format(bytes),
         _ => to_text(value)?,
     })
 }

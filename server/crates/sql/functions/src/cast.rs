@@ -331,8 +331,7 @@ pub fn to_text(value: &Value) -> Result<String, Error> {
         }
         Value::Time(micros) => time_text(*micros)?,
         Value::Uuid(uuid) => UuidText(uuid).to_string(),
-        Value::Bytes(bytes) => String::from_utf8(bytes.clone())
-            .map_err(|_| Error::argument("the bytes are not valid UTF-8"))?,
+        Value::Bytes(bytes) => crate::bytea::format(bytes),
         Value::Null | Value::Embedding(_) => {
             return Err(wrong_type("a value that can be cast to TEXT", value));
         }

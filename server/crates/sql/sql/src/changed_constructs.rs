@@ -51,6 +51,7 @@ const CONSTRUCTS: &[Construct] = &[
             ast::DataType::Float(_)
         )
     }),
+    (V6, "BYTES as a string", |part| part.prints(DataType::Bytes)),
     (V5, "base64 in encode()", |part| {
         part.calls("encode") && !matches!(part.literal(1), Some("hex" | "base64pad" | "escape"))
     }),
@@ -276,6 +277,15 @@ impl Part<'_> {
 
     fn casts_to(&self, target: DataType) -> bool {
         matches!(self.value.ast, ast::Expr::Cast { .. }) && self.value.is(target)
+    }
+
+    /// Returns whether the node converts an operand of this type, or an array of it, to a string.
+    fn prints(&self, source: DataType) -> bool {
+        let converts =
+            self.casts_to(DataType::Text) || self.calls("|| concat concat_ws array_to_string");
+        converts
+            && self.value.is(DataType::Text)
+            && self.has(|own| own.is(source) || own.ty() == Ty::Array(source))
     }
 
     fn has(&self, test: impl Fn(&Operand) -> bool) -> bool {

@@ -1,4 +1,4 @@
-//! Casts of floats, arrays and rows to strings, in PostgreSQL's notation. Arrow writes `1.0` for 1, and `[a, b]` for `{a,b}`.
+//! Casts of floats, bytes, arrays and rows to strings, in PostgreSQL's notation. Arrow writes `1.0` for 1, and `[a, b]` for `{a,b}`.
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::datatypes::DataType as ArrowType;
@@ -24,8 +24,10 @@ pub(super) fn cast_as_call(expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
     };
     // DataFusion also casts a list to a string on its way to JSON, which has no metadata or another type.
     let is_written = !field.metadata().is_empty() && wire_type(field) == DataType::Text;
-    let differs =
-        |own: ArrowType| own.is_floating() || (is_written && (is_array(&own) || is_row(&own)));
+    let differs = |own: ArrowType| {
+        own.is_floating()
+            || (is_written && (own == ArrowType::Binary || is_array(&own) || is_row(&own)))
+    };
     if !field.data_type().is_string() || !input.get_type(schema).is_ok_and(differs) {
         return Transformed::no(expr);
     }

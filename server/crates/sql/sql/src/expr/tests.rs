@@ -325,7 +325,7 @@ fn casts_convert_as_the_planner_does() {
             "CAST(uuid AS TEXT)",
             text("67e55044-10b1-426f-9247-bb680e5fe0c8"),
         ),
-        ("CAST(X'6869' AS TEXT)", text("hi")),
+        ("CAST(X'68ff' AS TEXT)", text(r"\x68ff")),
         ("CAST('hi' AS BYTEA)", V::Bytes(b"hi".to_vec())),
         ("CAST(at AS DATE)", V::Date(19_782)),
         (
@@ -359,7 +359,6 @@ fn casts_convert_as_the_planner_does() {
         "CAST(123.45 AS DECIMAL(3,1))",
         "CAST('{' AS JSON)",
         "CAST('x' AS UUID)",
-        "CAST(X'ff' AS TEXT)",
     ] {
         let error = eval(expression);
         assert!(

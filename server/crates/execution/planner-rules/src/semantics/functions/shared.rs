@@ -105,8 +105,10 @@ fn kernel_fails(call: &ScalarFunction, schema: &DFSchema) -> bool {
     match call.name() {
         // It rejects empty flags, and ignores flags that are NULL.
         "regexp_like" => may_be_blank(2),
-        // They write a boolean as `true`.
-        "concat" | "concat_ws" => has_type(|own| *own == ArrowType::Boolean),
+        // They write a boolean as `true`, and read bytes as UTF-8.
+        "concat" | "concat_ws" => {
+            has_type(|own| matches!(own, ArrowType::Boolean | ArrowType::Binary))
+        }
         // It rounds down, whereas stored expressions round towards zero.
         "to_unixtime" => has_type(|own| matches!(own, ArrowType::Timestamp(..))),
         "trunc" => has_type(ArrowType::is_null),

@@ -68,14 +68,7 @@ pub(super) fn prepare_for_shared(name: &str, args: &mut [Operand<'_>]) -> Option
             return None;
         }
         ("concat" | "concat_ws" | "format", parts) => {
-            for part in parts {
-                print(part);
-                if name != "format" && *part.data_type() == ArrowType::Binary {
-                    part.wrap(ArrowType::Utf8, |bytes| {
-                        shared::call_by_name("convert_from", vec![bytes, lit("UTF8")])
-                    });
-                }
-            }
+            parts.iter_mut().for_each(print);
             return None;
         }
         _ => return None,
