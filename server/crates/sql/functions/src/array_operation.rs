@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use kalam_link_core::{DataType, Value};
 use kalam_model::ColumnDef;
 
-use crate::cast::{self, timestamp_in_text, to_text, wrong_type};
+use crate::cast::{self, to_text, wrong_type};
 use crate::coerce::assignment_cast::coerce_literal;
 use crate::compare::{compare, integer};
 use crate::error::Error;
@@ -356,8 +356,6 @@ pub fn text_of(value: &Value) -> Result<String, Error> {
     Ok(match value {
         Value::Null => String::new(),
         Value::Boolean(flag) => if *flag { "t" } else { "f" }.to_owned(),
-        Value::Timestamp(micros) => timestamp_in_text(*micros)?,
-        Value::DateTime(micros) => timestamp_in_text(*micros)? + "+00",
         _ => to_text(value)?,
     })
 }

@@ -3,14 +3,14 @@
 use std::borrow::Cow;
 use std::fmt::{Display, LowerExp};
 
-use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, SecondsFormat};
+use chrono::{DateTime, NaiveDate, NaiveDateTime};
 use kalam_link_core::cell::{UuidText, parse_uuid};
 use kalam_link_core::{DataType, Decimal, Value};
 
 use crate::TEXT_BYTES_MAX;
 use crate::coerce::time::{
-    DAY_MICROS, EPOCH_DAYS_FROM_CE, SECOND_MICROS, TimePrecision, parse_date, parse_date_time,
-    parse_time, with_microseconds, with_seconds, without_time,
+    DAY_MICROS, EPOCH_DAYS_FROM_CE, TimePrecision, parse_date, parse_date_time, parse_time,
+    with_microseconds, with_seconds, without_time,
 };
 use crate::coerce::{check_json, embedding_from_json, normalize_f32, normalize_f64};
 use crate::decimal_arithmetic::{self, PrecisionScale};
@@ -319,17 +319,15 @@ pub fn to_text(value: &Value) -> Result<String, Error> {
         Value::Double(number) => float_text(number, 15),
         Value::Decimal(number) => number.to_string(),
         Value::Text(text) | Value::Json(text) => text.clone(),
-        Value::Timestamp(micros) => format!("{:?}", instant(*micros, DataType::Timestamp)?),
-        Value::DateTime(micros) => instant(*micros, DataType::DateTime)?
-            .and_utc()
-            .to_rfc3339_opts(SecondsFormat::AutoSi, true),
+        Value::Timestamp(micros) => timestamp_in_text(*micros)?,
+        Value::DateTime(micros) => timestamp_in_text(*micros)? + "+00",
         Value::Date(days) => {
             format!(
                 "{:?}",
                 date_of(*days).ok_or(Error::out_of_range(DataType::Date))?
             )
         }
-        Value::Time(micros) => time_text(*micros)?,
+        Value::Time(micros) => timestamp_in_text(*micros)?.split_off("1970-01-01 ".len()),
         Value::Uuid(uuid) => UuidText(uuid).to_string(),
         Value::Bytes(bytes) => crate::bytea::format(bytes),
         Value::Null | Value::Embedding(_) => {
@@ -338,7 +336,7 @@ pub fn to_text(value: &Value) -> Result<String, Error> {
     })
 }
 
-/// Formats a TIMESTAMP for string concatenation as PostgreSQL does: `2026-01-31 12:30:00.25`.
+/// Formats a TIMESTAMP as PostgreSQL does: `2026-01-31 12:30:00.25`.
 pub fn timestamp_in_text(micros: i64) -> Result<String, Error> {
     let mut text = instant(micros, DataType::Timestamp)?.to_string();
     if text.contains('.') {
@@ -390,16 +388,6 @@ pub fn date_of(days: i32) -> Option<NaiveDate> {
     NaiveDate::from_num_days_from_ce_opt(days.checked_add(EPOCH_DAYS_FROM_CE)?)
 }
 
-fn time_text(micros: i64) -> Result<String, Error> {
-    let out_of_range = Error::out_of_range(DataType::Time);
-    let seconds =
-        u32::try_from(micros.div_euclid(SECOND_MICROS)).map_err(|_| out_of_range.clone())?;
-    let nanos = u32::try_from(micros.rem_euclid(SECOND_MICROS) * 1_000)
-        .map_err(|_| out_of_range.clone())?;
-    let time = NaiveTime::from_num_seconds_from_midnight_opt(seconds, nanos).ok_or(out_of_range)?;
-    Ok(format!("{time:?}"))
-}
-
 /// Converts a float to the shortest decimal that round-trips to it.
 pub(crate) fn decimal_of_float(number: &impl LowerExp, target: DataType) -> Result<Decimal, Error> {
     format!("{number:e}")
@@ -411,7 +399,6 @@ pub(crate) fn decimal_of_float(number: &impl LowerExp, target: DataType) -> Resu
 pub fn join(joined: &mut String, value: &Value, operation: &'static str) -> Result<(), Error> {
     let more = match value {
         Value::Text(text) | Value::Json(text) => Cow::Borrowed(text.as_str()),
-        Value::Timestamp(micros) => Cow::Owned(timestamp_in_text(*micros)?),
         other => Cow::Owned(to_text(other)?),
     };
     if joined.len() + more.len() > TEXT_BYTES_MAX {

@@ -52,6 +52,11 @@ const CONSTRUCTS: &[Construct] = &[
         )
     }),
     (V6, "BYTES as a string", |part| part.prints(DataType::Bytes)),
+    (V6, "a time as a string", |part| {
+        (part.casts_to(DataType::Text) && part.prints(DataType::Timestamp))
+            || part.prints(DataType::DateTime)
+            || part.prints(DataType::Time)
+    }),
     (V5, "base64 in encode()", |part| {
         part.calls("encode") && !matches!(part.literal(1), Some("hex" | "base64pad" | "escape"))
     }),

@@ -1,4 +1,4 @@
-//! Casts of floats, bytes, arrays and rows to strings, in PostgreSQL's notation. Arrow writes `1.0` for 1, and `[a, b]` for `{a,b}`.
+//! Casts of floats, times, bytes, arrays and rows to strings, in PostgreSQL's notation. Arrow writes `1.0` for 1, and `[a, b]` for `{a,b}`.
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::datatypes::DataType as ArrowType;
@@ -26,6 +26,7 @@ pub(super) fn cast_as_call(expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
     let is_written = !field.metadata().is_empty() && wire_type(field) == DataType::Text;
     let differs = |own: ArrowType| {
         own.is_floating()
+            || matches!(own, ArrowType::Timestamp(..) | ArrowType::Time64(_))
             || (is_written && (own == ArrowType::Binary || is_array(&own) || is_row(&own)))
     };
     if !field.data_type().is_string() || !input.get_type(schema).is_ok_and(differs) {

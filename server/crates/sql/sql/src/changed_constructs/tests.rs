@@ -37,6 +37,7 @@ fn i11_a_changed_construct_is_found_until_the_version_that_changed_it() {
         (V5, V6, "CASE WHEN n > 0 THEN n ELSE '0' END > '9'"),
         (V5, V6, "f <= 0.1::FLOAT"),
         (V5, V6, "decode(s, 'hex')::TEXT = 'a'"),
+        (V5, V6, "due::TEXT LIKE '%T%'"),
         (V4, V5, "s = encode('a', 'base64')"),
         (V4, V5, "NOT (n > 0 AND lower(encode('a', s)) = s)"),
         (V4, V5, "length(to_tsvector(s)) > 1"),

@@ -318,8 +318,8 @@ fn casts_convert_as_the_planner_does() {
         ("CAST(single AS TEXT)", text("1.5")),
         ("CAST(TRUE AS TEXT)", text("true")),
         ("CAST(day AS TEXT)", text("2024-02-29")),
-        ("CAST(at AS TEXT)", text("2024-02-29T12:00:00")),
-        ("CAST(utc AS TEXT)", text("2024-02-29T12:00:00Z")),
+        ("CAST(at AS TEXT)", text("2024-02-29 12:00:00")),
+        ("CAST(utc AS TEXT)", text("2024-02-29 12:00:00+00")),
         ("CAST(clock AS TEXT)", text("01:00:00")),
         (
             "CAST(uuid AS TEXT)",
