@@ -3,7 +3,7 @@
 //! Defaults do not get them, because every node of a cluster must be able to evaluate a stored default.
 
 use kalam_link_core::{DataType, Decimal, Value};
-use kalam_model::{ColumnDef, DeclaredType};
+use kalam_model::{ColumnDef, DeclaredType, TypeSynonym};
 
 use super::coerce;
 use super::time::{CALENDAR_DAYS, DAY_MICROS, parse_date_time, parse_time};
@@ -46,7 +46,14 @@ fn is_stored_form(value: &Value, column: &ColumnDef) -> bool {
 }
 
 fn convert(value: Value, column: &ColumnDef) -> Result<Value, Error> {
-    let rounded = rounded(&value, column.data_type);
+    let rounded = match (&column.declared, &value) {
+        // A NUMERIC without a precision never rounds. As in PostgreSQL, it takes 15 digits of a DOUBLE.
+        (Some(DeclaredType::Synonym(TypeSynonym::Numeric)), Value::Double(number)) => {
+            format!("{number:.14e}").parse().ok()
+        }
+        (Some(DeclaredType::Synonym(TypeSynonym::Numeric)), _) => None,
+        _ => rounded(&value, column.data_type),
+    };
     coerce_literal(rounded.map_or(value, Value::Decimal), column)
 }
 
