@@ -13,7 +13,9 @@ use super::shared_call::{SharedCall, json_row};
 use super::{Arithmetic, Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::functions::enums::{compares_citext, is_caseless};
-use crate::functions::syntax::{is_bytea_argument, plain_call, rewritten_call, string_literal};
+use crate::functions::syntax::{
+    is_bytea_argument, plain_call, rewritten_call, string_literal, without_parentheses,
+};
 use crate::functions::{self, Kind, named, routine_arguments};
 use crate::scalar_functions::{Function, simple_call};
 use crate::vector_distance::metric_of_function;
@@ -53,6 +55,9 @@ impl Compiler<'_> {
             let operator = (Arithmetic::Remainder, &BinaryOperator::Modulo);
             return self.arithmetic(operator, [left, right], ast);
         }
+        self.is_rounded_cast = matches!(&*name, "round" | "trunc")
+            && (arguments.first())
+                .is_some_and(|first| matches!(without_parentheses(first), ast::Expr::Cast { .. }));
         if let Some(compiled) = self.aliased_call(&name, &arguments, ast) {
             return compiled;
         }

@@ -32,6 +32,7 @@ impl Compiler<'_> {
             ast::CastKind::TryCast | ast::CastKind::SafeCast => OnFailure::Null,
         };
         let is_strict = on_failure == OnFailure::Error;
+        let may_round = std::mem::take(&mut self.is_rounded_cast) || !is_strict;
         if is_strict && let Some(of) = self.named_enum(data_type) {
             return self.enum_cast(inner, data_type, &of, ast);
         }
@@ -64,8 +65,10 @@ impl Compiler<'_> {
             return self.shared(named("bytea"), vec![input], ast);
         }
         if is_unconstrained_decimal(data_type) {
-            input = self.with_rounding_check(input, ast)?;
             let is_literal = string_literal(inner).is_some() || numeric_literal(inner).is_some();
+            if !is_literal && !may_round {
+                input = self.with_rounding_check(input, ast)?;
+            }
             target = match &input.node {
                 Node::Constant(value) if is_literal => {
                     unconstrained_decimal(input.ty.known(), Some(value))
@@ -96,11 +99,16 @@ impl Compiler<'_> {
         Ok(cast_to(input, target, on_failure, ast)?.with_rounded_time(is_time))
     }
 
-    /// Adds the check that the input of an exact cast needs. Decimals and literals keep their scale without it.
+    /// Rejects a string that a cast to NUMERIC would round, and also a float if the cast is exact.
     fn with_rounding_check(&self, input: TypedNode, ast: &ast::Expr) -> Result<TypedNode, Error> {
-        use DataType::{Double, Float, Json, Text};
-        let may_round = matches!(input.ty, Ty::Known(Text | Json | Float | Double));
-        if may_round && self.exact_casts.contains(ast) && input.reads_row() {
+        let is_checked = match input.ty {
+            Ty::Known(DataType::Text | DataType::Json) => true,
+            Ty::Known(DataType::Float | DataType::Double) => {
+                self.exact_casts.contains(ast) && input.reads_row()
+            }
+            _ => false,
+        };
+        if is_checked {
             return SharedCall::new(&REJECT_ROUNDING).with_arguments(vec![input], ast);
         }
         Ok(input)

@@ -30,6 +30,7 @@ pub(super) fn compile_root(
     let mut compiler = Compiler {
         scope,
         exact_casts,
+        is_rounded_cast: false,
         uses: Usage::default(),
         depth: 0,
         origin: Origin::Plain,
@@ -104,6 +105,8 @@ pub(super) struct Compiler<'a> {
     pub(super) scope: &'a ColumnScope<'a>,
     /// The casts to NUMERIC that fail instead of rounding.
     pub(super) exact_casts: &'a [ast::Expr],
+    /// Whether the next cast is the first argument of `round` or `trunc`.
+    pub(super) is_rounded_cast: bool,
     pub(super) uses: Usage,
     depth: usize,
     /// The greatest origin among the operands that were compiled so far for the current node.

@@ -29,7 +29,7 @@ pub fn compile_conversion(
     use DataType as D;
     let operand = operand_of_rounding_cast(ast, target);
     let source = operand.unwrap_or(ast);
-    let exact_casts = unrounded_casts(source);
+    let exact_casts = unconstrained_casts(source);
     let mut expr = compile_root(source, scope, &exact_casts)?;
     let value = expr.root.clone();
     let call = |function: &'static Function| {
@@ -77,28 +77,14 @@ fn operand_of_rounding_cast<'a>(ast: &'a ast::Expr, target: &ColumnType) -> Opti
     rounds.then_some(&**expr)
 }
 
-/// Returns the strict casts to NUMERIC without a precision, except for the first arguments of `round` and `trunc`.
-fn unrounded_casts(ast: &ast::Expr) -> Vec<ast::Expr> {
-    let (mut casts, mut is_rounded) = (Vec::new(), false);
+/// Returns the casts to NUMERIC without a precision.
+fn unconstrained_casts(ast: &ast::Expr) -> Vec<ast::Expr> {
+    let mut casts = Vec::new();
     let _ = walk::expressions(ast, |expr| {
-        if let ast::Expr::Cast {
-            kind: ast::CastKind::Cast | ast::CastKind::DoubleColon,
-            data_type,
-            ..
-        } = expr
-            && is_unconstrained_decimal(data_type)
-            && !is_rounded
+        if matches!(expr, ast::Expr::Cast { data_type, .. } if is_unconstrained_decimal(data_type))
         {
             casts.push(expr.clone());
         }
-        // The first argument is visited directly after its call.
-        is_rounded = match expr {
-            ast::Expr::Function(call) => matches!(
-                call.name.to_string().to_lowercase().as_str(),
-                "round" | "trunc"
-            ),
-            other => is_rounded && matches!(other, ast::Expr::Nested(_)),
-        };
         ControlFlow::<()>::Continue(())
     });
     casts

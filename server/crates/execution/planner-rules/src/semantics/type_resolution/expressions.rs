@@ -17,7 +17,7 @@ use kalam_segment::arrow_types::arrow_type;
 use kalam_sql::decimal_arithmetic::{Arithmetic, fits_double};
 use kalam_sql::expr_tree::Origin;
 use kalam_sql::functions;
-use kalam_sql::functions::casts::ROUND_JSON;
+use kalam_sql::functions::casts::{REJECT_ROUNDING, ROUND_JSON};
 use kalam_sql::functions::is_fractional_in_postgres;
 
 use super::common_types::{CoercionContext, as_interval, unify, unify_alternatives};
@@ -74,6 +74,7 @@ impl<'a> ExprScope<'a> {
         })?;
         cancellation::check()?;
         let mut expr = resolved.data;
+        check_rounding(&mut expr, &parts);
         let is_instant = returns_instant(&expr, &parts);
         json_values::resolve_call_keys(&mut expr, &parts);
         if let Some(other) = self.resolve_root(&mut expr, &mut parts)? {
@@ -339,6 +340,29 @@ fn as_operator(mut expr: Expr) -> Expr {
         return binary_expr(take(&mut call.args[0]), *operator, take(&mut call.args[1]));
     }
     expr
+}
+
+/// Makes a cast of a string to NUMERIC fail instead of rounding, unless it is the first argument of `round` or `trunc`.
+fn check_rounding(expr: &mut Expr, parts: &[TypeInfo]) {
+    match expr {
+        Expr::Cast(Cast { expr: input, field })
+            if field.name() == UNCONSTRAINED_DECIMAL
+                && parts[0].data_type.is_string()
+                && input.as_literal().is_none() =>
+        {
+            **input = shared::scalar_function(&REJECT_ROUNDING).call(vec![take(input)]);
+        }
+        Expr::ScalarFunction(call) if matches!(call.name(), "round" | "trunc") => {
+            if let Some(Expr::Cast(cast)) = call.args.first_mut()
+                && let Expr::ScalarFunction(check) = &mut *cast.expr
+                && check.name() == REJECT_ROUNDING.name()
+            {
+                let input = take(&mut check.args[0]);
+                *cast.expr = input;
+            }
+        }
+        _ => {}
+    }
 }
 
 fn unconstrained_decimal(input: &Expr, typed: &TypeInfo) -> ArrowType {
