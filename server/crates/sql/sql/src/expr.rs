@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use kalam_functions::coerce::assignment_cast::{coerce_literal, coerce_written};
+use kalam_functions::coerce::assignment_cast::{coerce_literal, coerce_written, rounds_literals};
 use kalam_functions::coerce::coerce;
 use kalam_functions::routine_results::RoutineResults;
 use kalam_functions::scan_budget::ScanBudget;
@@ -16,7 +16,7 @@ use sqlparser::ast;
 
 use crate::error::Error;
 use crate::eval::Context;
-use crate::params::bind_indexed;
+use crate::params::{bind_indexed, read_checked};
 use crate::rounded_params::RoundedParams;
 
 pub(crate) mod arrays;
@@ -267,7 +267,17 @@ impl Expr {
         context: &EvalContext<'_>,
         column: &ColumnDef,
     ) -> Result<Value, Error> {
-        if self.exact.is_some() || matches!(self.root.node, Node::Constant(Value::Double(_))) {
+        let rounds = rounds_literals(column.data_type);
+        if let Some(index) = self.parameter().filter(|_| rounds) {
+            return bind_indexed(context, index, column).or_else(|error| {
+                let number = read_checked(context, index, Some(column.data_type)).ok();
+                let rounded = number.and_then(|number| coerce_written(number, column).ok());
+                rounded.ok_or(error)
+            });
+        }
+        let is_literal =
+            self.exact.is_some() || matches!(self.root.node, Node::Constant(Value::Double(_)));
+        if is_literal && !rounds {
             return self.assign_with(rows, context, column, coerce_literal);
         }
         self.assign_with(rows, context, column, coerce_written)

@@ -60,7 +60,7 @@ pub use index_mapping::{
 pub use kalam_functions::array_literal::parse_array_literal;
 pub use kalam_functions::cast::timestamp_in_text;
 pub use kalam_functions::coerce::assignment_cast::{
-    coerce_literal, coerce_written, with_text_form,
+    coerce_literal, coerce_written, rounds_literals, with_text_form,
 };
 pub use kalam_functions::coerce::time::{with_microseconds, with_seconds, without_time};
 pub use kalam_functions::coerce::{check_json, coerce};

@@ -57,7 +57,14 @@ fn convert(value: Value, column: &ColumnDef) -> Result<Value, Error> {
     coerce_literal(rounded.map_or(value, Value::Decimal), column)
 }
 
-/// Like [`coerce_written`], for a literal, which is never rounded.
+/// Returns whether a written literal or parameter is rounded to the type's scale. A type with the maximum precision may stand
+/// for a NUMERIC that has more digits in PostgreSQL.
+#[must_use]
+pub const fn rounds_literals(target: DataType) -> bool {
+    matches!(target, DataType::Decimal { precision, .. } if precision < Decimal::PRECISION_MAX)
+}
+
+/// Like [`coerce_written`], but never rounds.
 pub fn coerce_literal(value: Value, column: &ColumnDef) -> Result<Value, Error> {
     coerce(cast(&value, column.data_type).unwrap_or(value), column)
 }
@@ -114,6 +121,7 @@ fn rounded(value: &Value, target: DataType) -> Option<Decimal> {
     };
     match value {
         Value::Decimal(number) => round(*number, digits).ok(),
+        Value::Text(text) if rounds_literals(target) => round(text.parse().ok()?, digits).ok(),
         _ if is_integer(target) => None,
         Value::Float(number) => from_float(number, reliable).ok(),
         Value::Double(number) => from_float(number, reliable).ok(),

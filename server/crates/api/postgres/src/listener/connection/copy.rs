@@ -373,7 +373,17 @@ fn push_value(
     field: &Field,
     pg_type: &Type,
 ) -> Result<(), Error> {
-    let of_json = |json: Json| kalam_sql::typed_param(&json, field.data_type);
+    let of_json = |json: Json| {
+        kalam_sql::typed_param(&json, field.data_type).or_else(|error| {
+            // The INSERT rounds the number.
+            match kalam_sql::decimal_param(&json) {
+                Ok(number @ Value::Decimal(_)) if kalam_sql::rounds_literals(field.data_type) => {
+                    Ok(number)
+                }
+                _ => Err(error),
+            }
+        })
+    };
     let value = match value {
         CopyValue::Text(text) if field.data_type == DataType::Text => {
             rows.push_text(&text);

@@ -532,7 +532,8 @@ async fn from_query(
                     check_rounded(&value, column, &rounded)?;
                     match value {
                         Value::Decimal(_) | Value::Double(_)
-                            if selects_literal(query, position) =>
+                            if selects_literal(query, position)
+                                && !kalam_sql::rounds_literals(column.data_type) =>
                         {
                             kalam_sql::coerce_literal(value, column)
                         }

@@ -228,7 +228,7 @@ async fn decimals_are_computed_exactly() {
         db.rows(&root, "SELECT price FROM t WHERE id = 123").await,
         r#"[["123456.88"]]"#
     );
-    for set in ["0.001", "100000000", "price * 1000000", "'x'"] {
+    for set in ["100000000", "price * 1000000", "'x'"] {
         for filter in ["id = 123", "n > 0"] {
             let sql = format!("UPDATE t SET price = {set} WHERE {filter}");
             assert_eq!(
