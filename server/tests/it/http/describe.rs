@@ -126,6 +126,11 @@ async fn parameters_and_columns_have_their_declared_types() {
             " -> JSON?",
         ),
         ("SELECT round($1, 2)", "parameter $1: its type is not known"),
+        (
+            "SELECT id * $1 FROM b",
+            "parameter $1: the type of the result depends on whether it has a fraction",
+        ),
+        ("SELECT id FROM b WHERE id * $1 > 1", "BIGINT -> BIGINT"),
         ("DELETE FROM a", " -> "),
         ("DROP TABLE a", " -> "),
     ] {

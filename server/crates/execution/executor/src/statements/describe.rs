@@ -1,5 +1,6 @@
 //! Finds the parameter types and result columns of a statement without running it.
 
+mod fractions;
 mod non_null;
 mod parameter_types;
 mod write_probe;
@@ -108,6 +109,7 @@ pub(crate) async fn checked_columns(
     }
     let mut fields = columns(env, statement).await?;
     if let Statement::Select(query) = statement {
+        fractions::check(env, query, &fields).await?;
         non_null::mark(env, query, &mut fields).await;
     }
     Ok(fields)
