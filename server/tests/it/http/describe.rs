@@ -133,6 +133,10 @@ async fn parameters_and_columns_have_their_declared_types() {
         ("SELECT id FROM b WHERE id * $1 > 1", "BIGINT -> BIGINT"),
         ("DELETE FROM a", " -> "),
         ("DROP TABLE a", " -> "),
+        (
+            "SELECT id, $2::text FROM a WHERE id + $1 > 0 GROUP BY ROLLUP (id)",
+            "INT TEXT -> INT? TEXT?",
+        ),
     ] {
         assert_eq!(signature(&node, sql).await, expected, "{sql}");
     }

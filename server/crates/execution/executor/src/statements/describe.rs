@@ -108,9 +108,21 @@ pub(crate) async fn checked_columns(
         write.check_names(env).await?;
     }
     let mut fields = columns(env, statement).await?;
+    // The sample of a parameter is a constant, but any parameter can be NULL.
+    let nulls = vec![serde_json::Value::Null; env.params.len()];
+    let with_nulls = StatementEnv {
+        params: &nulls,
+        ..env.clone()
+    };
+    if !nulls.is_empty() {
+        let others = columns(&with_nulls, statement).await.unwrap_or_default();
+        for (field, other) in fields.iter_mut().zip(others) {
+            field.flags.retain(|flag| other.flags.contains(flag));
+        }
+    }
     if let Statement::Select(query) = statement {
         fractions::check(env, query, &fields).await?;
-        non_null::mark(env, query, &mut fields).await;
+        non_null::mark(&with_nulls, query, &mut fields).await;
     }
     Ok(fields)
 }
