@@ -12,7 +12,7 @@ pub(crate) mod row_encoder;
 pub(crate) mod rows;
 pub(crate) mod settings;
 pub(crate) mod template;
-pub(crate) mod time_zone;
+mod time_zone;
 pub(crate) mod types;
 pub(crate) mod values;
 

@@ -182,7 +182,8 @@ impl<'a> NameScope<'a> {
             })
             .and_then(overload_for_tsvector)
             .and_then(|plan| {
-                let (plan, hidden) = resolve_types(plan, consumer)?;
+                let (plan, hidden) =
+                    (self.task.context.time_zone).scope(|| resolve_types(plan, consumer))?;
                 self.hidden_types.replace(hidden);
                 Ok(plan)
             })
@@ -633,7 +634,9 @@ impl ContextProvider for NameResolver<'_> {
             .into_iter()
             .map(|arg| Ok(self.scope.functions.bind(arg)?.data))
             .collect::<Result<_>>()?;
-        table_function(name, args, self.scope.state).map(provider_as_source)
+        let zone = self.scope.task.context.time_zone;
+        zone.scope(|| table_function(name, args, self.scope.state))
+            .map(provider_as_source)
     }
 
     fn create_cte_work_table(

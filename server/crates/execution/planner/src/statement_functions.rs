@@ -21,7 +21,11 @@ use kalam_model::UserId;
 use kalam_query_runtime::context::statement_context::StatementContext;
 
 /// The functions of one statement, by name and alias.
-pub(crate) struct StatementFunctions(BTreeMap<String, Arc<ScalarUDF>>);
+pub(crate) struct StatementFunctions {
+    functions: BTreeMap<String, Arc<ScalarUDF>>,
+    /// The replacements for DataFusion's functions that read the clock in UTC.
+    local_clocks: Vec<Arc<ScalarUDF>>,
+}
 
 impl StatementFunctions {
     pub fn new(context: &StatementContext, user: &UserId) -> Self {
@@ -41,15 +45,18 @@ impl StatementFunctions {
             }
             functions.insert(function.name().to_owned(), function);
         }
-        Self(functions)
+        Self {
+            functions,
+            local_clocks: now_and_current_user::local_clocks(context.time_zone, context.now),
+        }
     }
 
     pub fn names(&self) -> impl Iterator<Item = &String> {
-        self.0.keys()
+        self.functions.keys()
     }
 
     pub fn placeholder(&self, name: &str) -> Option<Arc<ScalarUDF>> {
-        let function = self.0.get(name)?;
+        let function = self.functions.get(name)?;
         let field = function
             .return_field_from_args(ReturnFieldArgs {
                 arg_fields: &[],
@@ -73,8 +80,21 @@ impl StatementFunctions {
         expr.transform_up(|part| {
             Ok(match part {
                 Expr::ScalarFunction(mut call) if call.func.inner().is::<PlaceholderFunction>() => {
-                    call.func = Arc::clone(&self.0[call.name()]);
+                    call.func = Arc::clone(&self.functions[call.name()]);
                     Transformed::yes(Expr::ScalarFunction(call))
+                }
+                Expr::ScalarFunction(mut call) => {
+                    match self
+                        .local_clocks
+                        .iter()
+                        .find(|own| own.name() == call.name())
+                    {
+                        Some(clock) => {
+                            call.func = Arc::clone(clock);
+                            Transformed::yes(Expr::ScalarFunction(call))
+                        }
+                        None => Transformed::no(Expr::ScalarFunction(call)),
+                    }
                 }
                 other => Transformed::no(other),
             })

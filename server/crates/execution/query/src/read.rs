@@ -62,7 +62,7 @@ async fn run_cached(
     query: &ast::Query,
 ) -> Result<StatementResult, Error> {
     pending_seqs::check(env, query)?;
-    let plan = prepared.direct(&read_view.catalog, &env.namespace, query);
+    let plan = prepared.direct(&read_view.catalog, &env.namespace, env.time_zone(), query);
     let cacheable = || CacheableQuery::of(env, read_view, prepared, query);
     let was_costly = plan.is_costly.load(Ordering::Relaxed);
     let known = was_costly.then(cacheable).flatten();
@@ -100,7 +100,7 @@ pub async fn batches(
     query: &ast::Query,
 ) -> Result<QueryStream, Error> {
     let read_view = env.read_view();
-    let plan = prepared.direct(&read_view.catalog, &env.namespace, query);
+    let plan = prepared.direct(&read_view.catalog, &env.namespace, env.time_zone(), query);
     let bytes = |rows: &[Vec<_>]| {
         rows.iter()
             .map(|row| arrow_conversion::row_bytes(row))
@@ -140,7 +140,9 @@ pub async fn describe(
     query: &ast::Query,
     planning: Planning,
 ) -> Result<Vec<Field>, Error> {
-    let plan = DirectPlan::compile(&env.catalog(), &env.namespace, query);
+    let plan = env
+        .time_zone()
+        .scope(|| DirectPlan::compile(&env.catalog(), &env.namespace, query));
     // The planner reports a missing parameter.
     if let Some(plain) = plan.query_for(env.caller)
         && highest_parameter(query) <= env.params.len()

@@ -157,6 +157,8 @@ pub enum CallSite {
 /// The values of a fragment's holes, other than the tables in FROM.
 #[derive(Default)]
 pub struct Inputs {
+    /// The session's time zone.
+    pub zone: kalam_sql::Zone,
     pub values: Vec<Value>,
     /// The hole and the type of each value.
     pub types: Vec<(usize, InputType)>,
@@ -166,8 +168,9 @@ pub struct Inputs {
     pub(crate) array_reads: Vec<(usize, Range<usize>)>,
 }
 
-/// A fragment for one combination of input types.
+/// A fragment for one combination of input types, in one time zone.
 pub struct Binding {
+    zone: kalam_sql::Zone,
     types: Vec<(usize, InputType)>,
     declared: Vec<(usize, DeclaredType)>,
     array_reads: Vec<(usize, Range<usize>)>,
@@ -283,7 +286,8 @@ impl Fragment {
 
     pub fn bind(&self, inputs: &Inputs) -> Arc<Binding> {
         if let Some(known) = self.bindings.read().iter().find(|known| {
-            known.types == inputs.types
+            known.zone == inputs.zone
+                && known.types == inputs.types
                 && known.declared == inputs.declared
                 && known.array_reads == inputs.array_reads
         }) {
@@ -293,7 +297,8 @@ impl Fragment {
             types: inputs.types.clone(),
             declared: inputs.declared.clone(),
             array_reads: inputs.array_reads.clone(),
-            expr: self.compile(inputs),
+            zone: inputs.zone,
+            expr: inputs.zone.scope(|| self.compile(inputs)),
             prepared: OnceLock::new(),
             sql: self.to_sql(inputs, |index| format!("${}", self.parameters + index + 1)),
         });

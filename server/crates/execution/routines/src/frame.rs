@@ -21,6 +21,8 @@ pub struct Frame<'a> {
     /// The columns of NEW and OLD, in a trigger function.
     pub trigger_columns: Option<&'a Columns>,
     pub arrays: Vec<DecodedArray>,
+    /// The time zone in which assigned values are converted.
+    pub zone: kalam_sql::Zone,
 }
 
 impl<'a> Frame<'a> {
@@ -31,6 +33,7 @@ impl<'a> Frame<'a> {
             slots,
             trigger_columns: None,
             arrays: Vec::new(),
+            zone: kalam_sql::Zone::UTC,
         };
         frame.set_row_count(0);
         frame
@@ -125,7 +128,7 @@ impl<'a> Frame<'a> {
         });
         if let Some(name) = &target.field {
             let (index, column) = self.field(slot, name)?;
-            let value = column.convert(datum.into_scalar()?)?;
+            let value = column.convert(datum.into_scalar()?, self.zone)?;
             if self.fields(slot).is_empty() {
                 let columns = self.columns(slot)?;
                 self.slots[slot] =
@@ -143,14 +146,14 @@ impl<'a> Frame<'a> {
             }
             (Datum::Scalar(Value::Null), _) => Datum::NULL,
             (datum, _) if !variable.is_record() => {
-                Datum::Scalar(variable.column.convert(datum.into_scalar()?)?)
+                Datum::Scalar(variable.column.convert(datum.into_scalar()?, self.zone)?)
             }
             (Datum::Scalar(_), _) => return Err(not_a_record()),
             (Datum::Record(_, mut values), Some(columns)) => {
                 values.resize(columns.len(), Value::Null);
                 Datum::Record(
                     Arc::clone(columns),
-                    crate::values::convert_row(columns, values)?,
+                    crate::values::convert_row(columns, values, self.zone)?,
                 )
             }
             (record, None) => record,

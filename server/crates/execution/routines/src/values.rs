@@ -13,6 +13,7 @@ use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::routine::ValueType;
 use kalam_model::{ColumnType, DeclaredType, Field, HiddenType, TableDef};
 use kalam_query_runtime::Error;
+use kalam_sql::Zone;
 use kalam_sql::array_operation::{literal_of, record_literal};
 use kalam_sql::{EvalContext, bytea, unconstrained_decimal};
 
@@ -142,7 +143,16 @@ impl Column {
     }
 
     /// Converts a value for assignment. As in PL/pgSQL, types without a cast are converted through text.
-    pub fn convert(&self, mut value: Value) -> Result<Value, Error> {
+    pub fn convert(&self, mut value: Value, zone: Zone) -> Result<Value, Error> {
+        if zone != Zone::UTC
+            && let Some(target) = self
+                .declared
+                .as_ref()
+                .and_then(DeclaredType::element_type)
+                .or(self.data_type())
+        {
+            value = zone.assign(value, target)?;
+        }
         if let Some(list @ (DeclaredType::Array(_) | DeclaredType::Vector)) = &self.declared {
             let column = ColumnType::declared(DataType::Json, list.clone()).column(&self.name);
             return Ok(kalam_sql::coerce(value, &column)?);
@@ -202,7 +212,7 @@ impl Column {
 }
 
 /// Converts a row by position. It must have one value for each column.
-pub fn convert_row(columns: &[Column], row: Vec<Value>) -> Result<Vec<Value>, Error> {
+pub fn convert_row(columns: &[Column], row: Vec<Value>, zone: Zone) -> Result<Vec<Value>, Error> {
     if row.len() != columns.len() {
         let message = format!(
             "the row has {} column(s) instead of {}",
@@ -214,7 +224,7 @@ pub fn convert_row(columns: &[Column], row: Vec<Value>) -> Result<Vec<Value>, Er
     columns
         .iter()
         .zip(row)
-        .map(|(column, value)| column.convert(value))
+        .map(|(column, value)| column.convert(value, zone))
         .collect()
 }
 
@@ -233,10 +243,10 @@ impl Datum {
     }
 
     /// Returns the fields of a record with the types of `columns`, or `None` for NULL.
-    pub fn into_row(self, columns: &Columns) -> Result<Option<Vec<Value>>, Error> {
+    pub fn into_row(self, columns: &Columns, zone: Zone) -> Result<Option<Vec<Value>>, Error> {
         match self {
             Self::Record(own, values) if Arc::ptr_eq(&own, columns) => Ok(Some(values)),
-            Self::Record(_, values) => convert_row(columns, values).map(Some),
+            Self::Record(_, values) => convert_row(columns, values, zone).map(Some),
             Self::Scalar(Value::Null) => Ok(None),
             Self::Scalar(_) => Err(not_a_record()),
         }

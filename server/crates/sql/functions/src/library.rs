@@ -24,6 +24,7 @@ mod parse_time;
 mod regexp;
 mod rounding;
 pub mod routine_arguments;
+pub mod session_zone;
 mod signature;
 mod strings;
 pub mod text_search;

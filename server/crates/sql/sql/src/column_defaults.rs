@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use crate::check_constraint::rewrite_columns;
 use crate::error::Error;
 use crate::expr::Node;
-use crate::expr::{ColumnScope, Expr, compile_stored};
+use crate::expr::{ColumnScope, Expr, compile_storable, compile_stored};
 use crate::parse::call::{is_plain, stored_routine_name};
 use crate::scalar_functions::{Function, simple_call};
 use crate::statement::TableRef;
@@ -32,7 +32,14 @@ pub fn compile_default(column: &ColumnDef) -> Result<Option<Expr>, Error> {
         add_time_zones(&mut default);
     }
     let scope = ColumnScope::TypesOf(std::slice::from_ref(column));
-    compile_for(column, &default, &scope).map(Some)
+    // The current time is converted in the writer's time zone. A constant has one value for all writers.
+    let compiled = if walk::any_expression(&default, |part| matches!(part, ast::Expr::Function(_)))
+    {
+        compile_storable(&default, &scope)
+    } else {
+        compile_stored(&default, &scope)
+    };
+    compiled?.assigned_to(column).map(Some)
 }
 
 /// Casts the current time to TIMESTAMPTZ, so that its text has a time zone.

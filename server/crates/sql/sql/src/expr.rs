@@ -16,6 +16,7 @@ use sqlparser::ast;
 
 use crate::error::Error;
 use crate::eval::Context;
+use crate::functions::time_zones::Zone;
 use crate::params::{bind_indexed, read_checked};
 use crate::rounded_params::RoundedParams;
 
@@ -37,6 +38,7 @@ pub(crate) mod literal;
 pub(crate) mod operand_types;
 mod operators;
 pub(crate) mod origin;
+pub(crate) mod session_zone;
 pub(crate) mod shared_call;
 pub(crate) mod sql_type;
 mod text_forms;
@@ -150,6 +152,8 @@ pub struct Expr {
     uses: Usage,
     /// The exact value, if the whole expression is a numeric literal, including one with an exponent.
     exact: Option<Decimal>,
+    /// The time zone in which the expression was compiled, and in which its value is assigned.
+    zone: Zone,
     pub sql_type: SqlType,
 }
 
@@ -189,8 +193,13 @@ pub fn compile_operand(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr,
     Ok(expr)
 }
 
-/// Compiles an expression that the catalog stores.
+/// Compiles an expression that the catalog stores. It is computed in UTC, so that its result does not depend on the session.
 pub fn compile_stored(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
+    Zone::UTC.scope(|| compile_storable(ast, scope))
+}
+
+/// Works like [`compile_stored`] in the session's time zone.
+pub(crate) fn compile_storable(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
     let compiled = compile::compile_root(ast, scope, &[])?;
     if compiled.uses.unstorable {
         return Err(compile::needs_planner(ast));
@@ -300,6 +309,7 @@ impl Expr {
             Some(number) => coerce(Value::Decimal(number), column),
             None => {
                 let value = array::for_column(self.eval(rows, context)?, self.root.ty, column)?;
+                let value = session_zone::assign_in_zone(self.zone, value, column)?;
                 // A base64 parameter inside COALESCE or CASE cannot take its type from the column, so it arrives as
                 // text.
                 let base64 = match (&value, column.data_type) {

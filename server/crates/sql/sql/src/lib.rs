@@ -52,7 +52,9 @@ pub use error::{Error, local_time_hint};
 pub use expr::conversion::compile_conversion;
 pub use expr::inputs::{InputType, compile_with_inputs, row_to_json};
 pub use expr::literal::{DecimalRecovery, recover_decimal};
+pub use expr::session_zone::assign_in_zone;
 pub use expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
+pub use kalam_functions::library::time_zones::Zone;
 
 pub use index_mapping::{
     ConflictTarget, declared_index, map_index, predicate_conditions, record_versions,

@@ -13,6 +13,7 @@ use crate::error::Error;
 use crate::expr::columns::qualifies;
 use crate::expr::operand_types::determines_parameter_type;
 use crate::expr::{ColumnScope, EvalContext, Expr, RowValues, compile};
+use crate::functions::time_zones::Zone;
 use crate::params;
 
 /// The longest IN list that is looked up by key, which any array parameter fits into. Longer lists cause a scan.
@@ -123,13 +124,25 @@ pub fn primary_key_lookup(
             _ => rest.push(conjunct.clone()),
         }
     }
-    let candidates = match list {
+    let candidates: Vec<Vec<Expr>> = match list {
         Some(constants) => constants
             .into_iter()
             .map(|constant| vec![constant])
             .collect(),
         None => vec![parts.into_iter().collect::<Option<Vec<_>>>()?],
     };
+    if Zone::of_session().is_some() {
+        // A constant of another type needs the conversion of a comparison.
+        let needs_zone = |(constant, index): (&Expr, &usize)| {
+            let types = [constant.data_type(), Some(table.columns[*index].data_type)];
+            constant.parameter().is_none()
+                && types[0] != types[1]
+                && types.contains(&Some(DataType::DateTime))
+        };
+        if (candidates.iter()).any(|parts| parts.iter().zip(&key).any(needs_zone)) {
+            return None;
+        }
+    }
     let key_types = key
         .iter()
         .map(|index| &table.columns[*index])

@@ -212,15 +212,10 @@ impl Connection {
     }
 
     fn report_settings(&mut self) {
-        let mut has_new_zone = false;
         for (name, value) in self.settings.to_report(self.reported.as_ref()) {
-            has_new_zone |= name == "TimeZone";
             self.client
                 .output()
                 .send(&ParameterStatus::new(name.to_owned(), value.to_owned()));
-        }
-        if has_new_zone {
-            self.warn_about_time_zone();
         }
         self.reported = Some(self.settings.clone());
     }

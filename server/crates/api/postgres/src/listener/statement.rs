@@ -18,7 +18,7 @@ use crate::catalog::CatalogQuery;
 use crate::protocol::command::{Action, Command};
 use crate::protocol::parameters::{Parameter, with_casts};
 use crate::protocol::types::Column;
-use crate::protocol::{ColumnNames, Error, Formats, Oid, Output, rewrite, time_zone};
+use crate::protocol::{ColumnNames, Error, Formats, Oid, Output, rewrite};
 
 /// The longest text that is cached.
 const CACHED_SQL_BYTES_MAX: usize = 32 << 10;
@@ -47,7 +47,6 @@ pub(super) struct Statement {
     first_result: OnceLock<(Vec<Field>, Arc<[Column]>)>,
     /// The RowDescription of those columns in the text format. Many clients request it with every execution.
     first_description: OnceLock<Box<[u8]>>,
-    has_zone_dependent_syntax: OnceLock<bool>,
     /// The memory that is reserved while any connection has prepared the statement.
     memory: Mutex<Weak<RequestReservation>>,
 }
@@ -115,7 +114,6 @@ impl Statement {
             names: ColumnNames::default(),
             first_result: OnceLock::new(),
             first_description: OnceLock::new(),
-            has_zone_dependent_syntax: OnceLock::new(),
             memory: Mutex::default(),
         })
     }
@@ -144,21 +142,6 @@ impl Statement {
     pub fn locate(&self, error: Error, parsed: &str) -> Error {
         let original = self.original.as_ref().unwrap_or(&self.sql);
         error.located(parsed, original, self.start)
-    }
-
-    /// Returns whether PostgreSQL might apply the session's time zone to the statement or to its parameter values.
-    pub fn may_use_time_zone(&self, values: &[Option<String>]) -> bool {
-        let scan = || time_zone::may_affect(self.original.as_ref().unwrap_or(&self.sql));
-        *self.has_zone_dependent_syntax.get_or_init(scan)
-            || self
-                .parameters
-                .iter()
-                .zip(values)
-                .any(|(parameter, value)| {
-                    value
-                        .as_ref()
-                        .is_some_and(|text| parameter.uses_time_zone(text))
-                })
     }
 
     /// Converts the fields of one of the statement's results.

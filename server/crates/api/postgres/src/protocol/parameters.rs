@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use kalam_link_core::statements::{parameter_number, pieces};
 use kalam_model::{DataType, Decimal};
-use kalam_sql::ParameterType;
+use kalam_sql::{ParameterType, Zone};
 use postgres_types::{Kind, Oid, Type};
 use serde_json::Value as Json;
 
@@ -84,7 +84,7 @@ impl Parameter {
     }
 
     /// Converts a value that [`decode`] has returned.
-    pub(crate) fn to_json(&self, text: Option<&str>) -> Result<Json, Error> {
+    pub(crate) fn to_json(&self, text: Option<&str>, zone: Zone) -> Result<Json, Error> {
         if self.is_base64() {
             return Ok(text.into());
         }
@@ -100,6 +100,7 @@ impl Parameter {
             } else {
                 &self.read_as
             },
+            zone,
         )? {
             Json::Bool(flag) if self.read_as == Type::TEXT => Ok(flag.to_string().into()),
             json => Ok(json),
@@ -114,15 +115,6 @@ impl Parameter {
             _ if self.read_as == Type::INTERVAL => ParameterType::Interval.sample(),
             _ if self.read_as == *types::VECTOR => Json::Null,
             _ => ParameterType::Scalar(of(&self.read_as)).sample(),
-        }
-    }
-
-    /// Returns whether PostgreSQL would apply the session's time zone to a value in the text format.
-    pub(crate) fn uses_time_zone(&self, text: &str) -> bool {
-        match (&self.read_as, &self.expected) {
-            (&Type::TIMESTAMPTZ, &Some(Type::TIMESTAMP | Type::DATE | Type::TIME)) => true,
-            (&Type::TIMESTAMPTZ, _) => time_input::lacks_zone(text),
-            (_, expected) => *expected == Some(Type::TIMESTAMPTZ),
         }
     }
 
@@ -253,14 +245,14 @@ pub(crate) fn with_casts(sql: &str, parameters: &[Parameter], values: &[Json]) -
 }
 
 /// Converts a value in the text format. The executor checks the strings, such as those of dates.
-pub(crate) fn to_json(text: Option<&str>, pg_type: &Type) -> Result<Json, Error> {
+pub(crate) fn to_json(text: Option<&str>, pg_type: &Type, zone: Zone) -> Result<Json, Error> {
     let Some(text) = text else {
         return Ok(Json::Null);
     };
     if let Kind::Array(element_type) = pg_type.kind() {
         return array::parse(text)?
             .iter()
-            .map(|element| to_json(element.as_deref(), element_type))
+            .map(|element| to_json(element.as_deref(), element_type, zone))
             .collect();
     }
     let json = match *pg_type {
@@ -285,7 +277,7 @@ pub(crate) fn to_json(text: Option<&str>, pg_type: &Type) -> Result<Json, Error>
             .map(|number| number.to_string().into()),
         Type::BYTEA => bytea::parse(text).map(|bytes| BASE64.encode(bytes).into()),
         Type::DATE | Type::TIME | Type::TIMESTAMP | Type::TIMESTAMPTZ => {
-            Some(time_input::normalize(text, pg_type).map_or_else(|| text.into(), Json::from))
+            Some(time_input::normalize(text, pg_type, zone).map_or_else(|| text.into(), Json::from))
         }
         _ => Some(text.into()),
     };

@@ -8,6 +8,7 @@ use kalam_executor::DataRowEncoder;
 use kalam_link_core::Value;
 use kalam_link_core::cell::uuid_text;
 use kalam_model::{DataType, DeclaredType, Field};
+use kalam_sql::Zone;
 use postgres_types::Type;
 
 use crate::protocol::Error;
@@ -92,7 +93,7 @@ impl DataRowEncoder for RowEncoder<'_> {
 
     fn cache_key(&self) -> Vec<u32> {
         let codes = &self.formats.0;
-        let mut key = vec![self.style as u32, codes.len() as u32];
+        let mut key = vec![u32::from(self.style.has_iso_intervals), codes.len() as u32];
         key.extend(codes.iter().map(|code| *code as u32));
         let described = self.described.filter(|_| self.formats.has_binary());
         key.extend(described.into_iter().flatten().map(|one| one.pg_type.oid()));
@@ -110,6 +111,9 @@ impl DataRowEncoder for RowEncoder<'_> {
                 return with_length(out, |out| {
                     binary_value(field.data_type, value, is_jsonb, out)
                 });
+            }
+            _ if field.data_type == DataType::DateTime && self.style.zone != Zone::UTC => {
+                return false;
             }
             _ => return text_value(field.data_type, value, out),
         }

@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::{BufMut, BytesMut};
 use kalam_model::{ColumnType, DataType, DeclaredType, Field, Value};
+use kalam_sql::Zone;
 use kalam_sql::array_operation::{record_literal, text_of};
 use kalam_sql::functions::Interval;
 use postgres_types::{Kind, Type};
@@ -20,12 +21,11 @@ use crate::protocol::values::{Formats, array, binary, bytea, time};
 /// The values of a row in the text format. `None` is NULL.
 pub(crate) type TextRow<'a> = Vec<Option<Cow<'a, str>>>;
 
-/// The form of the values that have a declared type, which the connection's settings select.
+/// The form of intervals and instants, which the connection's settings select.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum ResultStyle {
-    #[default]
-    Postgres,
-    IsoIntervals,
+pub(crate) struct ResultStyle {
+    pub has_iso_intervals: bool,
+    pub zone: Zone,
 }
 
 /// Reads the JSON array at `offset`, which follows a comma, a line break or the start of a list, and advances the offset.
@@ -58,7 +58,7 @@ pub(super) fn cell_text<'a>(
     if cell == "null" {
         return Ok(None);
     }
-    let mut text = to_text(cell, is_escaped, field.data_type);
+    let mut text = to_text(cell, is_escaped, field.data_type, style.zone);
     if let Some(declared) = &field.declared {
         text = text.and_then(|text| declared_text(text, declared, style));
     }
@@ -116,7 +116,7 @@ fn out_of_range(field: &Field) -> Error {
     }
 }
 
-fn to_text(cell: &str, is_escaped: bool, data_type: DataType) -> Option<Cow<'_, str>> {
+fn to_text(cell: &str, is_escaped: bool, data_type: DataType, zone: Zone) -> Option<Cow<'_, str>> {
     let text: Cow<'_, str> = match cell.strip_prefix('"') {
         None => cell.into(),
         Some(quoted) if !is_escaped => quoted.strip_suffix('"')?.into(),
@@ -129,6 +129,9 @@ fn to_text(cell: &str, is_escaped: bool, data_type: DataType) -> Option<Cow<'_, 
             let (number, pg_type) = (text.parse().ok()?, types::pg_type(data_type));
             match time::infinity(number, &pg_type) {
                 Some(word) => word.into(),
+                None if data_type == DataType::DateTime && zone != Zone::UTC => {
+                    time::format_in(number, zone)?.into()
+                }
                 None => time::format(number, &pg_type)?.into(),
             }
         }
@@ -180,7 +183,7 @@ fn declared_text<'a>(
                 out.into()
             }
         }
-        DeclaredType::Interval if style == ResultStyle::Postgres => {
+        DeclaredType::Interval if !style.has_iso_intervals => {
             Interval::parse(&text)?.postgres_text().into()
         }
         DeclaredType::Vector => vector_text(&text).into(),
@@ -195,7 +198,7 @@ fn record_text(json: &str, types: &[ColumnType], style: ResultStyle) -> Option<S
     let mut values = Vec::with_capacity(types.len());
     for (index, own) in types.iter().enumerate() {
         let cell = cells.get(format!("c{index}").as_str())?.get();
-        let text = || to_text(cell, cell.contains('\\'), own.data_type);
+        let text = || to_text(cell, cell.contains('\\'), own.data_type, style.zone);
         values.push(match &own.declared {
             _ if cell == "null" => None,
             Some(declared) => Some(declared_text(text()?, declared, style)?),
@@ -217,7 +220,7 @@ fn push_array(
     out.push('{');
     for (index, cell) in cells.iter().map(|cell| cell.get()).enumerate() {
         out.extend((index > 0).then_some(','));
-        let text = || to_text(cell, cell.contains('\\'), element.data_type);
+        let text = || to_text(cell, cell.contains('\\'), element.data_type, style.zone);
         match &element.declared {
             Some(DeclaredType::Array(inner)) => {
                 let own = push_array(&text()?, inner, style, out)?;

@@ -12,7 +12,7 @@ use kalam_sql::parse::transaction::{AccessMode, IsolationLevel, TransactionModes
 use crate::protocol::Severity;
 use crate::protocol::error::Error;
 use crate::protocol::rows::ResultStyle;
-use crate::protocol::time_zone::UTC;
+use crate::protocol::time_zone;
 use definitions::{DEFINITIONS, LEVELS, TUNING, find, normalize, on_or_off, parse_duration};
 
 /// The settings that the server reports at startup and after a change.
@@ -126,15 +126,7 @@ impl Settings {
         }
         let mut settings = Self::default();
         for (name, value) in &parameters {
-            match settings.set(name, Some(value), Scope::Session) {
-                // JDBC sends its machine's time zone, which can have a name that only Java knows.
-                Err(_) if name.eq_ignore_ascii_case("TimeZone") => {
-                    settings
-                        .session
-                        .set("TimeZone", Some(format!("{value:.60}")));
-                }
-                outcome => outcome?,
-            }
+            settings.set(name, Some(value), Scope::Session)?;
         }
         settings.commit();
         settings.initial.share(&settings.session);
@@ -154,7 +146,6 @@ impl Settings {
             match name {
                 "transaction_isolation" => level_name(self.isolation()),
                 "transaction_read_only" => on_or_off(self.is_read_only()),
-                "TimeZone" => UTC,
                 _ => self.value(name).unwrap_or(default),
             },
         ))
@@ -290,23 +281,17 @@ impl Settings {
         let changed = REPORTED
             .into_iter()
             .filter(|name| known.is_none_or(|known| known.value(name) != self.value(name)));
-        let report = |name: &'static str| match self.current.get(name) {
-            // PgBouncer must see the time zone that it has set, to reset it for the next client.
-            Some(value) if Some(value) != self.initial.get(name) => Some((name, value)),
-            _ => self.get(name).ok(),
-        };
-        changed.filter_map(report).collect()
+        changed.filter_map(|name| self.get(name).ok()).collect()
     }
 
-    /// Returns the time zone that the client has asked for, unless it is UTC.
-    pub(crate) fn requested_zone(&self) -> Option<&str> {
-        self.value("TimeZone").filter(|zone| *zone != UTC)
+    pub(crate) fn time_zone(&self) -> kalam_sql::Zone {
+        (self.value("TimeZone").and_then(time_zone::parse)).unwrap_or_default()
     }
 
     pub(crate) fn result_style(&self) -> ResultStyle {
-        match self.value("IntervalStyle") {
-            Some("iso_8601") => ResultStyle::IsoIntervals,
-            _ => ResultStyle::Postgres,
+        ResultStyle {
+            has_iso_intervals: self.value("IntervalStyle") == Some("iso_8601"),
+            zone: self.time_zone(),
         }
     }
 

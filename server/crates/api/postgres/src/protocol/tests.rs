@@ -171,7 +171,7 @@ proptest! {
         changes.iter().for_each(|(at, byte)| *at.get_mut(&mut bytes) = *byte);
         let text = binary::to_text(&bytes, &pg_type).unwrap_or_default();
         prop_assert!(text.len() < 1_000);
-        prop_assert!(parameters::to_json(Some(&text), &pg_type).is_ok() || !changes.is_empty());
+        prop_assert!(parameters::to_json(Some(&text), &pg_type, kalam_sql::Zone::UTC).is_ok() || !changes.is_empty());
     }
 
     #[test]

@@ -1,56 +1,50 @@
-//! Finds the statements that deserve a warning if the client has asked for a time zone.
-//!
-//! Every statement is computed in UTC, because stored expressions, cached results and other nodes have no session. Another
-//! zone cannot be rejected: JDBC always sends its machine's zone, and PgBouncer repeats it with SET.
+//! The values of the setting `TimeZone`.
 
-use kalam_sql::code_pieces;
-use kalam_sql::functions::time_zones::Zone;
+use kalam_sql::Zone;
+use kalam_sql::functions::time_zones::offset_text;
 
-use crate::protocol::command::is_any;
-use crate::protocol::values::time_input::lacks_zone;
+const UTC: &str = "UTC";
 
-pub(crate) const UTC: &str = "UTC";
-
-const CLOCKS: [&str; 4] = [
-    "current_date",
-    "current_time",
-    "localtime",
-    "localtimestamp",
-];
-const FUNCTIONS: [&str; 8] = [
-    "age",
-    "date",
-    "date_part",
-    "date_trunc",
-    "extract",
-    "make_timestamptz",
-    "to_char",
-    "to_timestamp",
-];
-const TYPES: [&str; 4] = ["date", "time", "timestamp", "timestamptz"];
-
-/// Checks a name or an offset, and returns [`UTC`] for any of its spellings.
-pub(super) fn normalize(name: &str) -> Option<&str> {
-    let lower = name.to_ascii_lowercase();
-    let offset = ["etc/", "utc", "gmt"]
-        .into_iter()
-        .fold(&*lower, |rest, prefix| {
-            rest.strip_prefix(prefix).unwrap_or(rest)
-        });
-    let hours = offset.replacen(':', ".", 1).parse::<f64>().ok();
-    if !name.is_empty() && (matches!(offset, "" | "z" | "local") || hours == Some(0.0)) {
-        return Some(UTC);
-    }
-    (hours.is_some_and(|hours| hours.abs() < 24.0) || Zone::parse(name).is_ok()).then_some(name)
+/// Checks a name or an offset, and returns it as PostgreSQL reports it. Every spelling of UTC becomes `UTC`.
+pub(super) fn normalize(value: &str) -> Option<String> {
+    Some(match parse(value)? {
+        Zone::UTC => UTC.to_owned(),
+        Zone::Offset(east) if value.parse::<f64>().is_ok() => {
+            format!("<{}>{}", offset_text(east), offset_text(-east))
+        }
+        Zone::Offset(_) => value.to_owned(),
+        named @ Zone::Named(_) => named.into(),
+    })
 }
 
-/// Returns whether a statement has a function, cast or literal to which PostgreSQL can apply the session's time zone.
-pub(crate) fn may_affect(sql: &str) -> bool {
-    let (_, code) = code_pieces(sql);
-    code.windows(2).any(|pair| {
-        is_any(pair[1], &CLOCKS)
-            || (pair[1] == "(" && is_any(pair[0], &FUNCTIONS))
-            || (is_any(pair[0], &[":", "AS", "TYPE"]) && is_any(pair[1], &TYPES))
-            || (pair[1].starts_with('\'') && lacks_zone(pair[1].trim_matches('\'')))
-    })
+/// Reads a name, a number of hours east of UTC, or a POSIX zone such as `GMT-05:30`, whose offset is west of UTC.
+pub(super) fn parse(value: &str) -> Option<Zone> {
+    let lower = value.to_ascii_lowercase();
+    let name = lower.strip_prefix("etc/").unwrap_or(&lower);
+    if matches!(
+        name,
+        "utc" | "gmt" | "gmt0" | "gmt+0" | "gmt-0" | "z" | "zulu" | "local"
+    ) {
+        return Some(Zone::UTC);
+    }
+    let hours = value.parse::<f64>().ok().or_else(|| posix_hours(&lower));
+    match hours {
+        Some(hours) => (hours.abs() < 24.0).then(|| Zone::Offset((hours * 3_600.0).round() as i32)),
+        None => Zone::parse(value).ok(),
+    }
+}
+
+/// Returns the hours east of UTC.
+fn posix_hours(zone: &str) -> Option<f64> {
+    let offset = match zone.strip_prefix('<') {
+        Some(quoted) => quoted.split_once('>')?.1,
+        None => zone.trim_start_matches(|own: char| own.is_ascii_alphabetic()),
+    };
+    let mut parts = offset.strip_prefix(['+', '-']).unwrap_or(offset).split(':');
+    let mut hours = 0.0;
+    for (unit, part) in [1.0, 60.0, 3_600.0].into_iter().zip(&mut parts) {
+        hours += f64::from(part.parse::<u8>().ok().filter(|number| *number < 60)?) / unit;
+    }
+    let sign = if offset.starts_with('-') { 1.0 } else { -1.0 };
+    parts.next().is_none().then_some(sign * hours)
 }

@@ -138,12 +138,23 @@ impl Executor {
         caller: &'a Caller,
         request: &'a SqlRequest,
     ) -> BoxFuture<'a, Result<Vec<Field>, Error>> {
+        self.result_columns_in(caller, request, kalam_sql::Zone::UTC)
+    }
+
+    /// Works like [`result_columns`](Self::result_columns) in a session's time zone, which makes every instant a DATETIME.
+    pub fn result_columns_in<'a>(
+        &'a self,
+        caller: &'a Caller,
+        request: &'a SqlRequest,
+        zone: kalam_sql::Zone,
+    ) -> BoxFuture<'a, Result<Vec<Field>, Error>> {
         Box::pin(async move {
             let memory = self.admit(caller, request).await?;
-            let meta = RequestMeta {
+            let mut meta = RequestMeta {
                 memory: memory.as_ref(),
                 ..RequestMeta::default()
             };
+            meta.settings.time_zone = zone;
             let (request, _) = self.normalize(request)?;
             let (script, env) = self.open(caller, &request, meta)?;
             let prepared = script.statements.first().ok_or(kalam_sql::Error::Empty)?;

@@ -204,7 +204,7 @@ fn check_statement(env: &StatementEnv<'_>, prepared: &Prepared) -> Result<bool, 
     if !matches!(statement, Statement::Insert(_) | Statement::Update(_)) {
         return Err(unsupported());
     }
-    let plan = prepared.plan(&table, || dml::compile(statement, &table))?;
+    let plan = prepared.plan(&table, env.time_zone(), || dml::compile(statement, &table))?;
     let is_direct = |source: &ValueSource| !matches!(source, ValueSource::Planned);
     let is_accepted = match (&plan.kind, statement) {
         (PlanKind::Update(plan), Statement::Update(update)) => {

@@ -111,7 +111,7 @@ async fn evaluate_write(step: &Step<'_>, write_set: &mut WriteSet) -> Result<Pen
     }
     let plan = step
         .prepared
-        .plan(&table, || compile(step.statement, &table))?;
+        .plan(&table, env.time_zone(), || compile(step.statement, &table))?;
     let (statement, def) = (step.statement, &table.def);
     let checks_keys = env.caller.role.is_admin() && !def.has_one_scope();
     if checks_keys && may_change_several_rows(&plan.kind) {

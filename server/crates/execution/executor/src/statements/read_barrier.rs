@@ -214,7 +214,9 @@ fn reads_only_its_row(env: &StatementEnv<'_>, prepared: &Prepared) -> bool {
         PlanKind::Delete(delete) => delete.key.as_ref().is_some_and(|key| key.has_one_key()),
         _ => false,
     };
-    stands_alone && (prepared.plan(table, || dml::compile(statement, table))).is_ok_and(has_one_key)
+    stands_alone
+        && (prepared.plan(table, env.time_zone(), || dml::compile(statement, table)))
+            .is_ok_and(has_one_key)
 }
 
 /// Returns whether this node has applied the statement's effects when the statement ends. Administrative and topic

@@ -14,6 +14,9 @@ use datafusion::execution::context::SessionState;
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::{Cast, Expr, LogicalPlanBuilder, col, lit};
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
+use kalam_arrow_results::wire_type_of;
+use kalam_sql::Zone;
+use kalam_sql::functions::Type;
 
 use super::cast_types::INSTANT;
 use super::checked_arithmetic::checked_expr;
@@ -21,6 +24,7 @@ use super::functions::date_time::{as_intervals, time_type};
 use super::functions::generate_series::SeriesValues;
 use super::functions::scalar_function::Kernel as _;
 use super::type_resolution::resolve_constant;
+use super::type_resolution::session_zone::{is_series_in_zone, series};
 use crate::error::Error;
 use crate::limits::deep_expressions::add_checkpoints;
 use crate::limits::repeated_operands::limit_repetition;
@@ -60,6 +64,18 @@ pub fn table_function(
         }
         _ => return stream(&args),
     };
+    let types = [start, stop, step].map(|own| Type::Of(wire_type_of(&own.data_type())));
+    if let Some(zone) = Zone::of_session()
+        && name == "generate_series"
+        && is_series_in_zone(&types)
+    {
+        let values = series(zone, args.clone()).alias(VALUE);
+        let rows = LogicalPlanBuilder::empty(true).project([values])?;
+        return Ok(Arc::new(ViewTable::new(
+            rows.unnest_column(VALUE)?.build()?,
+            None,
+        )));
+    }
     let nanos = ArrowType::Timestamp(TimeUnit::Nanosecond, None);
     let rows = match (start.cast_to(&nanos), stop.cast_to(&nanos)) {
         // Outside the range of nanosecond timestamps, the series is materialized as one list, which limits its length.

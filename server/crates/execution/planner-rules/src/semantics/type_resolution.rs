@@ -14,6 +14,7 @@ mod expressions;
 mod function_calls;
 pub(crate) mod json_values;
 mod operand;
+pub(super) mod session_zone;
 mod union_and_values;
 mod untyped_operands;
 

@@ -10,7 +10,7 @@ use kalam_arrow_results::with_hidden_type;
 use kalam_engine::{IdGenerator, ReadView};
 use kalam_model::{Field, Namespace, Timestamp, UserId};
 use kalam_sql::routine_results::RoutineResults;
-use kalam_sql::{EvalContext, PUBLIC_SCHEMA, RoundedParams, ScanBudget};
+use kalam_sql::{EvalContext, PUBLIC_SCHEMA, RoundedParams, ScanBudget, Zone};
 
 use crate::error::Error;
 use crate::output::arrow_conversion::arrow_field;
@@ -22,6 +22,7 @@ pub struct StatementContext {
     /// The namespace of unqualified names.
     pub namespace: Namespace,
     pub is_postgres_listener: bool,
+    pub time_zone: Zone,
     /// The first characters of the statement's text, for `system.queries`.
     pub sql: String,
     /// The `X-Request-ID` header, by which a client finds its query in `system.queries`.

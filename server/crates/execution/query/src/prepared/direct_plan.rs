@@ -8,7 +8,7 @@ use kalam_engine::{Catalog, Table};
 use kalam_model::{Caller, Field, Namespace, TableId, ViewDef};
 use kalam_query_runtime::names::table_lookup;
 use kalam_query_runtime::output::result::EncodedColumns;
-use kalam_sql::ast;
+use kalam_sql::{Zone, ast};
 use kalam_store::{Probes, RowCaching};
 
 /// A query compiled for one version of its tables and views. It holds no scope, user or time (I8).
@@ -24,6 +24,8 @@ pub struct DirectPlan {
     /// The result columns, if the query is compiled.
     columns: EncodedColumns,
     pub row_caching: RowCaching,
+    /// The time zone in which the query was compiled.
+    pub zone: Zone,
     /// Whether the last execution did enough work to be worth the result cache.
     pub is_costly: AtomicBool,
 }
@@ -68,6 +70,7 @@ impl DirectPlan {
             unknown_name,
             query: query.map(Arc::new),
             row_caching: RowCaching::KeysAndRows,
+            zone: Zone::of_session().unwrap_or_default(),
             is_costly: AtomicBool::new(false),
         }
     }

@@ -19,7 +19,7 @@ use kalam_sql::parse::call::Call;
 use kalam_sql::parse::parse_in_namespace;
 use kalam_sql::query_shape::QueryShape;
 use kalam_sql::statement::{Statement, StatementKind, TableRef};
-use kalam_sql::{Parsed, PublicSchema, ast};
+use kalam_sql::{Parsed, PublicSchema, Zone, ast};
 use parking_lot::RwLock;
 use quick_cache::Equivalent;
 use quick_cache::sync::Cache;
@@ -90,8 +90,8 @@ pub struct Prepared {
     /// The table that the statement writes, or the only table of a query. The inner value is `None` if the name is
     /// malformed, or if the query has another shape.
     table: OnceLock<Option<TableId>>,
-    /// The plan for one version of the table. It is recompiled when the version changes.
-    plan: RwLock<Option<Arc<TablePlan>>>,
+    /// The plan for one version of the table and one time zone. It is recompiled when either changes.
+    plan: RwLock<Option<(Arc<TablePlan>, Zone)>>,
     /// The direct plan of a query, for one version of its tables.
     direct: RwLock<Option<Arc<DirectPlan>>>,
     /// The sources of a query, and the catalog in which they were resolved.
@@ -196,17 +196,18 @@ impl Prepared {
         self.table.get_or_init(find).as_ref()
     }
 
-    /// Returns the direct plan of a query, recompiling it if its tables have changed.
+    /// Returns the direct plan of a query, recompiling it if its tables or the time zone have changed.
     pub fn direct(
         &self,
         catalog: &Catalog,
         namespace: &Namespace,
+        zone: Zone,
         query: &ast::Query,
     ) -> Arc<DirectPlan> {
-        if let Some(plan) = self.cached_direct(catalog) {
+        if let Some(plan) = self.cached_direct(catalog).filter(|plan| plan.zone == zone) {
             return plan;
         }
-        let plan = Arc::new(DirectPlan::compile(catalog, namespace, query));
+        let plan = Arc::new(zone.scope(|| DirectPlan::compile(catalog, namespace, query)));
         *self.direct.write() = Some(Arc::clone(&plan));
         plan
     }
@@ -256,7 +257,7 @@ impl Prepared {
         matches!(self.parsed.statement, Statement::Select(_))
             && match self.cached_direct(catalog) {
                 Some(plan) => plan.query.is_ok() && plan.tables.iter().all(is_shared),
-                None => (self.plan.read().as_ref()).is_some_and(|plan| {
+                None => (self.plan.read().as_ref()).is_some_and(|(plan, _)| {
                     matches!(plan.kind, PlanKind::Select(_)) && is_shared(&plan.table)
                 }),
             }
@@ -278,15 +279,17 @@ impl Prepared {
     pub fn plan(
         &self,
         table: &Arc<Table>,
+        zone: Zone,
         compile: impl FnOnce() -> Result<TablePlan, Error>,
     ) -> Result<Arc<TablePlan>, Error> {
-        if let Some(plan) = &*self.plan.read()
+        if let Some((plan, own_zone)) = &*self.plan.read()
             && Arc::ptr_eq(&plan.table, table)
+            && *own_zone == zone
         {
             return Ok(Arc::clone(plan));
         }
-        let plan = Arc::new(compile()?);
-        *self.plan.write() = Some(Arc::clone(&plan));
+        let plan = Arc::new(zone.scope(compile)?);
+        *self.plan.write() = Some((Arc::clone(&plan), zone));
         Ok(plan)
     }
 }

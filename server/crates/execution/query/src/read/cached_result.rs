@@ -47,6 +47,7 @@ impl CacheableQuery {
             env.meta.settings.bytes,
             env.meta.settings.array_bytes,
             env.meta.settings.is_postgres_listener,
+            env.time_zone(),
             env.meta.data_rows.map(|encoder| encoder.cache_key()),
         );
         let key = serde_json::to_vec(&inputs).expect("the inputs are plain data");

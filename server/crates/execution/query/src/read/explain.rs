@@ -37,7 +37,7 @@ pub async fn run(
     pending_seqs::check(env, query)?;
     let mode = ExplainMode { analyze, verbose };
     let read_view = env.read_view();
-    let plan = prepared.direct(&read_view.catalog, &env.namespace, query);
+    let plan = prepared.direct(&read_view.catalog, &env.namespace, env.time_zone(), query);
     let target = PlanTarget::Explanation(mode);
     match plan.run_planned(env, &read_view, query, target).await {
         // The plans are shown even if a read fails.

@@ -97,7 +97,7 @@ impl PointRead {
         let Some((table, _)) = table_lookup::readable(catalog, env.caller, id) else {
             return Ok(None);
         };
-        let plan = prepared.plan(table, || Ok(compile(query, table)))?;
+        let plan = prepared.plan(table, env.time_zone(), || Ok(compile(query, table)))?;
         let PlanKind::Select(select) = &plan.kind else {
             return Ok(None);
         };

@@ -33,7 +33,9 @@ impl SourceRows {
     /// Starts a query, as a direct read if possible.
     pub async fn open(env: &StatementEnv<'_>, query: &ast::Query) -> Result<Self, Error> {
         let read_view = env.read_view();
-        let plan = DirectPlan::compile(&read_view.catalog, &env.namespace, query);
+        let plan = env
+            .time_zone()
+            .scope(|| DirectPlan::compile(&read_view.catalog, &env.namespace, query));
         Self::open_compiled(env, &read_view, query, &plan.without_cached_rows()).await
     }
 
@@ -52,7 +54,7 @@ impl SourceRows {
                 columns,
             });
         }
-        let plan = prepared.direct(&read_view.catalog, &env.namespace, query);
+        let plan = prepared.direct(&read_view.catalog, &env.namespace, env.time_zone(), query);
         Box::pin(Self::open_compiled(env, &read_view, query, &plan)).await
     }
 

@@ -1,6 +1,7 @@
 //! The settings of a request, which travel with it to other nodes.
 
 use kalam_link_core::BytesEncoding;
+use kalam_sql::Zone;
 use serde::{Deserialize, Serialize};
 
 use super::routine_context::WritingCalls;
@@ -27,6 +28,8 @@ pub struct RequestSettings {
     pub uses_own_rows: bool,
     /// Whether an administrator's query must not skip other accounts' rows: in the listener's transaction blocks and COPY TO.
     pub rejects_partial_reads: bool,
+    /// The session's time zone.
+    pub time_zone: Zone,
 }
 
 impl RequestSettings {

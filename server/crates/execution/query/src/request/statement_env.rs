@@ -27,7 +27,7 @@ use kalam_query_runtime::{Error, Limits, QueryRunner, ResultBudget};
 use kalam_routines::cache::RoutineCache;
 use kalam_sql::routine_results::RoutineResults;
 use kalam_sql::statement::IfExists;
-use kalam_sql::{EvalContext, RoundedParams, ScanBudget};
+use kalam_sql::{EvalContext, RoundedParams, ScanBudget, Zone};
 use serde_json::Value as Json;
 use tokio_util::task::TaskTracker;
 
@@ -254,6 +254,11 @@ impl<'a> StatementEnv<'a> {
         self.sql.len() + rows.map_or(0, |rows| rows.size().memory_bytes())
     }
 
+    #[inline]
+    pub const fn time_zone(&self) -> Zone {
+        self.meta.settings.time_zone
+    }
+
     /// Returns the statement's inputs for the planner.
     pub fn context(&self) -> StatementContext {
         self.context_at(self.read_view())
@@ -263,6 +268,7 @@ impl<'a> StatementEnv<'a> {
         StatementContext {
             namespace: self.namespace.clone(),
             is_postgres_listener: self.meta.settings.is_postgres_listener,
+            time_zone: self.time_zone(),
             sql: self.sql.chars().take(SQL_CHARS_MAX).collect(),
             x_request_id: self.meta.x_request_id.map(str::to_owned),
             client_ip: self.meta.client_ip,

@@ -85,7 +85,7 @@ impl Frame<'_> {
         let count = elements.len().max(position as usize);
         array::check_count(count)?;
         elements.resize(count, Value::Null);
-        elements[position as usize - 1] = element.convert(value)?;
+        elements[position as usize - 1] = element.convert(value, self.zone)?;
         self.assign(target, Datum::Scalar(array::encode(&elements)))
     }
 

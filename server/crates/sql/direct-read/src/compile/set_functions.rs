@@ -81,6 +81,11 @@ impl Compiler<'_, '_> {
             Some(step) => Some(self.expr(step)?),
         };
         let sql_type = series_type(&start.sql_type, &stop.sql_type, step.as_ref())?;
+        // The planner applies the session's time zone to a series of instants.
+        let is_local = |own: &SqlType| own.ty() == Ty::Known(DataType::Timestamp);
+        if is_time && kalam_sql::Zone::of_session().is_some() {
+            (is_local(&start.sql_type) && is_local(&stop.sql_type)).then_some(())?;
+        }
         let (current, mut bounds) = (&mut self.current, [start.id, stop.id]);
         if sql_type.ty() != Ty::Known(DataType::BigInt) {
             for bound in &mut bounds {

@@ -153,8 +153,15 @@ fn date_trunc<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
 }
 
 fn date_trunc_in_zone<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
-    let (bins, zone) = (Bins::of_unit(call.text(0)?)?, Zone::parse(call.text(2)?)?);
-    let utc = call.timestamp(1)?;
+    truncate_in(
+        Zone::parse(call.text(2)?)?,
+        call.text(0)?,
+        call.timestamp(1)?,
+    )
+}
+
+pub(super) fn truncate_in<'a>(zone: Zone, unit: &str, utc: i64) -> Result<Datum<'a>, Error> {
+    let bins = Bins::of_unit(unit)?;
     let local = zone.to_local(utc)?;
     let start = bins.start_of(local)?;
     Ok(Datum::DateTime(match bins {
@@ -217,6 +224,6 @@ fn make_time(call: &Call<'_>, first: usize) -> Result<i64, Error> {
     Ok((hours * 60 + minutes) * 60 * SECOND_MICROS + micros)
 }
 
-fn make_timestamp(call: &Call<'_>) -> Result<i64, Error> {
+pub(super) fn make_timestamp(call: &Call<'_>) -> Result<i64, Error> {
     Ok(i64::from(make_date(call)?) * DAY_MICROS + make_time(call, 3)?)
 }

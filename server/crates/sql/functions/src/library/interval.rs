@@ -236,7 +236,7 @@ pub(super) fn whole(number: f64) -> Result<i64, Error> {
 }
 
 /// Subtracts field by field. A negative number of days borrows the month of the earlier time, as in PostgreSQL.
-fn age(end: i64, start: i64) -> Result<Interval, Error> {
+pub(super) fn age(end: i64, start: i64) -> Result<Interval, Error> {
     if end < start {
         return age(start, end)?.negated().ok_or(Error::TimeOverflow);
     }

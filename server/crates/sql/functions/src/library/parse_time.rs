@@ -87,7 +87,7 @@ fn to_time<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
 }
 
 /// Returns the time that the arguments describe, and its offset from UTC, both in microseconds.
-fn local_time(call: &Call<'_>, target: DataType) -> Result<(i64, i64), Error> {
+pub(super) fn local_time(call: &Call<'_>, target: DataType) -> Result<(i64, i64), Error> {
     let Some(pattern) = call.optional(1, Call::text)? else {
         return Ok((call.timestamp(0)?, 0));
     };

@@ -1,4 +1,4 @@
-//! `to_char(value, pattern)` with PostgreSQL's format patterns, in English and in UTC.
+//! `to_char(value, pattern)` with PostgreSQL's format patterns, in English.
 //!
 //! A date or time pattern that contains a specifier such as `%Y` is treated as a `strftime` format instead.
 
@@ -49,7 +49,7 @@ pub static FLOAT_TO_CHAR: Function =
         Ok(Datum::text(pattern.write_float(call.double(0)?, &shortest)))
     });
 
-fn read_pattern<'a>(call: &Call<'a>) -> Result<&'a str, Error> {
+pub(super) fn read_pattern<'a>(call: &Call<'a>) -> Result<&'a str, Error> {
     let pattern = call.text(1)?;
     check_pattern_length(pattern)?;
     call.spend(pattern.len() * PARSING_COST)?;

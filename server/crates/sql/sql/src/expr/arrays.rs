@@ -11,6 +11,7 @@ use sqlparser::ast::{self, AccessExpr, BinaryOperator, Expr as E, Subscript};
 use super::compile::{Compiler, cast_to, constant, fold, needs_planner, require};
 use super::conditions::{boolean, negate};
 use super::origin::Origin;
+use super::session_zone::before_array_cast;
 use super::sql_type::SqlType;
 use super::{Comparison, Node, OnFailure, RowValues, Ty, TypedNode};
 use crate::array_operation::{ArrayOperand, ArrayOperation as Op};
@@ -20,6 +21,7 @@ use crate::functions;
 use crate::functions::syntax::{
     array_comparison_as_list, string_literal, with_printed_numbers, without_parentheses,
 };
+use crate::functions::time_zones::Zone;
 use crate::scalar_functions::{Function, simple_call};
 use crate::type_names::{cast_type, column_type, element_type};
 
@@ -338,6 +340,18 @@ impl Compiler<'_> {
                 self.inferred_element(&types, ast)?
             }
         };
+        if Zone::of_session().is_some() {
+            for (position, operand) in operands.iter_mut().enumerate() {
+                let values = match (operand, role(position)) {
+                    (_, Role::Other(_)) => continue,
+                    (Unconverted::Items(items), _) => &mut items[..],
+                    (Unconverted::Value(value), _) => std::slice::from_mut(value),
+                };
+                for value in values {
+                    *value = before_array_cast(value.clone(), element, ast)?;
+                }
+            }
+        }
         let typed = |mut value: TypedNode, expected| {
             if let Node::Parameter { data_type, .. } = &mut value.node {
                 *data_type = Some(expected);

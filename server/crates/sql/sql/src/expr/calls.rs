@@ -9,6 +9,7 @@ use super::arrays::array_as_json;
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
 use super::operand_types::Purpose;
 use super::origin::Origin;
+use super::session_zone::{before_cast, resolve_call};
 use super::shared_call::{SharedCall, json_row};
 use super::{Arithmetic, Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
@@ -16,6 +17,7 @@ use crate::functions::enums::{compares_citext, is_caseless};
 use crate::functions::syntax::{
     is_bytea_argument, plain_call, rewritten_call, string_literal, without_parentheses,
 };
+use crate::functions::time_zones::Zone;
 use crate::functions::{self, Kind, named, routine_arguments};
 use crate::scalar_functions::{Function, simple_call};
 use crate::vector_distance::metric_of_function;
@@ -89,6 +91,18 @@ impl Compiler<'_> {
                 self.origin = Origin::Declared;
                 cast(number, DataType::Double)
             }),
+            ("current_date" | "current_time", []) if Zone::of_session().is_some() => {
+                let is_date = name == "current_date";
+                let target = if is_date {
+                    DataType::Date
+                } else {
+                    DataType::Time
+                };
+                (self.call(Function::Now, &[], ast))
+                    .and_then(|now| cast(now, DataType::DateTime))
+                    .and_then(|now| before_cast(now, target, ast))
+                    .and_then(|local| cast(local, target))
+            }
             ("current_time", []) => {
                 (self.call(Function::Now, &[], ast)).and_then(|now| cast(now, DataType::Time))
             }
@@ -220,6 +234,9 @@ impl Compiler<'_> {
         mut arguments: Vec<TypedNode>,
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
+        if let Some(call) = resolve_call(function.name(), &mut arguments, ast)? {
+            return Ok(call);
+        }
         if matches!(function.name(), "concat" | "concat_ws") {
             for bytes in arguments
                 .iter_mut()

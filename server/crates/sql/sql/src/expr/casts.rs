@@ -9,6 +9,7 @@ use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
 use super::origin::Origin;
+use super::session_zone::before_cast;
 use super::shared_call::SharedCall;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
@@ -93,6 +94,10 @@ impl Compiler<'_> {
             && is_decimal(target)
         {
             input = constant(Value::Decimal(number));
+        }
+        // A conversion of a parameter would fail where TRY_CAST returns NULL.
+        if is_strict || input.ty != Ty::Unknown {
+            input = before_cast(input, target, ast)?;
         }
         drop_time(&mut input, target);
         let is_time = matches!(target, DataType::Timestamp | DataType::DateTime);

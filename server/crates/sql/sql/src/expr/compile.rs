@@ -15,6 +15,7 @@ use super::sql_type::SqlType;
 use super::{ColumnScope, Expr, Node, OnFailure, ResolvedOperand, Ty, TypedNode, Usage};
 use crate::error::Error;
 use crate::eval::Context;
+use crate::functions::time_zones::Zone;
 use crate::row_comparison;
 use crate::scalar_functions::Function;
 
@@ -55,6 +56,7 @@ pub(super) fn compile_root(
         root,
         uses: compiler.uses,
         exact,
+        zone: Zone::of_session().unwrap_or_default(),
     })
 }
 
@@ -190,13 +192,21 @@ impl<'a> Compiler<'a> {
             None => self.expr_inside(ast),
         };
         self.depth -= 1;
-        let compiled = compiled?;
-        let origin = match resolved {
+        let mut compiled = compiled?;
+        let mut origin = match resolved {
             Some(operand) => operand.sql_type.origin(),
             None if matches!(ast, ast::Expr::Nested(_)) => self.origin,
             None if self.is_unconstrained(&compiled, ast) => Origin::Unconstrained,
             None => result_origin(self.origin, &compiled, ast),
         };
+        // In another zone than UTC, an instant such as NOW() must differ from a local time by its type.
+        if origin == Origin::Instant
+            && compiled.ty == Ty::Known(DataType::Timestamp)
+            && Zone::of_session().is_some()
+        {
+            compiled = cast_to(compiled, DataType::DateTime, OnFailure::Error, ast)?;
+            origin = Origin::Plain;
+        }
         self.origin = origin.max(earlier_origin);
         let is_literal = resolved.is_some_and(|operand| operand.sql_type.is_literal_decimal());
         let declares = (matches!(compiled.node, Node::Column(_) | Node::Outer(_)) && !is_literal)

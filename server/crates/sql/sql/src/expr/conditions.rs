@@ -5,6 +5,7 @@ use sqlparser::ast::{self, BinaryOperator};
 
 use super::compile::{Compiler, constant, fold, needs_planner, require};
 use super::operand_types::{Purpose, comparable_pair, unify_compared};
+use super::session_zone::unify_instants;
 use super::{CaseSensitivity, Comparison, Node, Ty, TypedNode, literal};
 use crate::error::Error;
 use crate::functions::named;
@@ -154,6 +155,7 @@ impl Compiler<'_> {
         let first_origin = self.string_origin(&first, left);
         let mut operands = [first, self.operand(right)?];
         let origins = [first_origin, self.string_origin(&operands[1], right)];
+        unify_instants(&mut operands, ast)?;
         self.type_compared(&mut operands, &origins, ast)?;
         self.compare_json_by_value(&mut operands, &origins, &[left, right])?;
         if operands.iter().any(TypedNode::is_interval) {

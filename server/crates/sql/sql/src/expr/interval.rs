@@ -8,6 +8,7 @@ use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::functions::operators::{self, TO_INTERVAL};
 use crate::functions::syntax::{interval_text, string_literal};
+use crate::functions::time_zones::Zone;
 use crate::functions::{Interval, Type};
 
 impl Compiler<'_> {
@@ -56,10 +57,11 @@ impl Compiler<'_> {
         if input.ty == Ty::Known(DataType::Date) {
             input = cast_to(input, DataType::Timestamp, OnFailure::Error, ast)?;
         }
-        if !matches!(
-            input.ty,
-            Ty::Known(DataType::Timestamp | DataType::DateTime)
-        ) {
+        let has_days_of_24_hours = match input.ty {
+            Ty::Known(DataType::DateTime) => Zone::of_session().is_none(),
+            other => other == Ty::Known(DataType::Timestamp),
+        };
+        if !has_days_of_24_hours {
             let function = operators::binary(op, input.argument_type(), Type::Interval);
             let function = function.ok_or_else(|| needs_planner(ast))?;
             let operands = vec![input, self.interval_literal(written, ast)?];

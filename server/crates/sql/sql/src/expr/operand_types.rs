@@ -10,6 +10,7 @@ use sqlparser::ast;
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
 use super::literal::{self, DecimalRecovery};
 use super::origin::Origin;
+use super::session_zone::unify_instants;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
 use crate::functions::operators::{INTERVAL_LENGTH, TO_INTERVAL};
@@ -77,6 +78,9 @@ impl Compiler<'_> {
                 .into_iter()
                 .map(|operand| self.shared(convert, vec![operand], written[0]));
             return Ok((converted.collect::<Result<_, _>>()?, origins));
+        }
+        if let (Purpose::Comparison | Purpose::Choice, Some(first)) = (purpose, written.first()) {
+            unify_instants(&mut operands, first)?;
         }
         if purpose == Purpose::Choice {
             self.dates_to_timestamps(&mut operands, written)?;

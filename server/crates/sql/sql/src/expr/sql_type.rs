@@ -139,6 +139,13 @@ impl SqlType {
             (Self::Stored(own, first), Self::Stored(other, second)) if own == other => {
                 Some(Self::Stored(*own, first.common(*second)))
             }
+            // The planner applies the session's time zone.
+            (Self::Stored(DataType::DateTime, _), Self::Stored(..))
+            | (Self::Stored(..), Self::Stored(DataType::DateTime, _))
+                if crate::Zone::of_session().is_some() =>
+            {
+                None
+            }
             // The planner rounds the decimal to a FLOAT.
             (Self::Stored(DataType::Float, _), Self::Stored(own, _))
             | (Self::Stored(own, _), Self::Stored(DataType::Float, _))

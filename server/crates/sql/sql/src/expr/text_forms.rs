@@ -8,6 +8,7 @@ use sqlparser::ast;
 use super::arrays::Elements;
 use super::compile::Compiler;
 use super::origin::Origin;
+use super::session_zone::before_cast;
 use super::shared_call::SharedCall;
 use super::sql_type::SqlType;
 use super::{Expr, TypedNode};
@@ -39,7 +40,7 @@ impl Compiler<'_> {
             }
             _ if operand.is_interval() => &INTERVAL_TO_TEXT,
             Origin::Unconstrained => &NUMERIC_TO_TEXT,
-            _ => return Ok(operand),
+            _ => return before_cast(operand, DataType::Text, ast),
         };
         self.shared(function, vec![operand], ast)
     }

@@ -108,7 +108,11 @@ fn set(input: &mut TokenReader<'_>) -> Result<SessionStatement, Error> {
     } else if name == "timezone" && input.eat("INTERVAL") {
         let offset = input.string("an offset")?;
         let _ = input.eat("HOUR") && input.eat("TO MINUTE");
-        vec![offset]
+        // A string has the sign of POSIX, which is positive west of UTC.
+        vec![match offset.strip_prefix('-') {
+            Some(west) => format!("<{offset}>+{west}"),
+            None => format!("<{offset}>-{}", offset.trim_start_matches('+')),
+        }]
     } else if name == "timezone" && input.eat_token(&Token::Minus) {
         vec![format!("-{}", value(input)?)]
     } else {

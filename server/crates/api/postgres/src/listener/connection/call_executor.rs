@@ -287,6 +287,7 @@ impl Connection {
             client_ip: Some(self.address),
             settings: RequestSettings {
                 is_postgres_listener: true,
+                time_zone: self.settings.time_zone(),
                 uses_own_rows: self.settings.uses_own_rows(),
                 rejects_partial_reads: self.transaction.is_explicit
                     || self.transaction.is_exporting,

@@ -10,6 +10,7 @@ use kalam_executor::{InputRows, RequestReservation};
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{DataType, Value, quote};
 use kalam_model::Field;
+use kalam_sql::Zone;
 use kalam_sql::parse::copy::CopyStatement;
 use serde_json::Value as Json;
 
@@ -39,6 +40,7 @@ struct Import<'a> {
     table: &'a str,
     fields: Vec<Field>,
     types: Vec<Type>,
+    zone: Zone,
     rows: InputRows,
     /// The line of each row.
     lines: Vec<u64>,
@@ -141,6 +143,7 @@ impl Connection {
         let type_of = |field: &Field| types::column_type(field.data_type, field.declared.as_ref());
         let mut import = Import {
             types: fields.iter().map(type_of).collect(),
+            zone: self.settings.time_zone(),
             table,
             rows: InputRows::new(fields.iter().map(|field| field.name.clone()).collect()),
             fields,
@@ -160,9 +163,6 @@ impl Connection {
 
     async fn load(&mut self, import: &mut Import<'_>, copy: &CopyStatement) -> Result<u64, Error> {
         self.receive_rows(import, copy).await?;
-        if !copy.format.is_binary && import.types.contains(&Type::TIMESTAMPTZ) {
-            self.warn_about_time_zone();
-        }
         let (rows, lines) = import.take_rows();
         if import.load.is_none() {
             match self.insert(import, import.table, &rows, &lines).await {
@@ -341,10 +341,12 @@ impl Import<'_> {
     fn read_row(&mut self, reader: &mut CopyReader) -> Result<bool, Error> {
         let has_row = reader.next_row(&mut |index, value| {
             let field = &self.fields[index];
-            push_value(&mut self.rows, value, field, &self.types[index]).map_err(|mut error| {
-                error.message = format!("column '{}': {}", field.name, error.message);
-                error
-            })
+            push_value(&mut self.rows, value, field, &self.types[index], self.zone).map_err(
+                |mut error| {
+                    error.message = format!("column '{}': {}", field.name, error.message);
+                    error
+                },
+            )
         })?;
         if !has_row {
             return Ok(false);
@@ -372,6 +374,7 @@ fn push_value(
     value: CopyValue<'_>,
     field: &Field,
     pg_type: &Type,
+    zone: Zone,
 ) -> Result<(), Error> {
     let of_json = |json: Json| {
         kalam_sql::typed_param(&json, field.data_type).or_else(|error| {
@@ -391,7 +394,7 @@ fn push_value(
         }
         CopyValue::Text(text) => match parse_number(&text, field.data_type) {
             Some(number) => number,
-            None => of_json(parameters::to_json(Some(&text), pg_type)?)?,
+            None => of_json(parameters::to_json(Some(&text), pg_type, zone)?)?,
         },
         CopyValue::Integer(number) => match (field.data_type, i32::try_from(number)) {
             (DataType::BigInt, _) => Value::BigInt(number),

@@ -117,7 +117,8 @@ impl Connection {
                 );
                 let caller = self.effective_caller(&[]).await?;
                 let executor = &self.context.runner.executor;
-                let describing = executor.result_columns(&caller, &request);
+                let describing =
+                    executor.result_columns_in(&caller, &request, self.settings.time_zone());
                 let locate = |error| statement.locate(query_error(error), &request.sql);
                 let fields = self.client.run(describing.map_err(locate)).await?;
                 Ok(statement.columns(&fields))

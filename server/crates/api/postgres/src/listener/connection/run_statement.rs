@@ -91,17 +91,14 @@ impl Connection {
         fetch: Fetch<'_>,
     ) -> Result<Rows, Error> {
         if statement.command.is_dml() {
-            self.check_settings(statement, values)?;
-        } else if statement.command.keywords == "ALTER TABLE" && statement.may_use_time_zone(values)
-        {
-            self.warn_about_time_zone();
+            self.check_row_security()?;
         }
         let style = self.settings.result_style();
         let params = statement
             .parameters
             .iter()
             .zip(values)
-            .map(|(parameter, value)| parameter.to_json(value.as_deref()));
+            .map(|(parameter, value)| parameter.to_json(value.as_deref(), style.zone));
         let mut request = self.bound_request(statement, params.collect::<Result<_, _>>()?);
         if matches!(effect, Effect::Definition | Effect::OutsideBlock) {
             // Any misspelled statement arrives here, and must not commit the transaction.

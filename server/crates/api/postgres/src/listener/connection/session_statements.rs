@@ -8,7 +8,6 @@ use super::Connection;
 use super::run_statement::Position;
 use crate::listener::query_error;
 use crate::listener::rows::Rows;
-use crate::listener::statement::Statement;
 use crate::protocol::error::sqlstate;
 use crate::protocol::settings::{Scope, has_no_effect};
 use crate::protocol::types::Column;
@@ -65,15 +64,8 @@ S::SetConstraints => self.notify(Severity::Notice, sqlstate::SUCCESS, "SET CONST
         Ok(Rows::default())
     }
 
-    /// Applies `TimeZone` and `row_security` to a query or write.
-    pub(super) fn check_settings(
-        &mut self,
-        statement: &Statement,
-        values: &[Option<String>],
-    ) -> Result<(), Error> {
-        if self.settings.requested_zone().is_some() && statement.may_use_time_zone(values) {
-            self.warn_about_time_zone();
-        }
+    /// Applies `row_security` to a query or write.
+    pub(super) fn check_row_security(&self) -> Result<(), Error> {
         if self.settings.forbids_row_security()
             && (self.caller.role == Role::User || self.role().is_some())
         {
@@ -82,15 +74,6 @@ S::SetConstraints => self.notify(Severity::Notice, sqlstate::SUCCESS, "SET CONST
                 .with_hint("run RESET row_security"));
         }
         Ok(())
-    }
-
-    pub(super) fn warn_about_time_zone(&mut self) {
-        if let Some(zone) = self.settings.requested_zone() {
-            let message = format!(
-                "dates and times are computed in UTC, not in \"{zone}\": set the time zone to UTC, and use AT TIME ZONE"
-            );
-            self.notify(Severity::Warning, sqlstate::WARNING, &message);
-        }
     }
 
     pub(super) fn use_namespace(&mut self, name: &str) -> Result<(), Error> {

@@ -223,10 +223,7 @@ pub(super) fn normalize(
             (!value.contains('\0')).then(|| value.to_owned()),
             format!("at most {VALUE_BYTES_MAX} bytes of text"),
         ),
-        Accepts::TimeZone => (
-            time_zone::normalize(value).map(str::to_owned),
-            default.to_owned(),
-        ),
+        Accepts::TimeZone => (time_zone::normalize(value), default.to_owned()),
     };
     let normalized = normalized.filter(|value| value.len() <= VALUE_BYTES_MAX);
     normalized.ok_or_else(|| {

@@ -1,6 +1,7 @@
-//! The text format of dates and times, with `DateStyle` ISO in the time zone UTC.
+//! The text format of dates and times, with `DateStyle` ISO.
 
 use chrono::{Datelike, NaiveDate, NaiveTime};
+use kalam_sql::Zone;
 use postgres_types::Type;
 
 pub(crate) const DAY_MICROS: i64 = 86_400_000_000;
@@ -13,6 +14,14 @@ pub(crate) fn format(number: i64, pg_type: &Type) -> Option<String> {
     let mut text = Vec::with_capacity(32);
     append(number, pg_type, &mut text)?;
     String::from_utf8(text).ok()
+}
+
+/// Formats an instant as the local time of a zone, with its offset.
+pub(crate) fn format_in(utc: i64, zone: Zone) -> Option<String> {
+    let mut text = format(zone.to_local(utc).ok()?, &Type::TIMESTAMP)?;
+    let end = text.trim_end_matches(" BC").len();
+    text.insert_str(end, &zone.offset_text(utc).ok()?);
+    Some(text)
 }
 
 /// Appends the text of [`format`]. Returns `None` if the number has no calendar day.
@@ -83,10 +92,12 @@ pub(crate) fn infinity(number: i64, pg_type: &Type) -> Option<&'static str> {
     ((number == max).then_some("infinity")).or((number == -max - 1).then_some("-infinity"))
 }
 
-/// Parses a date or timestamp that [`format`] has returned, as microseconds since 1970.
+/// Parses a date or timestamp that [`format`] or [`format_in`] has returned, as microseconds since 1970.
 pub(super) fn parse_timestamp(text: &str) -> Option<i64> {
-    let local = text.trim_end_matches(" BC").trim_end_matches("+00");
+    let local = text.trim_end_matches(" BC");
     let (date, time) = local.split_once(' ').unwrap_or((local, "00:00:00"));
+    let (time, offset) = time.split_at(time.find(['+', '-']).unwrap_or(time.len()));
+    let zone = super::time_input::zone(offset, Zone::UTC)?;
     let mut parts = date.splitn(3, '-');
     let year = i32::try_from(parts.next()?.parse::<u32>().ok()?).ok()?;
     let year = if text.ends_with(" BC") {
@@ -99,11 +110,14 @@ pub(super) fn parse_timestamp(text: &str) -> Option<i64> {
         parts.next()?.parse().ok()?,
         parts.next()?.parse().ok()?,
     )?;
-    Some(
-        date.and_time(time.parse().ok()?)
-            .and_utc()
-            .timestamp_micros(),
-    )
+    let local = date
+        .and_time(time.parse().ok()?)
+        .and_utc()
+        .timestamp_micros();
+    match zone {
+        Zone::Offset(seconds) => Some(local - i64::from(seconds) * 1_000_000),
+        Zone::Named(_) => None,
+    }
 }
 
 pub(super) fn parse_time(text: &str) -> Option<i64> {

@@ -26,12 +26,12 @@ const TIMESTAMP_MICROS_MAX: i64 = 253_402_300_799_999_999;
 
 /// Returns `None` for an unknown form. As in PostgreSQL, the parts that the type does not have are ignored: JDBC and
 /// node-postgres add a UTC offset to every date and time.
-pub(crate) fn normalize(text: &str, pg_type: &Type) -> Option<String> {
+pub(crate) fn normalize(text: &str, pg_type: &Type, session: Zone) -> Option<String> {
     let text = text.trim_ascii();
     let (midnight, rest) = date(text).unzip();
     let rest = rest.unwrap_or(text);
     let (clock, after_clock) = time_of_day(rest).unzip();
-    let zone = zone(after_clock.unwrap_or(rest).trim_ascii())?;
+    let zone = zone(after_clock.unwrap_or(rest).trim_ascii(), session)?;
     // The largest values of .NET and SQL Server end in seven nines, which must not be rounded out of range.
     let local = midnight.map(|midnight| (midnight + clock.unwrap_or(0)).min(TIMESTAMP_MICROS_MAX));
     let number = match *pg_type {
@@ -44,12 +44,6 @@ pub(crate) fn normalize(text: &str, pg_type: &Type) -> Option<String> {
             .filter(|utc| (TIMESTAMP_MICROS_MIN..=TIMESTAMP_MICROS_MAX).contains(utc))?,
     };
     format(number, pg_type)
-}
-
-/// Returns whether the text is a date or a timestamp without a time zone.
-pub(crate) fn lacks_zone(text: &str) -> bool {
-    date(text.trim_ascii())
-        .is_some_and(|(_, rest)| time_of_day(rest).map_or(rest, |(_, zone)| zone).is_empty())
 }
 
 /// Returns the microseconds since 1970 of a leading date, and the rest of the text.
@@ -83,9 +77,12 @@ fn time_of_day(text: &str) -> Option<(i64, &str)> {
     ))
 }
 
-/// Parses an offset or the name of a zone. Abbreviations such as IST are ambiguous.
-fn zone(text: &str) -> Option<Zone> {
-    if ["", "Z", "UTC", "GMT"]
+/// Parses an offset or the name of a zone. Abbreviations such as IST are ambiguous. Empty text means the session's zone.
+pub(super) fn zone(text: &str, session: Zone) -> Option<Zone> {
+    if text.is_empty() {
+        return Some(session);
+    }
+    if ["Z", "UTC", "GMT"]
         .iter()
         .any(|name| text.eq_ignore_ascii_case(name))
     {

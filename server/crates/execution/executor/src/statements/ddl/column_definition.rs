@@ -93,6 +93,9 @@ pub(crate) fn set_default(
             "a FILE column cannot have a default, because each file belongs to one row",
         ));
     }
+    if let Some(instant) = local_constant(env, column, default)? {
+        column.default = Some(instant);
+    }
     if let Err(error) = default_value(env, column) {
         column.default = Some(with_assignment_cast(env, column, default).ok_or(error)?);
         default_value(env, column)?;
@@ -166,6 +169,26 @@ pub(super) fn check_expressions(
     Ok(())
 }
 
+/// Returns a constant default of a DATETIME with the offset that it has in the session's time zone, which later writers lack.
+fn local_constant(
+    env: &StatementEnv<'_>,
+    column: &ColumnDef,
+    default: &ast::Expr,
+) -> Result<Option<String>, Error> {
+    let zone = env.time_zone();
+    if zone == kalam_sql::Zone::UTC
+        || column.data_type != DataType::DateTime
+        || kalam_sql::walk::any_expression(default, |part| matches!(part, ast::Expr::Function(_)))
+    {
+        return Ok(None);
+    }
+    let compiled = zone.scope(|| kalam_sql::compile(default, &kalam_sql::ColumnScope::None))?;
+    let Value::DateTime(utc) = compiled.assign(&RowValues::NONE, &env.eval(), column)? else {
+        return Ok(None);
+    };
+    Ok(Some(format!("'{}+00'", kalam_sql::timestamp_in_text(utc)?)))
+}
+
 /// Returns a default with the cast that INSERT would apply to it. The cast is written out, because a stored default is
 /// evaluated without one.
 fn with_assignment_cast(
@@ -210,7 +233,11 @@ pub(crate) fn default_value(env: &StatementEnv<'_>, column: &ColumnDef) -> Resul
         },
         other => Error::definition(&column.name, format!("invalid default: {other}")),
     };
-    match kalam_sql::compile_default(column).map_err(invalid)? {
+    match env
+        .time_zone()
+        .scope(|| kalam_sql::compile_default(column))
+        .map_err(invalid)?
+    {
         // The default is meant for users whose names are UUIDs, which the administrator's need not be.
         Some(default) if default.reads_user() && column.data_type == DataType::Uuid => {
             Ok(Value::Null)

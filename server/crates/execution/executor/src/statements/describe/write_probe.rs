@@ -108,7 +108,8 @@ impl<'a> WriteProbe<'a> {
             .iter()
             .any(|item| highest_parameter(item) > 0);
         if self.returning.is_empty() || (self.joined.is_empty() && !has_parameters) {
-            return Ok(dml_plan::returning(self.returning, &self.table.def, self.alias)?.fields);
+            let compile = || dml_plan::returning(self.returning, &self.table.def, self.alias);
+            return Ok(env.time_zone().scope(compile)?.fields);
         }
         let query = self.select(self.returning.to_vec(), None)?;
         env.state

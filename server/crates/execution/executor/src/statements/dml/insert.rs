@@ -22,7 +22,7 @@ use kalam_query_runtime::Error;
 use kalam_query_runtime::output::arrow_conversion::coerce_computed;
 use kalam_sql::ast;
 use kalam_sql::statement::{self, Cell, InsertSource};
-use kalam_sql::{RowValues, with_text_form};
+use kalam_sql::{RowValues, assign_in_zone, with_text_form};
 
 use super::assignments::{ComputedValues, apply_assignments, fire_update, update_triggers};
 use super::owner_column::OwnerColumn;
@@ -486,6 +486,7 @@ async fn evaluate_deferred(
             let column_index = plan.targets[cell.position];
             let column = &table.def.columns[column_index];
             let value = with_text_form(value, field.declared.as_ref(), column)
+                .and_then(|value| assign_in_zone(env.time_zone(), value, column))
                 .and_then(|value| coerce_computed(value, column))
                 .map_err(|source| value_error(source, cell.row))?;
             budget.add(value.heap_bytes())?;
@@ -529,6 +530,7 @@ async fn from_query(
                     let value = std::mem::replace(&mut source[position], Value::Null);
                     let declared = found.fields()[position].declared.as_ref();
                     let value = with_text_form(value, declared, column)?;
+                    let value = assign_in_zone(env.time_zone(), value, column)?;
                     check_rounded(&value, column, &rounded)?;
                     match value {
                         Value::Decimal(_) | Value::Double(_)

@@ -13,6 +13,7 @@ use kalam_query::read::source_rows::SourceRows;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::policy_checks::RequiredPolicies;
 use kalam_query_runtime::Error;
+use kalam_sql::Zone;
 use kalam_sql::ast;
 use kalam_sql::statement::{WriteLimit, WriteSources};
 
@@ -127,18 +128,25 @@ impl TargetRows<'_> {
 
     /// Returns the RETURNING list of a statement with a join, compiled for a row that is followed by its
     /// [`joined`](ScannedRow::joined) values.
-    pub fn joined_returning(&self) -> Result<Option<RowProjection>, Error> {
+    pub fn joined_returning(&self, zone: Zone) -> Result<Option<RowProjection>, Error> {
         let Some(returning) = self.query.returning else {
             return Ok(None);
         };
-        (returning.compile(&self.source.fields()[self.joined_start()..])).map(Some)
+        zone.scope(|| returning.compile(&self.source.fields()[self.joined_start()..]))
+            .map(Some)
     }
 
-    /// Gives the extra values of a row the notation that their columns need.
-    pub fn convert_extra(&self, row: &mut ScannedRow, targets: &[&ColumnDef]) -> Result<(), Error> {
+    /// Gives the extra values of a row the notation and the time zone that their columns need.
+    pub fn convert_extra(
+        &self,
+        zone: Zone,
+        row: &mut ScannedRow,
+        targets: &[&ColumnDef],
+    ) -> Result<(), Error> {
         let fields = &self.source.fields()[1 + self.columns.len()..];
         for ((value, field), column) in row.extra.iter_mut().zip(fields).zip(targets) {
             let computed = std::mem::replace(value, Value::Null);
+            let computed = kalam_sql::assign_in_zone(zone, computed, column)?;
             *value = kalam_sql::with_text_form(computed, field.declared.as_ref(), column)?;
         }
         Ok(())
@@ -235,7 +243,9 @@ impl<'a> TargetQuery<'a> {
             },
         );
         let generate = || self.select(columns, limit);
-        let target = (self.cache).get(&read_view.catalog, &env.namespace, key, generate)?;
+        let target = env
+            .time_zone()
+            .scope(|| (self.cache).get(&read_view.catalog, &env.namespace, key, generate))?;
         SourceRows::open_compiled(env, &read_view, &target.query, &target.plan).await
     }
 

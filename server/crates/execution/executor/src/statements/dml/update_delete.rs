@@ -237,14 +237,14 @@ async fn changes_by_scan(
         cache: &plan.target,
     };
     let mut rows = scan.open(env).await?;
-    let returning = rows.joined_returning()?;
+    let returning = rows.joined_returning(env.time_zone())?;
     let (mut changes, mut budget) = (Vec::new(), write_set.budget());
     while let Some(batch) = rows.next_batch(env).await? {
         for mut scanned in batch {
             if plan.uses_seq && is_provisional(scanned.seq) {
                 return Err(Error::pending_seq());
             }
-            rows.convert_extra(&mut scanned, &targets)?;
+            rows.convert_extra(env.time_zone(), &mut scanned, &targets)?;
             let values = RowValues::new(&scanned.row.0, scanned.seq);
             let planned = match extra {
                 ScanComputes::PlannedOnly => ComputedValues::PlannedOnly(&scanned.extra),
@@ -355,7 +355,7 @@ async fn delete_by_scan(
     let table = scan.table;
     let owner = OwnerColumn::of_delete(env, &table.def);
     let mut rows = scan.open(env).await?;
-    let joined_returning = rows.joined_returning()?;
+    let joined_returning = rows.joined_returning(env.time_zone())?;
     let returning = joined_returning.as_ref().unwrap_or(&plan.returning);
     let mut pending = PendingResult::new("Deleted", returning);
     let (mut deleted, mut budget) = (Vec::new(), write_set.budget());

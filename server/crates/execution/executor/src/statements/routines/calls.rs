@@ -171,7 +171,7 @@ impl Interpreter<'_, '_> {
                     .into_scalar()?,
                 (None, None) => return Err(wrong_arguments(&routine.def)),
             };
-            values.push(column.convert(value)?);
+            values.push(column.convert(value, self.env.time_zone())?);
             self.check_memory(row_bytes(&values))?;
         }
         Ok(values)

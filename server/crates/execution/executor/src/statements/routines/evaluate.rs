@@ -43,7 +43,8 @@ impl Interpreter<'_, '_> {
         data_type: DataType,
     ) -> Result<Value, Error> {
         let column = Column::new("", Some(ValueType::Fixed(data_type)));
-        column.convert(self.datum_for(fragment, &column).await?.into_scalar()?)
+        let value = self.datum_for(fragment, &column).await?.into_scalar()?;
+        column.convert(value, self.env.time_zone())
     }
 
     /// Evaluates an expression whose value is assigned to `target`.
@@ -169,6 +170,7 @@ impl Interpreter<'_, '_> {
             }
         }
         let (mut inputs, mut bytes) = (Inputs::default(), 0);
+        inputs.zone = self.env.time_zone();
         for (number, hole) in fragment
             .holes
             .iter()
@@ -414,7 +416,7 @@ pub(super) fn to_batch(rows: Rows) -> Result<(Vec<Field>, RecordBatch), Error> {
     let rows: Result<Vec<_>, _> = rows
         .rows
         .into_iter()
-        .map(|row| convert_row(&columns, row))
+        .map(|row| convert_row(&columns, row, kalam_sql::Zone::UTC))
         .collect();
     let (_, batch) = batch_of(&fields, &rows?)?;
     Ok((fields, batch))

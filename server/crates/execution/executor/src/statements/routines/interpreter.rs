@@ -61,7 +61,10 @@ impl<'a, 't> Interpreter<'a, 't> {
     pub fn new(env: &'a StatementEnv<'a>, frame: Frame<'a>, host: &'a mut Host<'t>) -> Self {
         Self {
             env,
-            frame,
+            frame: Frame {
+                zone: env.time_zone(),
+                ..frame
+            },
             host,
             depth: env.routines.depth,
             unmeasured_bytes: 0,
@@ -437,7 +440,7 @@ impl<'a, 't> Interpreter<'a, 't> {
     }
 
     fn add_result(&mut self, row: Vec<Value>) -> Result<(), Error> {
-        let row = convert_row(&self.frame.program.result.columns, row)?;
+        let row = convert_row(&self.frame.program.result.columns, row, self.frame.zone)?;
         let bytes = row_bytes(&row);
         (self.result_bytes, self.unmeasured_bytes) =
             (self.result_bytes + bytes, self.unmeasured_bytes + bytes);
@@ -461,12 +464,12 @@ impl<'a, 't> Interpreter<'a, 't> {
         };
         if !shape.is_record {
             return shape.columns[0]
-                .convert(datum.into_scalar()?)
+                .convert(datum.into_scalar()?, self.frame.zone)
                 .map(Datum::Scalar);
         }
         let columns = self.frame.trigger_columns.unwrap_or(&shape.columns);
         Ok(datum
-            .into_row(columns)?
+            .into_row(columns, self.frame.zone)?
             .map_or(Datum::NULL, |row| Datum::Record(Arc::clone(columns), row)))
     }
 

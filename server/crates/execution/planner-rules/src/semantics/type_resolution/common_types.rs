@@ -11,7 +11,7 @@ use kalam_sql::decimal_arithmetic::PrecisionScale;
 use kalam_sql::expr_tree::rounds_decimals_to_float;
 
 use super::operand::Operand;
-use super::{json_values, untyped_operands};
+use super::{json_values, session_zone, untyped_operands};
 use crate::common::scalar_values::decimal_scalar;
 use crate::semantics::functions::date_time::{INTERVAL, TIMESTAMP, ToInterval, time_type};
 use crate::semantics::functions::decimal_arithmetic::{decimal_type, digits_of};
@@ -44,6 +44,12 @@ pub(super) fn unify(operands: &mut [Operand<'_>], context: CoercionContext) -> R
             untyped_operands::read_numbers(operands);
         }
         CoercionContext::Arithmetic | CoercionContext::Division => {}
+    }
+    if !matches!(
+        context,
+        CoercionContext::Arithmetic | CoercionContext::Division
+    ) {
+        session_zone::unify_instants(operands)?;
     }
     if any(operands, |own| *own == ArrowType::Binary) {
         strings_to_bytes(operands)?;

@@ -14,6 +14,7 @@ use datafusion::logical_expr::{
 use kalam_arrow_results::wire_type_of;
 use kalam_link_core::{DataType, Value};
 use kalam_segment::arrow_types::arrow_type;
+use kalam_sql::Zone;
 use kalam_sql::decimal_arithmetic::{Arithmetic, fits_double};
 use kalam_sql::expr_tree::Origin;
 use kalam_sql::functions;
@@ -23,7 +24,7 @@ use kalam_sql::functions::is_fractional_in_postgres;
 use super::common_types::{CoercionContext, as_interval, unify, unify_alternatives};
 use super::operand::{Operand, TypeInfo, decimal_literal};
 use super::union_and_values::OutputColumns;
-use super::{Input, ResolvedPlan, function_calls, json_values, untyped_operands};
+use super::{Input, ResolvedPlan, function_calls, json_values, session_zone, untyped_operands};
 use crate::common::plan_inspection::is_comparison;
 use crate::limits::cancellation;
 use crate::semantics::cast_types::{INSTANT, UNCONSTRAINED_DECIMAL};
@@ -77,13 +78,26 @@ impl<'a> ExprScope<'a> {
         check_rounding(&mut expr, &parts);
         let is_instant = returns_instant(&expr, &parts);
         json_values::resolve_call_keys(&mut expr, &parts);
-        if let Some(other) = self.resolve_root(&mut expr, &mut parts)? {
+        let zone = Zone::of_session();
+        if let Some(zone) = zone
+            && let Some(other) = session_zone::resolve(zone, &mut expr, &mut parts, &self.schema)?
+        {
+            expr = other;
+        } else if let Some(other) = self.resolve_root(&mut expr, &mut parts)? {
             expr = other;
         }
         correct_call_keys(&mut expr, &self.schema);
         let mut typed = self.describe(&expr, &parts);
         if is_instant {
             typed = TypeInfo::new(typed.data_type, Origin::Instant);
+        }
+        // In another zone than UTC, an instant such as NOW() must differ from a local time by its type.
+        if zone.is_some()
+            && typed.origin == Origin::Instant
+            && matches!(typed.data_type, ArrowType::Timestamp(_, None))
+        {
+            let (expr, typed) = (&mut expr, &mut typed);
+            Operand { expr, typed }.cast(&arrow_type(DataType::DateTime));
         }
         if typed.data_type.is_list() {
             typed.element = element_of(&expr, &self.schema);

@@ -1,11 +1,15 @@
 //! Date, time and interval patterns of `to_char`, such as `YYYY-MM-DD HH24:MI`.
 
+use std::borrow::Cow;
+
 use chrono::{Datelike as _, NaiveDate, NaiveDateTime, Timelike as _};
 
 use super::{consume_keyword, consume_literal, in_case_of, ordinal_suffix};
 use crate::coerce::time::SECOND_MICROS;
 use crate::error::Error;
 use crate::library::Interval;
+use crate::library::calendar::to_date_time;
+use crate::library::time_zones::{Zone, offset_text};
 
 /// The field names. A name comes before any name that is a prefix of it.
 const FIELDS: &str = "A.D. A.M. AD AM B.C. BC CC DAY Day DDD DD DY Dy D FF1 FF2 FF3 FF4 FF5 FF6 FX HH24 HH12 HH IDDD ID IW IYYY \
@@ -27,7 +31,9 @@ pub struct TimeParts {
     day: i32,
     /// The microseconds since midnight. For an interval, everything except its months and days.
     micros: i64,
-    zone: &'static str,
+    zone: Cow<'static, str>,
+    /// The seconds east of UTC.
+    offset: i32,
 }
 
 /// The value of a field, with the width to which it is padded.
@@ -45,8 +51,18 @@ impl TimeParts {
             day: time.day() as i32,
             micros: i64::from(time.num_seconds_from_midnight()) * SECOND_MICROS
                 + i64::from(time.nanosecond() / 1_000),
-            zone,
+            zone: Cow::Borrowed(zone),
+            offset: 0,
         }
+    }
+
+    /// Returns the components of an instant in a time zone.
+    pub(in crate::library) fn in_zone(utc: i64, zone: Zone) -> Result<Self, Error> {
+        Ok(Self {
+            zone: zone.abbreviation(utc)?.into(),
+            offset: zone.offset_seconds(utc)?,
+            ..Self::of_time(to_date_time(zone.to_local(utc)?)?, "")
+        })
     }
 
     pub const fn of_interval(interval: Interval) -> Self {
@@ -61,7 +77,8 @@ impl TimeParts {
             month: months % 12,
             day: days,
             micros,
-            zone: "",
+            zone: Cow::Borrowed(""),
+            offset: 0,
         }
     }
 
@@ -91,9 +108,10 @@ impl TimeParts {
             "YYYY" | "YYY" | "YY" | "Y" => last_digits(self.year, field.len()),
             "MM" => FieldValue::Number(self.month.into(), 2),
             "DD" => FieldValue::Number(self.day.into(), 2),
-            "TZ" => word(self.zone),
-            "TZH" | "OF" => word("+00"),
-            "TZM" => word("00"),
+            "TZ" => word(&self.zone),
+            "OF" => word(&offset_text(self.offset / 60 * 60)),
+            "TZH" => word(&offset_text(self.offset)[..3]),
+            "TZM" => word(&format!("{:02}", self.offset.abs() / 60 % 60)),
             // FX affects only parsing and prints nothing.
             "FX" => word(""),
             _ => return date_field_value(self.date?, field),

@@ -71,21 +71,25 @@ pub(super) fn convert(
         Some(using) => without_final_cast(&using.expr, &new_type),
         None => implied_conversion(old, &new_type)?,
     };
-    let conversion = kalam_sql::compile_conversion(
-        &conversion,
-        &ColumnScope::Table {
-            table: stored,
-            alias: None,
-        },
-        &new_type,
-    )
-    .map_err(|error| match error {
-        kalam_sql::Error::NeedsPlanner(what) => Error::Unsupported {
-            what: format!("`{what}` in USING"),
-            hint: Some(TYPE_CHANGE_HINT.to_owned()),
-        },
-        other => other.into(),
-    })?;
+    let conversion = env
+        .time_zone()
+        .scope(|| {
+            kalam_sql::compile_conversion(
+                &conversion,
+                &ColumnScope::Table {
+                    table: stored,
+                    alias: None,
+                },
+                &new_type,
+            )
+        })
+        .map_err(|error| match error {
+            kalam_sql::Error::NeedsPlanner(what) => Error::Unsupported {
+                what: format!("`{what}` in USING"),
+                hint: Some(TYPE_CHANGE_HINT.to_owned()),
+            },
+            other => other.into(),
+        })?;
     let column = &mut def.columns[at];
     column.initial = Value::Null;
     set_type(env, column, new_type)?;

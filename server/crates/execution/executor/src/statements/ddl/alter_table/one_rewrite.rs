@@ -97,8 +97,8 @@ pub(super) async fn alter(
                         .column(copy.def.next_column)
                         .filter(|new| new.generation().is_none())
                     {
-                        conversions
-                            .extend(backfill::default_per_row(new)?.map(|value| (new.id, value)));
+                        let default = env.time_zone().scope(|| backfill::default_per_row(new))?;
+                        conversions.extend(default.map(|value| (new.id, value)));
                     }
                     copy = redefined(copy, *def);
                     if let AlterTable::AddColumn { column, .. } = change {
