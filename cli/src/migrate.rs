@@ -128,6 +128,7 @@ async fn status(
         data_type,
         index,
         flags: Vec::new(),
+        element_type: None,
     };
     let schema = Vec::from_iter(COLUMNS.into_iter().enumerate().map(field));
     let row = |migration: &Migration| status_row(migration, records.of(migration));

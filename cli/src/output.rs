@@ -98,6 +98,20 @@ impl<'a> Rows<'a> {
 
 /// Writes rows in the format that `style` selects.
 pub fn write(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<()> {
+    let has_arrays = rows.schema.iter().any(|field| field.element_type.is_some());
+    let is_json = matches!(style.format, Format::Json | Format::Ndjson);
+    let readable = (has_arrays && !is_json).then(|| {
+        Vec::from_iter(rows.rows.iter().map(|row| {
+            Vec::from_iter(
+                rows.cells(row)
+                    .map(|(field, value)| cell::readable(value, field).into_owned()),
+            )
+        }))
+    });
+    let rows = Rows {
+        schema: rows.schema,
+        rows: readable.as_deref().unwrap_or(rows.rows),
+    };
     match style.format {
         Format::Table | Format::Auto => table::write(rows, style, out),
         Format::Unaligned => unaligned::write(rows, style, out),
@@ -120,7 +134,11 @@ pub fn render(rows: Rows<'_>, style: &Style, width: Option<usize>) -> io::Result
     };
     if style.format == Format::Auto && width.is_some_and(exceeds) {
         text.clear();
-        table::write_expanded(rows, style, &mut text)?;
+        let expanded = Style {
+            format: Format::Expanded,
+            ..style.clone()
+        };
+        write(rows, &expanded, &mut text)?;
     }
     Ok(text)
 }

@@ -134,6 +134,9 @@ pub struct Field {
     /// The column's constraints.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub flags: Vec<FieldFlag>,
+    /// The type of an array's innermost values. A subscription reports it separately.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub element_type: Option<DataType>,
 }
 
 /// A constraint of a result column.

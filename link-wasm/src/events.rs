@@ -188,6 +188,7 @@ fn unselected_columns(ack: &SubscriptionAck) -> Vec<Field> {
             data_type,
             index: 0,
             flags: Vec::new(),
+            element_type: None,
         })
         .collect()
 }

@@ -66,6 +66,7 @@ pub fn open(
             data_type,
             index,
             flags: Vec::new(),
+            element_type: None,
         });
     }
     let mut source = RowSource::open(

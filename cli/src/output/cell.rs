@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use chrono::{DateTime, NaiveDate, NaiveTime, SecondsFormat};
 use kalam_cli_common::text::escape_for_terminal;
-use kalam_link::{DataType, Json};
+use kalam_link::{DataType, Field, Json};
 
 const MICROS: i64 = 1_000_000;
 const SECONDS_PER_DAY: i64 = 86_400;
@@ -27,6 +27,22 @@ pub fn text<'a>(cell: &'a Json, data_type: &DataType) -> Option<Cow<'a, str>> {
         Json::Null => None,
         Json::String(text) => Some(Cow::Borrowed(text)),
         other => Some(Cow::Owned(other.to_string())),
+    }
+}
+
+/// Returns the value of a column, with the dates and times in an array as strings.
+#[must_use]
+pub fn readable<'a>(cell: &'a Json, field: &Field) -> Cow<'a, Json> {
+    use DataType::{Date, DateTime, Time, Timestamp};
+    match (cell, field.element_type) {
+        (Json::Array(items), Some(Date | DateTime | Time | Timestamp)) => {
+            let items = items.iter().map(|item| readable(item, field).into_owned());
+            Cow::Owned(items.collect())
+        }
+        (Json::Number(_), Some(element @ (Date | DateTime | Time | Timestamp))) => {
+            Cow::Owned(text(cell, &element).map_or(Json::Null, Json::from))
+        }
+        _ => Cow::Borrowed(cell),
     }
 }
 

@@ -14,6 +14,7 @@ fn fields(columns: &[(&str, DataType)]) -> Vec<Field> {
             data_type: *data_type,
             index,
             flags: Vec::new(),
+            element_type: None,
         })
         .collect()
 }
@@ -131,4 +132,22 @@ fn out_of_range_times_are_shown_as_numbers() {
         "1969-12-31T23:59:59.999999Z"
     );
     assert_eq!(text(&json!(-1), &Date).unwrap(), "1969-12-31");
+}
+
+#[test]
+fn the_dates_in_an_array_are_readable() {
+    let mut schema = fields(&[("days", DataType::Json)]);
+    schema[0].element_type = Some(Date);
+    let style = Style {
+        format: Format::Unaligned,
+        null: "NULL".into(),
+        header: Header::Hidden,
+        colors: ColorMode::Plain,
+    };
+    let rows = Rows {
+        schema: &schema,
+        rows: &[vec![json!([20513, null])]],
+    };
+    let text = render(rows, &style, None).unwrap();
+    assert_eq!(text, b"[\"2026-03-01\",null]\n");
 }

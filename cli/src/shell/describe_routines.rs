@@ -41,6 +41,7 @@ pub async fn list(shell: &mut Shell, text: Option<&str>, detail: Detail) -> Resu
             data_type: DataType::Text,
             index,
             flags: Vec::new(),
+            element_type: None,
         });
         return shell.write_rows(Rows {
             schema: &Vec::from_iter(schema),

@@ -415,6 +415,7 @@ fn text_rows(shell: &mut Shell, names: &[&str], rows: &[Vec<String>]) -> Result<
         data_type: DataType::Text,
         index,
         flags: Vec::new(),
+        element_type: None,
     });
     let schema: Vec<Field> = fields.collect();
     let cells = |row: &Vec<String>| row.iter().cloned().map(Json::String).collect();

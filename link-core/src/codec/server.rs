@@ -364,6 +364,7 @@ fn field(reader: &mut Reader<'_>) -> Result<Field, JsonError> {
         data_type: found_type.ok_or_else(|| missing("data_type"))?,
         index: index.ok_or_else(|| missing("index"))?,
         flags,
+        element_type: None,
     })
 }
 

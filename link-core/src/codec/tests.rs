@@ -187,6 +187,7 @@ fn server_messages_round_trip() {
             },
             index: 0,
             flags: vec![],
+            element_type: None,
         }],
         key: vec![KeyField {
             name: "id".into(),

@@ -114,6 +114,7 @@ fn encode_term(term: &Term) -> String {
         data_type: term.data_type,
         index: 0,
         flags: Vec::new(),
+        element_type: None,
     };
     let mut list = String::new();
     append_schema(&[field], &mut list);

@@ -116,6 +116,7 @@ mod tests {
             data_type: DataType::Text,
             index,
             flags: Vec::new(),
+            element_type: None,
         }));
         Event::of(&schema, &Vec::from_iter(cells.values().cloned())).unwrap()
     }

@@ -106,6 +106,7 @@ fn schema(query: &LiveQuery, def: &kalam_model::TableDef) -> Vec<Field> {
                 data_type: DataType::BigInt,
                 index,
                 flags: vec![FieldFlag::NotNull],
+                element_type: None,
             },
             SelectedColumn::Column(at) => {
                 // A computed column has no definition, and no flags.
@@ -122,6 +123,7 @@ fn schema(query: &LiveQuery, def: &kalam_model::TableDef) -> Vec<Field> {
                     data_type: query.projection.data_type(def, *at),
                     index,
                     flags,
+                    element_type: None,
                 }
             }
         })

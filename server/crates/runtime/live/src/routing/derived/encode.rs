@@ -36,6 +36,7 @@ impl ResultEncoder<'_> {
             data_type: field.data_type,
             index: field.index,
             flags: field.flags.clone(),
+            element_type: None,
         }));
         let is_key_selected = layout.key.iter().all(|column| *column < layout.selected);
         for (column, field) in schema.iter_mut().enumerate() {
