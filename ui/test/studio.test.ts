@@ -232,6 +232,12 @@ SELECT chat.half(8)`,
   await root.sees("Context: function chat.half, line 3");
 });
 
+test("shows the dates in an array as dates", async () => {
+  const root = await fixture.visit("/sql");
+  await root.run("SELECT ARRAY[DATE '2026-03-01'] AS days");
+  await root.seesRows([['["2026-03-01"]']]);
+});
+
 test("aligns headers with numbers, and charts a result, also live", async () => {
   await fixture.root.query(`CREATE SHARED TABLE readings (device TEXT, at TIMESTAMP, celsius DOUBLE, PRIMARY KEY (device, at));
     INSERT INTO readings SELECT (ARRAY['attic', 'cellar'])[n % 2 + 1], to_timestamp(1790000000 + n * 60), round(20 - n % 2 * 8 + 3 * sin((60 - n) / 7.0), 1)

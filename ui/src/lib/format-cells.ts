@@ -15,7 +15,10 @@ const PREVIEW_CHARS_MAX = 300;
 
 export function rowSetOf(response: QueryAnswer, statement = 0): RowSet {
   const { schema: fields = [], rows = [] } = response.results[statement] ?? {};
-  for (const { name, index, data_type } of fields) {
+  for (const { name, index, data_type, element_type } of fields) {
+    if (element_type && /Date|Time/.test(String(element_type)))
+      for (const cells of rows)
+        cells[index] = withReadableTimes(cells[index], element_type);
     const isRounded = (cells: Cells) =>
       Math.abs(cells[index] as number) > Number.MAX_SAFE_INTEGER;
     if (
@@ -33,6 +36,13 @@ export function rowSetOf(response: QueryAnswer, statement = 0): RowSet {
         exact[at]?.[duplicates ? `${name}_${duplicates + 1}` : name];
   }
   return { fields, rows };
+}
+
+/** Replaces the numbers in an array of dates or times with their text. */
+function withReadableTimes(value: unknown, type: DataType): unknown {
+  if (Array.isArray(value))
+    return value.map((item) => withReadableTimes(item, type));
+  return typeof value === "number" ? cellText(value, type) : value;
 }
 
 export function typeName(type: DataType): string {
