@@ -37,6 +37,20 @@ async fn every_type_survives_a_round_trip_through_cold_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_import_can_check_its_header_and_force_nulls() {
+    let (node, mut client) =
+        start("CREATE TABLE t (id INT PRIMARY KEY, a TEXT, b TEXT, n NUMERIC(8,2))").await;
+    let copy = "COPY t FROM STDIN (FORMAT csv, HEADER MATCH, FORCE_NULL (a), FORCE_NOT_NULL (b))";
+    let response = client.copy_in(copy, "id,b,a,n\n1,,,\n", 3).await;
+    assert_eq!(response["error"]["sqlstate"], "22P04", "{response}");
+    let response = client.copy_in(copy, "id,a,b,n\n1,\"\",,10.69\n", 3).await;
+    assert_eq!(response["results"][0]["tag"], "COPY 1", "{response}");
+    let rows = client.ok("SELECT a, b, n::TEXT FROM t").await;
+    assert_eq!(rows, json!([[null, "", "10.69"]]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_import_writes_nothing_and_names_the_line() {
     let (node, mut client) = start(TABLE).await;
     let valid = String::from_iter((1..=2_500).map(|id| format!("{id},text\r\n")));

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use bytes::{Buf, BufMut, BytesMut};
 use kalam_link_core::Value;
-use kalam_sql::parse::copy::{CopyFormat, CsvQuoting};
+use kalam_sql::parse::copy::{CopyFormat, CsvQuoting, ImportOptions};
 
 use crate::protocol::error::{Error, sqlstate};
 use crate::protocol::rows::TextRow;
@@ -46,6 +46,11 @@ pub(crate) type Visitor<'v> = dyn FnMut(usize, CopyValue<'_>) -> Result<(), Erro
 pub(crate) struct CopyReader {
     format: CopyFormat,
     columns: Vec<Type>,
+    /// The names that the header must have, if it is checked.
+    header: Option<Vec<String>>,
+    /// The positions of the columns in FORCE_NULL and in FORCE_NOT_NULL.
+    force_null: Vec<usize>,
+    force_not_null: Vec<usize>,
     row_bytes_max: usize,
     /// Whether each byte can end a value, or change the meaning of other bytes.
     is_special: [bool; 256],
@@ -78,6 +83,9 @@ impl CopyReader {
             is_special,
             format,
             columns,
+            header: None,
+            force_null: Vec::new(),
+            force_not_null: Vec::new(),
             row_bytes_max,
             pending: BytesMut::new(),
             scanned: 0,
@@ -90,6 +98,25 @@ impl CopyReader {
             rows: 0,
             line: 0,
         }
+    }
+
+    /// Applies the options that refer to the columns, which have these names.
+    pub(crate) fn with_options(
+        mut self,
+        options: &ImportOptions,
+        names: Vec<String>,
+    ) -> Result<Self, Error> {
+        let position = |name: &String| {
+            names.iter().position(|own| own == name).ok_or_else(|| {
+                let message = format!("column \"{name}\" is not among the columns of COPY");
+                Error::new(sqlstate::UNDEFINED_COLUMN, message)
+            })
+        };
+        self.force_null = (options.force_null.iter().map(position)).collect::<Result<_, _>>()?;
+        self.force_not_null =
+            (options.force_not_null.iter().map(position)).collect::<Result<_, _>>()?;
+        self.header = options.matches_header.then_some(names);
+        Ok(self)
     }
 
     pub(crate) fn push(&mut self, data: &[u8]) {
@@ -139,10 +166,10 @@ impl CopyReader {
             return Err(malformed("data after the end-of-copy marker"));
         }
         self.has_end_marker |= row == END_MARKER.as_bytes();
-        if self.has_end_marker
-            || (self.rows == 1 && self.format.has_header)
-            || (row.is_empty() && self.columns.len() > 1)
-        {
+        let is_header = self.rows == 1 && self.format.has_header;
+        let header = self.header.as_ref().filter(|_| is_header);
+        let is_skipped = is_header || (row.is_empty() && self.columns.len() > 1);
+        if self.has_end_marker || (is_skipped && header.is_none()) {
             return Ok(false);
         }
         if self.delimiters.len() + 1 != self.columns.len() {
@@ -156,10 +183,28 @@ impl CopyReader {
         let has_byte_order_mark = self.rows == 1 && row.starts_with("\u{feff}".as_bytes());
         let mut start = if has_byte_order_mark { 3 } else { 0 };
         for (index, end) in self.delimiters.iter().copied().chain([end]).enumerate() {
-            visit(index, self.value(&row[start..end])?)?;
+            let null = self.format.null.as_str();
+            match (self.value(&row[start..end])?, header) {
+                (CopyValue::Text(name), Some(names)) if name == names[index] => {}
+                (_, Some(names)) => {
+                    let (number, name) = (index + 1, &names[index]);
+                    return Err(malformed(&format!(
+                        "field {number} of the header is not \"{name}\""
+                    )));
+                }
+                (CopyValue::Null, None) if self.force_not_null.contains(&index) => {
+                    visit(index, CopyValue::Text(null.into()))?
+                }
+                (CopyValue::Text(text), None)
+                    if self.force_null.contains(&index) && text == null =>
+                {
+                    visit(index, CopyValue::Null)?
+                }
+                (value, None) => visit(index, value)?,
+            }
             start = end + 1;
         }
-        Ok(true)
+        Ok(!is_header)
     }
 
     /// Advances `scanned`, and returns whether it has reached the end of a row.

@@ -22,6 +22,18 @@ pub struct CopyStatement {
     /// The table, if the statement lists no columns. Its generated columns are then not copied.
     pub whole_table: Option<TableRef>,
     pub format: CopyFormat,
+    pub import: ImportOptions,
+}
+
+/// The options that only an import has.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ImportOptions {
+    /// Whether the header must have the names of the columns.
+    pub matches_header: bool,
+    /// The columns in which the NULL string is NULL even in quotes.
+    pub force_null: Vec<String>,
+    /// The columns in which the NULL string is an ordinary value.
+    pub force_not_null: Vec<String>,
 }
 
 /// The layout of COPY data.
@@ -74,20 +86,44 @@ pub(super) fn statement(input: &mut TokenReader<'_>) -> Result<CopyStatement, Er
             "use \\copy in psql to read or write a file",
         ));
     }
+    let mut import = ImportOptions::default();
+    let options = options(input, &mut import)?;
+    import.matches_header =
+        (options.get("header")).is_some_and(|value| value.eq_ignore_ascii_case("match"));
+    if into.is_none() && import != ImportOptions::default() {
+        return Err(Error::invalid(
+            "FORCE_NULL, FORCE_NOT_NULL and HEADER MATCH apply only to COPY FROM",
+        ));
+    }
     Ok(CopyStatement {
         query,
         into,
         whole_table,
-        format: format(options(input)?)?,
+        format: format(options)?,
+        import,
     })
 }
 
 /// Parses `(FORMAT csv, HEADER)`, or the older syntax `CSV HEADER`.
-fn options(input: &mut TokenReader<'_>) -> Result<BTreeMap<String, String>, Error> {
+fn options(
+    input: &mut TokenReader<'_>,
+    import: &mut ImportOptions,
+) -> Result<BTreeMap<String, String>, Error> {
     let mut list = Vec::new();
     input.eat("WITH");
     if input.eat_token(&Token::LParen) {
         list = input.comma_separated(|input| {
+            for (name, columns) in [
+                ("FORCE_NULL", &mut import.force_null),
+                ("FORCE_NOT_NULL", &mut import.force_not_null),
+            ] {
+                if input.eat(name) {
+                    input.expect_token(&Token::LParen)?;
+                    *columns = input.comma_separated(|input| input.name("the name of a column"))?;
+                    input.expect_token(&Token::RParen)?;
+                    return Ok((name.to_ascii_lowercase(), String::new()));
+                }
+            }
             let name = option_name(input)?;
             let is_flag = matches!(input.token(), Token::Comma | Token::RParen);
             Ok((
@@ -146,6 +182,9 @@ fn format(options: BTreeMap<String, String>) -> Result<CopyFormat, Error> {
         )),
     };
     let quote = character("quote", b'"')?;
+    let needs_csv = ["quote", "escape", "force_null", "force_not_null"]
+        .iter()
+        .any(|name| options.contains_key(*name));
     let (csv, delimiter, null) = match word("format").as_deref() {
         Some("csv") => (
             Some(CsvQuoting {
@@ -156,11 +195,11 @@ fn format(options: BTreeMap<String, String>) -> Result<CopyFormat, Error> {
             "",
         ),
         Some("binary") if options.len() == 1 => (None, b'\t', ""),
-        None | Some("text") if word("quote").or(word("escape")).is_none() => (None, b'\t', "\\N"),
+        None | Some("text") if !needs_csv => (None, b'\t', "\\N"),
         _ => {
             return Err(unsupported(
                 "format",
-                "use csv, text without QUOTE and ESCAPE, or binary without other options",
+                "use csv, text without QUOTE, ESCAPE, FORCE_NULL and FORCE_NOT_NULL, or binary without other options",
             ));
         }
     };
@@ -169,8 +208,8 @@ fn format(options: BTreeMap<String, String>) -> Result<CopyFormat, Error> {
     }
     let has_header = match word("header").as_deref() {
         None | Some("false" | "off" | "0") => false,
-        Some("true" | "on" | "1") => true,
-        Some(_) => return Err(unsupported("header", "use true or false")),
+        Some("true" | "on" | "1" | "match") => true,
+        Some(_) => return Err(unsupported("header", "use true, false or match")),
     };
     let (delimiter, null) = (
         character("delimiter", delimiter)?,

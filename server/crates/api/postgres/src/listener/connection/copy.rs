@@ -277,7 +277,9 @@ impl Connection {
         copy: &CopyStatement,
     ) -> Result<(), Error> {
         let bytes_max = self.context.limits.command_bytes_max;
-        let mut reader = CopyReader::new(copy.format.clone(), import.types.clone(), bytes_max);
+        let names = import.fields.iter().map(|own| own.name.clone()).collect();
+        let mut reader = CopyReader::new(copy.format.clone(), import.types.clone(), bytes_max)
+            .with_options(&copy.import, names)?;
         let mut is_done = false;
         while !is_done {
             match self.client.receive_copy_data().await? {
