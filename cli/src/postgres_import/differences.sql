@@ -1,6 +1,6 @@
 -- Returns the JSON form of a `Step` for each difference or loss that needs no statement and does not affect access.
 , findings (object, difference, loss) AS (
-  SELECT 'database', format('its time zone is %s, but dates and times are computed in UTC', value), NULL FROM other_time_zones
+  SELECT 'database', format('its time zone is %s, but a session uses UTC unless it sets a time zone', value), NULL FROM other_time_zones
 UNION
   SELECT 'database', format('its collation is %s, but strings sort by their bytes', locale), NULL
   FROM pg_database d, coalesce(to_jsonb(d)->>'datlocale', to_jsonb(d)->>'daticulocale', datcollate::text) locale

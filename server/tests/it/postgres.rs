@@ -24,6 +24,7 @@ mod settings;
 mod statements;
 mod templates;
 mod text_search;
+mod time_zones;
 mod transactions;
 
 use serde_json::Value;

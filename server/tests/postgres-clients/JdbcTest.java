@@ -81,9 +81,9 @@ public class JdbcTest {
             check(tags, row.getArray(1).getArray());
             check(null, insert.getWarnings());
         }
-        var today = db.prepareStatement("SELECT current_date");
-        today.execute();
-        check(true, today.getWarnings().getMessage().contains("Asia/Kolkata"));
+        ResultSet local = db.prepareStatement("SELECT to_char(to_timestamp(0), 'HH24:MI')").executeQuery();
+        check(true, local.next());
+        check("05:30", local.getString(1));
     }
 
     static void batches(Connection db) throws SQLException {

@@ -106,7 +106,10 @@ async fn startup_parameters_are_applied_or_rejected() {
     .await
     .unwrap();
     let settings = "DISCARD ALL; SELECT current_schema(), current_setting('statement_timeout'), current_setting('TimeZone')";
-    assert_eq!(client.ok(settings).await, json!([["app", "5s", "UTC"]]));
+    assert_eq!(
+        client.ok(settings).await,
+        json!([["app", "5s", "Asia/Tokyo"]])
+    );
     node.stop().await;
 }
 

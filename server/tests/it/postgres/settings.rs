@@ -1,45 +1,24 @@
 //! The settings that drivers, poolers, dumps and pgvector's clients send.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{TABLE, start};
 use crate::harness::PgClient;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_time_zone_other_than_utc_causes_warnings() {
-    let (node, mut client) = start("CREATE TABLE t (id INT PRIMARY KEY, at TIMESTAMPTZ)").await;
-    let warns = |response: &Value| {
-        assert_eq!(response["status"], "success", "{response}");
-        response["notices"].to_string().contains("computed in UTC")
-    };
-    for zone in ["GMT-05:30", "Asia/Tokyo"] {
-        let response = client.sql(&format!("SET TIME ZONE '{zone}'")).await;
-        assert!(warns(&response));
+async fn the_time_zone_is_reported_as_in_postgres() {
+    let (node, mut client) = start(TABLE).await;
+    for (written, zone) in [
+        ("'GMT-05:30'", "GMT-05:30"),
+        ("'asia/tokyo'", "Asia/Tokyo"),
+        ("-7", "<-07>+07"),
+        ("INTERVAL '-05:30' HOUR TO MINUTE", "<-05:30>+05:30"),
+        ("INTERVAL '+00:00' HOUR TO MINUTE", "UTC"),
+    ] {
+        let response = client.sql(&format!("SET TIME ZONE {written}")).await;
         assert_eq!(response["settings"], json!({"TimeZone": zone}));
+        assert_eq!(client.ok("SHOW TIME ZONE").await, json!([[zone]]));
     }
-    assert_eq!(client.ok("SHOW TIME ZONE").await, json!([["UTC"]]));
-    for (value, is_local) in [("2024-01-05 09:00", true), ("2024-01-05 09:00+09", false)] {
-        client.queue("SELECT id FROM t WHERE at = $1", &[value], 0);
-        assert_eq!(warns(&client.sync().await), is_local);
-        let response = client
-            .sql(&format!("SELECT now() FROM t WHERE at = '{value}'"))
-            .await;
-        assert_eq!(warns(&response), is_local);
-    }
-    assert!(warns(
-        &client.sql("ALTER TABLE t ALTER at TYPE timestamptz").await
-    ));
-    for value in ["current_date", "at::date", "date_trunc('day', at)"] {
-        assert!(
-            warns(&client.sql(&format!("SELECT {value} FROM t")).await),
-            "{value}"
-        );
-    }
-    assert!(!warns(
-        &client
-            .sql("SET timezone = 'Etc/UTC'; SELECT current_date")
-            .await
-    ));
     node.stop().await;
 }
 

@@ -313,18 +313,13 @@ async fn a_transaction_can_leave_many_cursors_open() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_session_statements_of_frameworks_are_accepted() {
     let (node, mut client) = start(TABLE).await;
-    for (zone, warns) in [
-        ("INTERVAL '+00:00' HOUR TO MINUTE", false),
-        ("INTERVAL '-05:30' HOUR TO MINUTE", true),
-        ("-7", true),
+    for zone in [
+        "INTERVAL '+00:00' HOUR TO MINUTE",
+        "INTERVAL '-05:30' HOUR TO MINUTE",
+        "-7",
     ] {
         let response = client.sql(&format!("SET TIME ZONE {zone}")).await;
         assert_eq!(response["error"], Value::Null, "{zone}");
-        assert_eq!(
-            response.to_string().contains("computed in UTC"),
-            warns,
-            "{response}"
-        );
     }
     let (first, second) = (connect(&node, "root").await, connect(&node, "root").await);
     // These are PostgreSQL's results.

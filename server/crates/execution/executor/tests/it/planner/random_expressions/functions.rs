@@ -35,7 +35,7 @@ const CALLS: &str = "asinh(#); atan(#); cbrt(#); cosh(#); ln(abs(# / 2) + 1); si
     starts_with(x, y); contains(x, y); levenshtein(x, y); concat(x, #, @, ti); concat_ws(y, x, #, b, @); \
     x ~ 'a.?'; x ~* '^a'; x !~ 'b'; x !~* 'B'; x SIMILAR TO 'a_'; regexp_like(x, 'É', 'i'); \
     regexp_replace(x, '(.)', '\\1\\1', 'g'); regexp_replace(x, '[aé]', y); regexp_count(x, '.', 2); regexp_instr(x, '.', 1, 2); \
-    date_trunc('week', @); date_bin(INTERVAL '5 hours', @); timezone('Asia/Tokyo', @); @ AT TIME ZONE '-03:30'; \
+    date_trunc('week', @); date_bin(INTERVAL '5 hours', @); timezone('Asia/Tokyo', @); @ AT TIME ZONE 'America/St_Johns'; \
     to_char(@, 'Day DD Mon YYYY HH12:MI:SS.US TZ'); to_char(@, '%Y-%m-%d %H:%M'); to_char(ti, 'HH24:MI'); to_char(#, 'S999D99'); \
     to_local_time(dt); to_unixtime(@); from_unixtime(s); to_timestamp_seconds(s); to_timestamp_millis(s); to_timestamp_micros(i); \
     to_date(ts); to_timestamp(n); to_timestamp(s); to_timestamp(ts); to_time(ts); \

@@ -1,0 +1,262 @@
+//! The session's time zone. The expected values of expressions and writes are those of PostgreSQL 15.
+
+use crate::harness::TestNode;
+use crate::postgres_comparison::connection::Connection;
+
+const SETUP: [&str; 2] = [
+    "CREATE SHARED TABLE t (id INT PRIMARY KEY, at TIMESTAMPTZ, ts TIMESTAMP, day DATE, body TEXT)",
+    "INSERT INTO t (id, at, ts, day) VALUES (1, '2024-03-10 03:30:00+00', '2024-03-09 22:30', '2024-03-10')",
+];
+const NEW_YORK: &str = "SET TIME ZONE 'America/New_York'";
+const UTC: &str = "SET TIME ZONE 'UTC'";
+
+/// Each zone with expressions and their results.
+const RESULTS: &[(&str, &[(&str, &str)])] = &[
+    (
+        "'America/New_York'",
+        &[
+            ("at", "2024-03-09 22:30:00-05"),
+            ("at::text", "2024-03-09 22:30:00-05"),
+            ("at::date", "2024-03-09"),
+            ("at::time", "22:30:00"),
+            ("at::timestamp", "2024-03-09 22:30:00"),
+            ("ts::timestamptz", "2024-03-09 22:30:00-05"),
+            ("day::timestamptz", "2024-03-10 00:00:00-05"),
+            ("'x' || at", "x2024-03-09 22:30:00-05"),
+            ("to_jsonb(at)", r#""2024-03-09T22:30:00-05:00""#),
+            ("at = ts", "t"),
+            ("at = '2024-03-09 22:30'", "t"),
+            ("at < day", "t"),
+            ("at IN ('2024-03-09 22:30', '2024-01-01')", "t"),
+            ("coalesce(NULL, ts, at)", "2024-03-09 22:30:00-05"),
+            ("TIMESTAMPTZ '2024-03-10 02:30'", "2024-03-10 03:30:00-04"),
+            ("TIMESTAMPTZ '2024-11-03 01:30'", "2024-11-03 01:30:00-05"),
+            (
+                "TIMESTAMPTZ '1800-01-01 00:00:00+00'",
+                "1799-12-31 19:03:58-04:56:02",
+            ),
+            ("at + INTERVAL '1 day'", "2024-03-10 22:30:00-04"),
+            ("at + INTERVAL '24 hours'", "2024-03-10 23:30:00-04"),
+            ("at - INTERVAL '8 months'", "2023-07-09 22:30:00-04"),
+            ("at - ts", "PT0S"),
+            ("age(at + INTERVAL '1 day', at)", "P1D"),
+            ("extract(hour FROM at)", "22"),
+            ("extract(epoch FROM at)::bigint", "1710041400"),
+            ("date_trunc('day', at)", "2024-03-09 00:00:00-05"),
+            ("date_trunc('month', day)", "2024-03-01 00:00:00-05"),
+            (
+                "date_bin('1 hour', at, '2024-01-01 00:10')",
+                "2024-03-09 22:10:00-05",
+            ),
+            ("to_char(at, 'DD HH24 TZ OF')", "09 22 EST -05"),
+            (
+                "to_timestamp('2024-07-01 12', 'YYYY-MM-DD HH24')",
+                "2024-07-01 12:00:00-04",
+            ),
+            ("to_timestamp(0)", "1969-12-31 19:00:00-05"),
+            (
+                "make_timestamptz(2024, 7, 1, 12, 0, 0)",
+                "2024-07-01 12:00:00-04",
+            ),
+            ("at AT TIME ZONE 'Asia/Tokyo'", "2024-03-10 12:30:00"),
+            ("ARRAY[at]", r#"{"2024-03-09 22:30:00-05"}"#),
+            (
+                "now()::timestamp = now() AT TIME ZONE 'America/New_York'",
+                "t",
+            ),
+            (
+                "current_date = (now() AT TIME ZONE 'America/New_York')::date",
+                "t",
+            ),
+            (
+                "(SELECT max(d) FROM generate_series(DATE '2024-03-09', DATE '2024-03-11', INTERVAL '1 day') d)",
+                "2024-03-11 00:00:00-04",
+            ),
+        ],
+    ),
+    (
+        "'Australia/Lord_Howe'",
+        &[
+            ("at", "2024-03-10 14:30:00+11"),
+            ("at + INTERVAL '1 month'", "2024-04-10 14:30:00+10:30"),
+            ("TIMESTAMPTZ '2024-10-06 02:15'", "2024-10-06 02:45:00+11"),
+            (
+                "TIMESTAMPTZ '2024-04-07 01:45'",
+                "2024-04-07 01:45:00+10:30",
+            ),
+            ("to_char(at + INTERVAL '1 month', 'TZH TZM')", "+10 30"),
+        ],
+    ),
+    ("-7", &[("at", "2024-03-09 20:30:00-07")]),
+    ("'GMT-05:30'", &[("at", "2024-03-10 09:00:00+05:30")]),
+    ("'+02:00'", &[("at", "2024-03-10 01:30:00-02")]),
+    (
+        "INTERVAL '-05:30' HOUR TO MINUTE",
+        &[("at", "2024-03-09 22:00:00-05:30")],
+    ),
+];
+
+/// Runs statements, and returns the rows of the last one with `|` between their values.
+async fn run(client: &mut Connection, statements: &[&str]) -> Vec<String> {
+    let mut rows = Vec::new();
+    for sql in statements {
+        rows = client.query(sql).await.expect(sql).rows;
+    }
+    let line = |row: Vec<Option<String>>| Vec::from_iter(row.into_iter().flatten()).join("|");
+    rows.into_iter().map(line).collect()
+}
+
+async fn start(direct_rows_max: &str) -> (TestNode, Connection) {
+    let node = TestNode::start_with(&[("KALAMDB_LIMITS_DIRECT_ROWS_MAX", direct_rows_max)]).await;
+    let mut client = Connection::to_kalamdb(&node).await;
+    run(&mut client, &SETUP).await;
+    (node, client)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_compilers_return_the_results_of_postgres() {
+    for direct_rows_max in ["1000", "0"] {
+        let (node, mut client) = start(direct_rows_max).await;
+        let mut differences = Vec::new();
+        for (zone, cases) in RESULTS {
+            run(&mut client, &[&format!("SET TIME ZONE {zone}")]).await;
+            for (expr, expected) in *cases {
+                let outcome = client.query(&format!("SELECT {expr} FROM t")).await;
+                let value = outcome.map(|result| result.rows[0][0].clone());
+                if value != Ok(Some((*expected).to_owned())) {
+                    differences.push(format!("{zone}: {expr}: {value:?}, not {expected}"));
+                }
+            }
+        }
+        assert!(
+            differences.is_empty(),
+            "{direct_rows_max}: {differences:#?}"
+        );
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writes_convert_local_times() {
+    let (node, mut client) = start("1000").await;
+    let instant = "TIMESTAMPTZ '2024-07-01 02:00+00'";
+    let insert =
+        format!("INSERT INTO t VALUES (2, '2024-07-01 12:00', {instant}, {instant}, {instant})");
+    let statements = [
+        NEW_YORK,
+        &insert,
+        "INSERT INTO t (id, at, ts) SELECT 3, ts, at FROM t WHERE id = 1",
+        "INSERT INTO t (id, ts) VALUES (4, '2024-07-01 12:00')",
+        "UPDATE t SET at = ts WHERE ts > '2024-07-01'",
+        UTC,
+        "SELECT id, at, ts, day, body FROM t WHERE id > 1 ORDER BY id",
+    ];
+    assert_eq!(
+        run(&mut client, &statements).await,
+        [
+            "2|2024-07-01 16:00:00+00|2024-06-30 22:00:00|2024-06-30|2024-06-30 22:00:00-04",
+            "3|2024-03-10 03:30:00+00|2024-03-09 22:30:00",
+            "4|2024-07-01 16:00:00+00|2024-07-01 12:00:00",
+        ]
+    );
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn parameters_and_copy_are_read_in_the_zone() {
+    let (node, mut client) = start("1000").await;
+    run(&mut client, &[NEW_YORK]).await;
+    for value in ["2024-03-09 22:30", "2024-03-10 12:30+09"] {
+        let sql = "SELECT to_timestamp(0) FROM t WHERE at = $1";
+        let result = client
+            .execute(sql, &[Some(value.to_owned())])
+            .await
+            .unwrap();
+        assert_eq!(result.types, ["timestamptz"]);
+        assert_eq!(result.rows, [[Some("1969-12-31 19:00:00-05".to_owned())]]);
+    }
+    let mut importer = crate::harness::PgClient::open(&node, "root").await;
+    importer.ok(NEW_YORK).await;
+    importer
+        .copy_in("COPY t (id, at) FROM STDIN", "2\t2024-07-01 12:00\n", 100)
+        .await;
+    let read = [UTC, "SELECT at FROM t WHERE id = 2"];
+    assert_eq!(run(&mut client, &read).await, ["2024-07-01 16:00:00+00"]);
+
+    // A binary value is the instant, also inside an array.
+    let binary = super::connect(&node, "root").await;
+    binary.batch_execute(NEW_YORK).await.unwrap();
+    let sql = "SELECT at, ARRAY[at] FROM t WHERE id = 1";
+    let row = binary.query_one(sql, &[]).await.unwrap();
+    let instant = std::time::UNIX_EPOCH + std::time::Duration::from_secs(1_710_041_400);
+    assert_eq!(row.get::<_, std::time::SystemTime>(0), instant);
+    assert_eq!(row.get::<_, Vec<std::time::SystemTime>>(1), [instant]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cached_statements_views_and_routines_follow_the_zone() {
+    let (node, mut client) = start("1000").await;
+    let definitions = [
+        "CREATE VIEW days AS SELECT at::date AS day FROM t",
+        "CREATE FUNCTION day_of(x TIMESTAMPTZ) RETURNS DATE LANGUAGE plpgsql AS $$ DECLARE d TIMESTAMP := x; BEGIN RETURN d::date; END $$",
+        "CREATE SHARED TABLE keyed (at TIMESTAMPTZ PRIMARY KEY)",
+        "INSERT INTO keyed VALUES ('2024-03-10 03:30+00')",
+    ];
+    run(&mut client, &definitions).await;
+    for (zone, day, found) in [
+        (UTC, "2024-03-10", 0),
+        (NEW_YORK, "2024-03-09", 1),
+        (UTC, "2024-03-10", 0),
+    ] {
+        for sql in [
+            "SELECT at::date FROM t WHERE id = 1",
+            "SELECT day FROM days",
+            "SELECT day_of(at) FROM t",
+            "UPDATE t SET day = at WHERE id = 1 RETURNING day",
+        ] {
+            assert_eq!(run(&mut client, &[zone, sql]).await, [day], "{zone}: {sql}");
+        }
+        let lookup = "SELECT at FROM keyed WHERE at = TIMESTAMP '2024-03-09 22:30'";
+        assert_eq!(run(&mut client, &[lookup]).await.len(), found, "{zone}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn defaults_follow_the_zone_and_stored_conditions_do_not() {
+    let (node, mut client) = start("1000").await;
+    let statements = [
+        NEW_YORK,
+        "CREATE SHARED TABLE d (id INT PRIMARY KEY, created TIMESTAMPTZ DEFAULT now(), wall TIMESTAMP DEFAULT now(),
+           fixed TIMESTAMPTZ DEFAULT '2024-01-01 22:00' CHECK (extract(hour FROM fixed) = 3),
+           utc_day DATE GENERATED ALWAYS AS (fixed::date) STORED)",
+        "SET TIME ZONE 'Asia/Tokyo'",
+        "INSERT INTO d (id) VALUES (1)",
+        UTC,
+        "SELECT created > now() - INTERVAL '1 hour' AND created <= now(), wall = created AT TIME ZONE 'Asia/Tokyo', fixed, utc_day FROM d",
+    ];
+    let rows = run(&mut client, &statements).await;
+    assert_eq!(rows, ["t|t|2024-01-02 03:00:00+00|2024-01-02"]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forms_that_would_ignore_the_zone_are_rejected() {
+    let (node, mut client) = start("1000").await;
+    run(&mut client, &[NEW_YORK]).await;
+    for (expr, message) in [
+        ("at AT TIME ZONE '+02:00'", "east or west"),
+        (
+            "count(*) OVER (ORDER BY at RANGE INTERVAL '1 day' PRECEDING)",
+            "RANGE of days",
+        ),
+    ] {
+        let error = client
+            .query(&format!("SELECT {expr} FROM t"))
+            .await
+            .unwrap_err();
+        assert!(error.contains(message), "{error}");
+    }
+    node.stop().await;
+}
