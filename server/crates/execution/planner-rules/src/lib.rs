@@ -7,7 +7,7 @@
 //!
 //! | Module | Purpose |
 //! |---|---|
-//! | `optimizer_rules` | Lists DataFusion's optimizer rules with our replacements and additions. |
+//! | `optimizer_rules` | Lists the optimizer rules and settings that are in use, with their workarounds. |
 //! | `semantics` | Gives syntax, types, operators and functions PostgreSQL's meaning. |
 //! | `workarounds` | Avoids wrong results and errors that DataFusion bugs would cause. |
 //! | `limits` | Bounds the memory and CPU time of a query, and makes it cancellable. |
@@ -37,7 +37,7 @@ pub use limits::sort_orders::limit_sort_orders;
 pub use limits::syntax_size::check_syntax;
 pub use limits::yield_after_batch::yield_after_batch;
 pub use limits::{BATCH_ROWS, cancellation, memory, spilling};
-pub use optimizer_rules::{optimizer_rules, physical_optimizer_rules};
+pub use optimizer_rules::{optimizer_rules, physical_optimizer_rules, restrict_optimizer};
 pub use semantics::cast_types::CastTypePlanner;
 pub use semantics::checked_arithmetic::CheckedArithmetic;
 pub use semantics::enum_order::order_enums;
@@ -72,5 +72,7 @@ pub use workarounds::except_intersect_all::number_duplicates;
 pub use workarounds::failed_limits::evaluate_limits;
 pub use workarounds::functional_dependencies::DependencyPlanner;
 pub use workarounds::lateral_unnest::flatten_lateral_unnests;
+pub use workarounds::project_recursive_terms::project_recursive_terms;
 pub use workarounds::remove_repeated_sort_keys::remove_repeated_sort_keys;
+pub use workarounds::sort_above_windows::keep_sorts_above_windows;
 pub use workarounds::subqueries::null_aware_predicates::NullAwareSubqueries;

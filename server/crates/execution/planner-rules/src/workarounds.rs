@@ -15,13 +15,15 @@ pub(crate) mod defer_join_keys;
 pub(crate) mod except_intersect_all;
 pub(crate) mod failed_limits;
 pub(crate) mod functional_dependencies;
+pub(crate) mod hide_input_orders;
 pub(crate) mod keep_filter_above_aggregate;
 pub(crate) mod keep_regex_backslashes;
 pub(crate) mod lateral_unnest;
-
+pub(crate) mod project_recursive_terms;
 pub(crate) mod qualify_wildcards;
 pub(crate) mod range_frames;
 pub(crate) mod remove_repeated_sort_keys;
+pub(crate) mod sort_above_windows;
 pub(crate) mod strip_coalesce_metadata;
 pub(crate) mod strip_comparison_metadata;
 pub(crate) mod strip_values_metadata;

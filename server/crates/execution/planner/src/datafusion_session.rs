@@ -20,7 +20,8 @@ use kalam_planner_rules::spilling::{SpillRuntimes, can_spill};
 use kalam_planner_rules::{
     BATCH_ROWS, CastTypePlanner, CheckedArithmetic, FilteredArguments, NullAwareSubqueries,
     aggregate_functions, expr_planners, limit_batch_bytes, optimizer_rules,
-    physical_optimizer_rules, physical_rule, scalar_functions, yield_after_batch,
+    physical_optimizer_rules, physical_rule, restrict_optimizer, scalar_functions,
+    yield_after_batch,
 };
 use kalam_query_runtime::resources::{QueryResources, RunMode};
 use kalam_query_runtime::{Error, PlanningTask};
@@ -133,16 +134,7 @@ pub(super) fn session_template(pool: Arc<dyn MemoryPool>) -> SessionState {
     // every cast as nullable.
     let execution = &mut config.options_mut().execution;
     execution.skip_physical_aggregate_schema_check = true;
-    // These optimizations confuse columns that have the same name. The first loses the matches of a join on the keys of
-    // `GROUP BY t.id, u.id`. The second sorts `SELECT 10 - a AS a FROM (SELECT DISTINCT a FROM t) s ORDER BY a LIMIT 1` by the inner `a`.
-    let optimizer = &mut config.options_mut().optimizer;
-    optimizer.top_down_join_key_reordering = false;
-    optimizer.enable_topk_aggregation = false;
-    // Scans take no dynamic filters, so DataFusion would add a filter operator. Each partition of a join then waits for the
-    // others, and `SELECT name, b.id FROM a JOIN b USING (id) ORDER BY b.id` never ends.
-    optimizer.enable_join_dynamic_filter_pushdown = false;
-    optimizer.enable_topk_dynamic_filter_pushdown = false;
-    optimizer.enable_aggregate_dynamic_filter_pushdown = false;
+    restrict_optimizer(config.options_mut());
     let runtime = RuntimeEnvBuilder::new()
         .with_memory_pool(pool)
         .with_disk_manager_builder(

@@ -14,8 +14,9 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use kalam_arrow_results::ResultConsumer;
 use kalam_model::{Field, ViewDef};
 use kalam_planner_rules::{
-    aggregate_functions, cancellation, evaluate_limits, limit_sort_orders, memory, parameter_count,
-    reduced_batch_rows, short_circuit_plan,
+    aggregate_functions, cancellation, evaluate_limits, keep_sorts_above_windows,
+    limit_sort_orders, memory, parameter_count, project_recursive_terms, reduced_batch_rows,
+    short_circuit_plan,
 };
 use kalam_query_runtime::output::json_encoding::fields_of;
 use kalam_query_runtime::resources::memory_shares::QueryMemory;
@@ -235,8 +236,8 @@ fn physical(
     state: &SessionState,
 ) -> PlanResult<(Arc<dyn ExecutionPlan>, TaskContext)> {
     let plan = kalam_planner_rules::extract_deferred_keys(state.optimize(plan)?, state)?;
-    let plan = limit_sort_orders(plan)?;
-    let plan = short_circuit_plan(plan, state.execution_props())?;
+    let plan = keep_sorts_above_windows(limit_sort_orders(plan)?)?;
+    let plan = project_recursive_terms(short_circuit_plan(plan, state.execution_props())?)?;
     let planned = |state: &SessionState| {
         let planner = state.query_planner();
         task.handle

@@ -60,7 +60,7 @@ pub(crate) fn add_checkpoints(expr: Expr) -> Result<Transformed<Expr>> {
 }
 
 /// Returns a call that has the value of `expr`. The optimizer knows nothing about the order of its results.
-pub(super) fn checkpoint(expr: Expr) -> Expr {
+pub(crate) fn checkpoint(expr: Expr) -> Expr {
     let function = Checkpoint(Signature::any(1, Volatility::Immutable));
     ScalarUDF::new_from_impl(function).call(vec![expr])
 }

@@ -3,16 +3,12 @@
 //! Pushing a condition below a projection replaces each column with its expression. With `SELECT a + a AS a FROM (…)`,
 //! the condition doubles at each level. Joins and unions copy it to each of their inputs.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::{TreeNode as _, TreeNodeRecursion};
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{Expr, Filter, LogicalPlan};
-use datafusion::physical_expr::expressions::Column;
-use datafusion::physical_plan::ExecutionPlan;
-use datafusion::physical_plan::projection::ProjectionExec;
 
 use super::plan_size::{ExprSize, NODES_MAX};
 
@@ -28,12 +24,7 @@ const CASE_DEPTH_MAX: usize = 4;
 /// Returns the plan that replaces `filter` instead of a pushdown, if some of its conditions must stay where they are.
 /// The other conditions get a filter of their own below, which the optimizer visits next.
 pub(crate) fn keep_growing_conditions(filter: &Filter) -> Result<Option<LogicalPlan>> {
-    // DataFusion merges consecutive filters and pushes them in the same step.
-    let (mut conditions, mut input) = (split_conjunction(&filter.predicate), &filter.input);
-    while let LogicalPlan::Filter(below) = &**input {
-        conditions.splice(..0, split_conjunction(&below.predicate));
-        input = &below.input;
-    }
+    let (conditions, input) = merged_conditions(filter);
     let columns = match &**input {
         LogicalPlan::Projection(projection) => &projection.expr,
         LogicalPlan::Aggregate(aggregate) => &aggregate.group_expr,
@@ -65,54 +56,31 @@ pub(crate) fn keep_growing_conditions(filter: &Filter) -> Result<Option<LogicalP
     if kept.is_empty() {
         return Ok(None);
     }
+    stack_filters(input, [pushed, kept]).map(Some)
+}
+
+/// Returns the conditions of consecutive filters, which DataFusion merges and pushes in the same step, and their input.
+pub(crate) fn merged_conditions(filter: &Filter) -> (Vec<&Expr>, &Arc<LogicalPlan>) {
+    let (mut conditions, mut input) = (split_conjunction(&filter.predicate), &filter.input);
+    while let LogicalPlan::Filter(below) = &**input {
+        conditions.splice(..0, split_conjunction(&below.predicate));
+        input = &below.input;
+    }
+    (conditions, input)
+}
+
+/// Returns `input` with a filter for each list of conditions. The first list is the lower one.
+pub(crate) fn stack_filters(
+    input: &Arc<LogicalPlan>,
+    lists: [Vec<&Expr>; 2],
+) -> Result<LogicalPlan> {
     let mut plan = Arc::clone(input);
-    for conditions in [pushed, kept] {
+    for conditions in lists {
         if let Some(condition) = conjunction(conditions.into_iter().cloned()) {
             plan = Arc::new(LogicalPlan::Filter(Filter::try_new(condition, plan)?));
         }
     }
-    Ok(Some(Arc::unwrap_or_clone(plan)))
-}
-
-/// Returns whether the physical optimizer may push filters down in `plan`. Its rule cannot be stopped at one operator.
-pub(crate) fn allows_physical_pushdown(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
-    Ok(inlined_sizes(plan)?.is_some())
-}
-
-/// Returns the sizes of the computed columns by name, if each column in them is replaced with its own expression. Returns
-/// `None` if that adds too much to one of them.
-fn inlined_sizes(plan: &Arc<dyn ExecutionPlan>) -> Result<Option<HashMap<String, usize>>> {
-    let mut inputs = HashMap::<String, usize>::new();
-    for child in plan.children() {
-        let Some(sizes) = inlined_sizes(child)? else {
-            return Ok(None);
-        };
-        for (name, size) in sizes {
-            let known = inputs.entry(name).or_default();
-            *known = size.max(*known);
-        }
-    }
-    let Some(projection) = plan.downcast_ref::<ProjectionExec>() else {
-        return Ok(Some(inputs));
-    };
-    let mut outputs = HashMap::<String, usize>::new();
-    for output in projection.expr() {
-        let (mut own, mut added) = (0_usize, 0_usize);
-        output.expr.apply(|part| {
-            let column = part.downcast_ref::<Column>();
-            match column.and_then(|column| inputs.get(column.name())) {
-                Some(size) => added += size,
-                None => own += 1,
-            }
-            Ok(TreeNodeRecursion::Continue)
-        })?;
-        if own > 0 && added > COPIED_NODES_MAX {
-            return Ok(None);
-        }
-        let known = outputs.entry(output.alias.clone()).or_default();
-        *known = (own + added).max(*known);
-    }
-    Ok(Some(outputs))
+    Ok(Arc::unwrap_or_clone(plan))
 }
 
 /// Returns the size of an output column's expression, or `None` if it only passes a column on.

@@ -89,11 +89,13 @@ fn pack(keys: &mut Vec<SortExpr>, kept: usize) {
     let (options, values): (Vec<SortOptions>, Vec<Expr>) = rest
         .map(|key| (SortOptions::new(!key.asc, key.nulls_first), key.expr))
         .unzip();
-    let function = ScalarUDF::new_from_impl(PackedKeys {
-        options,
-        signature: Signature::variadic_any(Volatility::Immutable),
-    });
-    keys.push(function.call(values).sort(true, false));
+    keys.push(packed_keys(options, values).sort(true, false));
+}
+
+/// Returns a call that encodes `values` as bytes that compare like them.
+pub(crate) fn packed_keys(options: Vec<SortOptions>, values: Vec<Expr>) -> Expr {
+    let signature = Signature::variadic_any(Volatility::Immutable);
+    ScalarUDF::new_from_impl(PackedKeys { options, signature }).call(values)
 }
 
 /// Returns a chain of window operators with the columns of `window`. The rows are still sorted only once.

@@ -3,7 +3,7 @@
 //! DataFusion 56 has one flag per join for whether NULLs are equal, and later moves `=` conditions into such a join:
 //! `SELECT count(*) FROM t x JOIN t y ON x.id IS NOT DISTINCT FROM y.id WHERE x.a = y.a` returns 3 instead of 2.
 //!
-//! It also drops a key that reads several tables, if it reorders those tables:
+//! Version 56.0 also drops a key that reads several tables, if it reorders those tables:
 //! `SELECT count(*) FROM t x CROSS JOIN t y JOIN u ON u.t_id = x.id AND u.id = y.id - x.id` returns 9 instead of 2.
 
 use datafusion::common::tree_node::Transformed;

@@ -3,7 +3,7 @@
 //! With `g` as `SELECT a FROM t GROUP BY a`, DataFusion 56 takes `a` for unique in
 //! `SELECT a, u.id AS x FROM g JOIN u ON t_id = a GROUP BY a, u.id ORDER BY a, x DESC`.
 //!
-//! It therefore does not sort by `x`. It also drops a DISTINCT, a grouping column or a join of such rows. A rebuilt node
+//! It therefore does not sort by `x`. It also drops a DISTINCT or a grouping column of such rows. A rebuilt node
 //! has the wrong dependencies again, so they are corrected before each use.
 
 use std::sync::Arc;
