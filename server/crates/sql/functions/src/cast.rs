@@ -10,7 +10,7 @@ use kalam_link_core::{DataType, Decimal, Value};
 use crate::TEXT_BYTES_MAX;
 use crate::coerce::time::{
     DAY_MICROS, EPOCH_DAYS_FROM_CE, TimePrecision, parse_date, parse_date_time, parse_time,
-    with_microseconds, with_seconds, without_time,
+    with_microseconds, with_seconds, without_offset, without_time,
 };
 use crate::coerce::{check_json, embedding_from_json, normalize_f32, normalize_f64};
 use crate::decimal_arithmetic::{self, PrecisionScale};
@@ -80,6 +80,16 @@ pub fn rounded_time(value: &Value, target: DataType) -> Option<Value> {
     match (value, target) {
         (Value::Text(text), DataType::Timestamp | DataType::DateTime) => {
             with_microseconds(text).map(Value::Text)
+        }
+        _ => None,
+    }
+}
+
+/// Returns `value` without its offset, if it is a string with one and `target` is TIMESTAMP.
+pub fn local_time(value: &Value, target: DataType) -> Option<Value> {
+    match (value, target) {
+        (Value::Text(text), DataType::Timestamp) => {
+            without_offset(text).map(|time| Value::Text(time.to_owned()))
         }
         _ => None,
     }

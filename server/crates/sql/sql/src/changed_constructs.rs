@@ -57,6 +57,27 @@ const CONSTRUCTS: &[Construct] = &[
             || part.prints(DataType::DateTime)
             || part.prints(DataType::Time)
     }),
+    (
+        V6,
+        "a cast of a string with an offset to TIMESTAMP",
+        |part| {
+            let may_have_offset = |own: &Operand| {
+                own.ty().may_be_text()
+                    && !own.is_null()
+                    && own
+                        .literal()
+                        .is_none_or(|text| crate::without_offset(text).is_some())
+            };
+            match &part.value.ast {
+                ast::Expr::TypedString(typed) => {
+                    let text = typed.value.value.clone().into_string();
+                    part.value.is(DataType::Timestamp)
+                        && text.is_some_and(|text| crate::without_offset(&text).is_some())
+                }
+                _ => part.casts_to(DataType::Timestamp) && part.has(may_have_offset),
+            }
+        },
+    ),
     (V5, "base64 in encode()", |part| {
         part.calls("encode") && !matches!(part.literal(1), Some("hex" | "base64pad" | "escape"))
     }),

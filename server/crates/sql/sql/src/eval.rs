@@ -121,7 +121,10 @@ impl TypedNode {
                 if let Node::Parameter { index, .. } = input.node {
                     params::check_unit(context.statement()?.params, index, *target)?;
                 }
-                let value = input.eval(rows, context)?;
+                let mut value = input.eval(rows, context)?;
+                if *rounds_time && let Some(local) = cast::local_time(&value, *target) {
+                    value = Cow::Owned(local);
+                }
                 // A distance casts both operands, and a copy would cost more than the distance.
                 if matches!(target, DataType::Embedding(_)) && value.data_type() == Some(*target) {
                     return Ok(value);

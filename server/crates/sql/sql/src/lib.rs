@@ -64,7 +64,9 @@ pub use kalam_functions::cast::timestamp_in_text;
 pub use kalam_functions::coerce::assignment_cast::{
     coerce_literal, coerce_written, rounds_literals, with_text_form,
 };
-pub use kalam_functions::coerce::time::{with_microseconds, with_seconds, without_time};
+pub use kalam_functions::coerce::time::{
+    with_microseconds, with_seconds, without_offset, without_time,
+};
 pub use kalam_functions::coerce::{check_json, coerce};
 pub use kalam_functions::json_operators::{
     JsonKey, is_json_container, json_concat, json_text, json_value, replace_unpaired_surrogates,

@@ -117,6 +117,13 @@ pub fn without_time(text: &str) -> Option<&str> {
     (!time.is_empty() && parse_date_time(text).is_some()).then_some(date)
 }
 
+/// Returns a date and time without its offset, if that is not zero. As in PostgreSQL, a cast to TIMESTAMP ignores the offset.
+#[must_use]
+pub fn without_offset(text: &str) -> Option<&str> {
+    let has_offset = parse_date_time(text)?.offset_seconds? != 0;
+    text.get(..text.rfind(['+', '-'])?).filter(|_| has_offset)
+}
+
 /// Returns whether `text` has the form of a date or a time, but names none, such as `2026-02-30` or `25:00`.
 pub(crate) fn has_field_out_of_range(text: &str) -> bool {
     let is_valid = |text: &str| parse_date_time(text).is_some() || parse_time(text).is_some();

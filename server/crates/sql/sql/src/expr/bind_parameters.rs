@@ -11,6 +11,7 @@ use kalam_model::user_column;
 use serde_json::Value as Json;
 use sqlparser::ast;
 
+use super::casts::drop_offset;
 use super::compile::{cast_to, constant, fold, is_foldable, needs_planner, require};
 use super::concat::{concatenation, is_json_scalar};
 use super::conditions::{between, in_list};
@@ -57,7 +58,11 @@ impl Binder<'_> {
                 {
                     return Ok(constant(value));
                 }
-                let cast = cast_to(self.expr(*input)?, target, on_failure, self.ast)?;
+                let mut input = self.expr(*input)?;
+                if rounds_time {
+                    drop_offset(&mut input, target);
+                }
+                let cast = cast_to(input, target, on_failure, self.ast)?;
                 return Ok(cast.with_rounded_time(rounds_time));
             }
             Node::AddInterval { input, by } => {

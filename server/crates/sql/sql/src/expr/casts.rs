@@ -1,7 +1,7 @@
 //! Compiles explicit casts, and reads a string literal as the type that it is cast to or compared with.
 
 use kalam_functions::bytea;
-use kalam_functions::cast::local_date;
+use kalam_functions::cast::{local_date, local_time};
 use kalam_functions::decimal_arithmetic::{unconstrained_decimal, with_exponent};
 use kalam_functions::result_types::{is_decimal, is_integer};
 use kalam_link_core::{DataType, Value};
@@ -100,6 +100,7 @@ impl Compiler<'_> {
             input = before_cast(input, target, ast)?;
         }
         drop_time(&mut input, target);
+        drop_offset(&mut input, target);
         let is_time = matches!(target, DataType::Timestamp | DataType::DateTime);
         Ok(cast_to(input, target, on_failure, ast)?.with_rounded_time(is_time))
     }
@@ -151,6 +152,15 @@ fn drop_time(input: &mut TypedNode, target: DataType) {
         && let Some(date) = local_date(value, target)
     {
         *value = date;
+    }
+}
+
+/// Removes the offset from a string constant, if `target` is TIMESTAMP.
+pub(super) fn drop_offset(input: &mut TypedNode, target: DataType) {
+    if let Node::Constant(value) = &mut input.node
+        && let Some(time) = local_time(value, target)
+    {
+        *value = time;
     }
 }
 

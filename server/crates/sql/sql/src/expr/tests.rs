@@ -66,7 +66,10 @@ fn literals_have_the_types_of_datafusion() {
         ("DATE '1970-01-02'", V::Date(1)),
         ("TIME '00:00:01.5'", V::Time(1_500_000)),
         ("TIMESTAMP '1970-01-01 00:00:01'", V::Timestamp(1_000_000)),
-        ("TIMESTAMP '1970-01-01T02:00:00+02:00'", V::Timestamp(0)),
+        (
+            "TIMESTAMP '1970-01-01T02:00:00+02:00'",
+            V::Timestamp(7_200_000_000),
+        ),
         ("-(9223372036854775807)", V::BigInt(-i64::MAX)),
         ("- -1", V::BigInt(1)),
         ("+1", V::BigInt(1)),

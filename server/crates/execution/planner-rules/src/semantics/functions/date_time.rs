@@ -143,6 +143,8 @@ impl Kernel for MicrosOfMinute {
 pub(crate) enum ArrowText {
     /// Arrow rejects `2024-05-05 10:00`, which has no seconds, and truncates a fraction of a microsecond.
     Timestamp,
+    /// Arrow applies the offset of a string that is cast to TIMESTAMP.
+    LocalTimestamp,
     /// Arrow converts `2024-03-10T00:00:00+01:00` to UTC first, and returns 9 March.
     Date,
     /// Arrow reads `3600` as months, and rejects `01:30:00` and `P1D`.
@@ -165,6 +167,7 @@ impl ArrowText {
             Self::Timestamp => {
                 kalam_sql::with_seconds(text).or_else(|| kalam_sql::with_microseconds(text))
             }
+            Self::LocalTimestamp => kalam_sql::without_offset(text).map(str::to_owned),
             Self::Date => {
                 // Only Arrow parses the name of a time zone.
                 let (date, time) = text.split_at_checked("2026-01-31".len())?;
@@ -199,6 +202,7 @@ impl Kernel for ArrowText {
     fn name(&self) -> &'static str {
         match self {
             Self::Timestamp => "with_seconds",
+            Self::LocalTimestamp => "without_offset",
             Self::Date => "without_time",
             Self::Interval => "with_units",
         }

@@ -31,6 +31,7 @@ use crate::semantics::cast_types::{INSTANT, UNCONSTRAINED_DECIMAL};
 use crate::semantics::declared_arrays::element_of;
 use crate::semantics::functions::aggregates::{correct_in_groups, sort_distinct_values};
 use crate::semantics::functions::array_call::ArrayCall;
+use crate::semantics::functions::date_time::ArrowText;
 use crate::semantics::functions::decimal_arithmetic::{DecimalOperator, decimal_type, digits_of};
 use crate::semantics::functions::scalar_function::Kernel as _;
 use crate::semantics::functions::shared::{self, resolve_call};
@@ -197,6 +198,12 @@ impl<'a> ExprScope<'a> {
             Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) => {
                 if field.name() == UNCONSTRAINED_DECIMAL {
                     Arc::make_mut(field).set_data_type(unconstrained_decimal(expr, &parts[0]));
+                }
+                if matches!(field.data_type(), ArrowType::Timestamp(_, None))
+                    && !field.metadata().is_empty()
+                    && parts[0].data_type.is_string()
+                {
+                    drop_offset(expr);
                 }
                 function_calls::cast_input(
                     Operand {
@@ -376,6 +383,18 @@ fn check_rounding(expr: &mut Expr, parts: &[TypeInfo]) {
             }
         }
         _ => {}
+    }
+}
+
+/// Removes the offset from a string that is explicitly cast to TIMESTAMP.
+fn drop_offset(input: &mut Expr) {
+    match input {
+        Expr::Literal(ScalarValue::Utf8(Some(text)), _) => {
+            if let Some(local) = ArrowText::LocalTimestamp.rewrite(text) {
+                *text = local;
+            }
+        }
+        _ => *input = ArrowText::LocalTimestamp.call(vec![take(input)]),
     }
 }
 
