@@ -124,6 +124,17 @@ pub fn without_offset(text: &str) -> Option<&str> {
     text.get(..text.rfind(['+', '-'])?).filter(|_| has_offset)
 }
 
+/// Rejects a string with an offset that is compared with a TIMESTAMP. PostgreSQL ignores the offset, which is rarely meant.
+pub fn reject_offset(text: &str) -> Result<(), crate::error::Error> {
+    match without_offset(text) {
+        Some(_) => Err(crate::error::Error::invalid_with_hint(
+            format!("'{text}' has an offset, and cannot be compared with a TIMESTAMP"),
+            "cast it to TIMESTAMPTZ to apply the offset, or to TIMESTAMP to ignore it",
+        )),
+        None => Ok(()),
+    }
+}
+
 /// Returns whether `text` has the form of a date or a time, but names none, such as `2026-02-30` or `25:00`.
 pub(crate) fn has_field_out_of_range(text: &str) -> bool {
     let is_valid = |text: &str| parse_date_time(text).is_some() || parse_time(text).is_some();

@@ -140,6 +140,12 @@ impl Compiler<'_> {
             {
                 *operand = constant(Value::Bytes(bytea::decode(text)?));
             }
+            if target == DataType::Timestamp
+                && self.origin != Origin::Instant
+                && let Some(text) = string_literal(ast)
+            {
+                crate::reject_offset(text)?;
+            }
             drop_time(operand, target);
         }
         Ok(())

@@ -8,7 +8,7 @@ use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::ColumnType;
 use kalam_sql::DecimalRecovery;
 use kalam_sql::decimal_arithmetic::PrecisionScale;
-use kalam_sql::expr_tree::rounds_decimals_to_float;
+use kalam_sql::expr_tree::{Origin, rounds_decimals_to_float};
 
 use super::operand::Operand;
 use super::{json_values, session_zone, untyped_operands};
@@ -64,6 +64,7 @@ pub(super) fn unify(operands: &mut [Operand<'_>], context: CoercionContext) -> R
     if any(operands, ArrowType::is_temporal) {
         if context == CoercionContext::Comparison {
             reject_time_with_number(operands)?;
+            reject_offsets(operands)?;
         }
         unify_times(operands, context);
     }
@@ -224,6 +225,23 @@ fn reject_time_with_number(operands: &[Operand<'_>]) -> Result<()> {
         }
         _ => Ok(()),
     }
+}
+
+/// Rejects the strings with an offset that are compared with a TIMESTAMP, unless an operand denotes an instant.
+fn reject_offsets(operands: &[Operand<'_>]) -> Result<()> {
+    let is_instant = |own: &Operand<'_>| {
+        own.typed.origin == Origin::Instant
+            || matches!(own.data_type(), ArrowType::Timestamp(_, Some(_)))
+    };
+    if operands.iter().any(is_instant)
+        || !any(operands, |own| matches!(own, ArrowType::Timestamp(..)))
+    {
+        return Ok(());
+    }
+    let mut texts = operands.iter().filter_map(Operand::text);
+    texts
+        .try_for_each(kalam_sql::reject_offset)
+        .map_err(sql_error)
 }
 
 fn unify_times(operands: &mut [Operand<'_>], context: CoercionContext) {
