@@ -189,3 +189,23 @@ async fn a_commit_that_loses_a_race_for_a_constraint_is_a_serialization_failure(
     }
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn now_is_the_start_of_the_transaction() {
+    let (node, mut client) =
+        start("CREATE TABLE t (id INT PRIMARY KEY, at TIMESTAMPTZ DEFAULT now())").await;
+    client.ok("BEGIN").await;
+    client.ok("INSERT INTO t (id) VALUES (1)").await;
+    for query in [
+        "SELECT id FROM t WHERE at = now()",
+        "SELECT id FROM t WHERE at = now() INTERSECT SELECT 1",
+    ] {
+        assert_eq!(client.ok(query).await, json!([[1]]), "{query}");
+    }
+    client.ok("COMMIT").await;
+    assert_eq!(
+        client.ok("SELECT id FROM t WHERE at < now()").await,
+        json!([[1]])
+    );
+    node.stop().await;
+}

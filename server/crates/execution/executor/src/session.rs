@@ -9,7 +9,7 @@ mod open_transactions;
 use std::sync::Arc;
 use std::time::Instant;
 
-use kalam_model::Caller;
+use kalam_model::{Caller, Timestamp};
 use kalam_query::prepared::statement_cache::{Prepared, StatementCache};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -52,6 +52,7 @@ struct CurrentTransaction {
     /// Empty while a statement runs, and after the transaction was rolled back.
     slot: Arc<Slot>,
     caller: Caller,
+    started_at: Timestamp,
     deadline: Instant,
     has_failed: bool,
 }
@@ -103,6 +104,7 @@ impl Session {
         self.current = Some(CurrentTransaction {
             slot,
             caller: caller.clone(),
+            started_at: Timestamp::now(),
             deadline,
             has_failed: false,
         });
@@ -181,7 +183,9 @@ impl CurrentTransaction {
         let result = if self.has_failed && !recovers {
             Err(TransactionError::Aborted.into())
         } else {
-            open.run(env, prepared, cache).await
+            let mut env = env.clone();
+            env.meta.settings.transaction_start = Some(self.started_at);
+            open.run(&env, prepared, cache).await
         };
         self.has_failed = result.is_err();
         open.reserve_memory()?;

@@ -53,7 +53,8 @@ pub(super) fn statement_session(template: &SessionState, task: &PlanningTask) ->
         now: context.now,
     };
     state.config_mut().set_extension(Arc::new(read_context));
-    let now = chrono::DateTime::from_timestamp_micros(context.now.0).unwrap_or_default();
+    let now =
+        chrono::DateTime::from_timestamp_micros(context.transaction_start.0).unwrap_or_default();
     let config = Arc::clone(state.config_options());
     let props = state.execution_props_mut();
     *props = ExecutionProps::new().with_query_execution_start_time(now);

@@ -35,7 +35,7 @@ impl StatementFunctions {
             .chain(now_and_current_user::all(
                 user,
                 context.current_schema(),
-                context.now,
+                context.transaction_start,
             ))
             .chain([routine_result::function(context.routine_results.clone())])
             .map(Arc::new)
@@ -47,7 +47,10 @@ impl StatementFunctions {
         }
         Self {
             functions,
-            local_clocks: now_and_current_user::local_clocks(context.time_zone, context.now),
+            local_clocks: now_and_current_user::local_clocks(
+                context.time_zone,
+                context.transaction_start,
+            ),
         }
     }
 

@@ -33,8 +33,10 @@ pub struct StatementContext {
     pub params: Vec<serde_json::Value>,
     /// The numeric parameters that lost precision when the request's JSON was parsed.
     pub rounded: Option<RoundedParams>,
-    /// The value of `NOW()`.
+    /// The start of the statement.
     pub now: Timestamp,
+    /// The value of `NOW()`.
+    pub transaction_start: Timestamp,
     /// The source of generated ids.
     pub ids: IdGenerator,
     /// The state of the database that the statement reads.
@@ -71,7 +73,7 @@ impl StatementContext {
     /// Returns the context for evaluating the statement's constants without DataFusion.
     pub fn eval<'a>(&'a self, user: &'a UserId) -> EvalContext<'a> {
         EvalContext {
-            now: self.now,
+            now: self.transaction_start,
             user,
             params: &self.params,
             rounded: self.rounded.as_ref(),

@@ -1,6 +1,7 @@
 //! The settings of a request, which travel with it to other nodes.
 
 use kalam_link_core::BytesEncoding;
+use kalam_model::Timestamp;
 use kalam_sql::Zone;
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +31,9 @@ pub struct RequestSettings {
     pub rejects_partial_reads: bool,
     /// The session's time zone.
     pub time_zone: Zone,
+    /// The start of the interactive transaction that the statement belongs to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transaction_start: Option<Timestamp>,
 }
 
 impl RequestSettings {

@@ -242,6 +242,11 @@ impl<'a> StatementEnv<'a> {
         }
     }
 
+    /// Returns the value of `NOW()`. Policies and expiry use the statement's own time instead.
+    fn transaction_start(&self) -> Timestamp {
+        self.meta.settings.transaction_start.unwrap_or(self.now)
+    }
+
     /// Resets the time and the deadline for the next statement.
     pub fn restart(&mut self) {
         self.now = Timestamp::now();
@@ -275,6 +280,7 @@ impl<'a> StatementEnv<'a> {
             params: self.params.to_vec(),
             rounded: self.meta.rounded.cloned(),
             now: self.now,
+            transaction_start: self.transaction_start(),
             ids: self.ids.clone(),
             read_view,
             cte_results: self.cte_results.to_vec(),
@@ -318,7 +324,7 @@ impl<'a> StatementEnv<'a> {
     /// Returns a context in which compiled expressions may scan `scan_bytes` bytes of text in total.
     pub fn eval_within(&self, scan_bytes: usize) -> EvalContext<'a> {
         EvalContext {
-            now: self.now,
+            now: self.transaction_start(),
             user: &self.caller.user,
             params: self.params,
             rounded: self.meta.rounded,
