@@ -26,7 +26,6 @@ use datafusion::logical_expr::{
 };
 use datafusion::sql::planner::SqlToRel;
 use datafusion::sql::sqlparser::ast;
-use kalam_arrow_results::ResultConsumer;
 use kalam_engine::{Catalog, Engine, ReadView, Table};
 use kalam_model::connector::Schedule;
 use kalam_model::{
@@ -166,11 +165,7 @@ impl<'a> NameScope<'a> {
     }
 
     /// Binds `CURRENT_USER()` and `NOW()`, and resolves the types of the whole plan, including its views.
-    pub fn finish(
-        &self,
-        plan: LogicalPlan,
-        consumer: ResultConsumer,
-    ) -> Result<LogicalPlan, Error> {
+    pub fn finish(&self, plan: LogicalPlan) -> Result<LogicalPlan, Error> {
         self.functions
             .bind_plan(plan)
             .and_then(|plan| {
@@ -182,8 +177,7 @@ impl<'a> NameScope<'a> {
             })
             .and_then(overload_for_tsvector)
             .and_then(|plan| {
-                let (plan, hidden) =
-                    (self.task.context.time_zone).scope(|| resolve_types(plan, consumer))?;
+                let (plan, hidden) = (self.task.context.time_zone).scope(|| resolve_types(plan))?;
                 self.hidden_types.replace(hidden);
                 Ok(plan)
             })
@@ -322,9 +316,7 @@ impl<'a> NameScope<'a> {
     /// Returns the columns of a view.
     pub fn view_schema(&self, view: &ViewDef) -> Result<SchemaRef, Error> {
         let plan = self.describe(|| self.view(view, VIEW_DEPTH_MAX))?;
-        Ok(Arc::clone(
-            self.finish(plan, ResultConsumer::Client)?.schema().inner(),
-        ))
+        Ok(Arc::clone(self.finish(plan)?.schema().inner()))
     }
 
     /// Runs `lookup` in a mode that only needs the columns of tables. The tables that it resolves do not count towards

@@ -11,7 +11,6 @@ use datafusion::execution::memory_pool::MemoryReservation;
 use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder};
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use kalam_arrow_results::ResultConsumer;
 use kalam_model::{Field, ViewDef};
 use kalam_planner_rules::{
     aggregate_functions, cancellation, evaluate_limits, keep_sorts_above_windows,
@@ -56,7 +55,7 @@ impl Planner for DataFusionPlanner {
     }
 
     fn logical_fields(&self, task: &PlanningTask) -> Result<Vec<Field>, Error> {
-        let target = PlanTarget::Rows(ResultConsumer::Client);
+        let target = PlanTarget::Rows;
         self.inspect(task, |names| {
             let plan = logical(task, names, target)?;
             Ok(fields_of(plan.schema().inner()))
@@ -69,7 +68,7 @@ impl Planner for DataFusionPlanner {
             table: relation.map(|table| table.table().to_owned()),
             name,
         };
-        let target = PlanTarget::Rows(ResultConsumer::Client);
+        let target = PlanTarget::Rows;
         self.inspect(task, |names| {
             let columns = logical(task, names, target)?.schema().columns();
             Ok(columns.into_iter().map(qualified).collect())
@@ -180,7 +179,7 @@ impl DataFusionPlanner {
             physical(task, &plan, &state).map_err(|error| optimizer_error(error, &state))?;
         let all_users_tables = names.all_users_tables.take();
         let mut description = describe(&plan, &physical);
-        if let PlanTarget::Rows(_) = target {
+        if let PlanTarget::Rows = target {
             for (field, hidden) in description.fields.iter_mut().zip(names.hidden_types.take()) {
                 field.hidden = hidden;
             }
@@ -220,9 +219,9 @@ fn logical(
         parameters::plan(names, &query, context)?
     };
     match target {
-        PlanTarget::Rows(consumer) => names.finish(plan, consumer),
+        PlanTarget::Rows => names.finish(plan),
         PlanTarget::Explanation(ExplainMode { analyze, verbose }) => {
-            LogicalPlanBuilder::from(names.finish(plan, ResultConsumer::Client)?)
+            LogicalPlanBuilder::from(names.finish(plan)?)
                 .explain(verbose, analyze)
                 .and_then(LogicalPlanBuilder::build)
                 .map_err(|error| names.convert_error(error))

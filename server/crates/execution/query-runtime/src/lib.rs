@@ -30,7 +30,6 @@ mod runner;
 pub mod system;
 
 pub use error::Error;
-pub use kalam_arrow_results::ResultConsumer;
 pub use limits::{CACHED_SQL_BYTES_MAX, Limits, ResultBudget};
 pub use resources::memory_shares::OutputMemory;
 pub use runner::planner::{

@@ -19,7 +19,6 @@ use std::task::ready;
 
 use arrow::datatypes::SchemaRef;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use kalam_arrow_results::ResultConsumer;
 use kalam_engine::{Engine, ReadView};
 use kalam_model::{AuditRecord, Caller, Field, Row, TableId, Timestamp, ViewDef};
 use kalam_sql::{ParameterType, ast};
@@ -178,7 +177,7 @@ impl QueryRunner {
         query: &ast::Query,
         context: &StatementContext,
     ) -> Result<Description, Error> {
-        let target = PlanTarget::Rows(ResultConsumer::Client);
+        let target = PlanTarget::Rows;
         let describe =
             move |own: &dyn Planner, task: &PlanningTask| Ok(own.plan(task, target)?.description);
         self.ask(caller, query, context, describe).await

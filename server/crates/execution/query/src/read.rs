@@ -16,7 +16,6 @@ use futures::{StreamExt as _, stream};
 use kalam_direct_read::PlainQuery;
 use kalam_engine::ReadView;
 use kalam_model::Field;
-use kalam_query_runtime::ResultConsumer;
 use kalam_query_runtime::output::result::{self, StatementResult};
 use kalam_query_runtime::output::unsent_responses::GrowingReservation;
 use kalam_query_runtime::output::{arrow_conversion, json_encoding};
@@ -78,7 +77,7 @@ async fn run_cached(
         ),
         Err(fallback) => {
             let planned = Box::pin(async {
-                let rows = plan.fall_back(env, read_view, query, fallback, ResultConsumer::Client);
+                let rows = plan.fall_back(env, read_view, query, fallback);
                 collect(env, rows.await?).await
             });
             (planned.await?, true)
@@ -122,7 +121,7 @@ pub async fn batches(
         Ok(_) => Fallback::TooManyBytes,
         Err(fallback) => fallback,
     };
-    (plan.fall_back(env, &read_view, query, fallback, ResultConsumer::Client)).await
+    (plan.fall_back(env, &read_view, query, fallback)).await
 }
 
 /// The amount of planning that describes a query which does not compile.

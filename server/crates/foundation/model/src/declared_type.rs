@@ -84,6 +84,8 @@ pub enum HiddenType {
     Uuid,
     /// TEXT that comes from a CHAR(n), and is compared without trailing spaces.
     Char,
+    /// A decimal that is computed only from literals and integers, so that nobody has chosen its precision.
+    Literal,
 }
 
 impl HiddenType {
@@ -93,7 +95,7 @@ impl HiddenType {
         match self {
             Self::Json => DataType::Json,
             Self::Instant => DataType::DateTime,
-            Self::Numeric | Self::Uuid | Self::Char => shown,
+            Self::Numeric | Self::Uuid | Self::Char | Self::Literal => shown,
         }
     }
 }

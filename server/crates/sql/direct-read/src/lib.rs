@@ -47,7 +47,7 @@ pub struct PlainQuery {
     /// Whether the query reads one table, joins it to single rows by primary key, and has no subquery, window function, GROUP BY
     /// or DISTINCT. Its work is then proportional to the rows that it reads.
     pub is_simple: bool,
-    /// Whether a result column is in a form that only suits a client: an `array_agg` of BYTES or of arrays, or a decimal that became a DOUBLE.
+    /// Whether a result column is in a form that only suits a client: an `array_agg` of BYTES or of arrays.
     pub has_client_values: bool,
     /// The number of blocks, which share the budget for scanning text.
     blocks: usize,

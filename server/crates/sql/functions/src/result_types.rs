@@ -102,7 +102,7 @@ pub enum Origin {
     /// An integer from `extract` or `round`, or a sum of BIGINTs. PostgreSQL uses a decimal here, so a division keeps its
     /// fraction.
     Extracted,
-    /// In a plan, a decimal that is computed only from literals and integers. Clients and inexact functions receive it as
+    /// In a plan, a decimal that is computed only from literals and integers. Inexact functions receive it as
     /// a DOUBLE. In a row expression, such a decimal is `Plain`.
     Literal,
     /// A decimal or float from a column or a cast, a DOUBLE constant, or a literal with too many digits for a DOUBLE.

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
+use kalam_functions::array;
 use kalam_functions::coerce::assignment_cast::{coerce_literal, coerce_written, rounds_literals};
 use kalam_functions::coerce::coerce;
 use kalam_functions::routine_results::RoutineResults;
 use kalam_functions::scan_budget::ScanBudget;
-use kalam_functions::{array, decimal_arithmetic};
 use kalam_link_core::{DataType, Decimal, SeqId, UserId, Value};
 use kalam_model::{ColumnDef, TableDef, Timestamp};
 use sqlparser::ast;
@@ -216,28 +216,19 @@ impl Expr {
             .map(std::borrow::Cow::into_owned)
     }
 
-    /// Evaluates the expression for a result column. A decimal computed only from literals and integers is returned as
-    /// a DOUBLE.
+    /// Evaluates the expression for a result column.
     pub fn eval_output(
         &self,
         rows: &RowValues<'_>,
         context: &EvalContext<'_>,
     ) -> Result<Value, Error> {
         Ok(match self.eval(rows, context)? {
-            Value::Decimal(number) if self.returns_decimal_as_double() => {
-                Value::Double(decimal_arithmetic::to_double(number))
-            }
             Value::Text(text) if self.sql_type == SqlType::JsonText => {
                 crate::check_json(&text)?;
                 Value::Json(text)
             }
             other => other,
         })
-    }
-
-    /// Returns whether a decimal result is computed only from literals and integers.
-    pub(crate) fn returns_decimal_as_double(&self) -> bool {
-        self.uses.declared_decimals == 0 && self.parameter().is_none()
     }
 
     /// Returns the type of the value that [`eval_output`](Self::eval_output) returns.

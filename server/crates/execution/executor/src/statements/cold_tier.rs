@@ -14,7 +14,7 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::output::json_encoding;
 use kalam_query_runtime::output::result::{self, StatementResult};
 use kalam_query_runtime::system::{manifest, unsigned};
-use kalam_query_runtime::{Error, PlanTarget, ResultConsumer};
+use kalam_query_runtime::{Error, PlanTarget};
 use kalam_sql::parse::cold_tier::{StorageStatement, Tables};
 use serde_json::json;
 
@@ -50,12 +50,7 @@ pub(crate) async fn run(
                 env,
                 env.state
                     .runner
-                    .run(
-                        env.caller,
-                        &query,
-                        &env.context(),
-                        PlanTarget::Rows(ResultConsumer::Client),
-                    )
+                    .run(env.caller, &query, &env.context(), PlanTarget::Rows)
                     .await?,
             )
             .await

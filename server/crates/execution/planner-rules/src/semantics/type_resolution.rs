@@ -26,7 +26,7 @@ use datafusion::common::tree_node::{Transformed, TreeNode as _};
 use datafusion::common::{Column, DFSchema, DFSchemaRef, JoinType, Result};
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Distinct, Expr, Join, LogicalPlan};
-use kalam_arrow_results::{ResultConsumer, hidden_type};
+use kalam_arrow_results::hidden_type;
 use kalam_model::HiddenType;
 use kalam_sql::expr_tree::Origin;
 
@@ -39,23 +39,18 @@ use expressions::{ExprScope, is_condition};
 use operand::Operand;
 
 /// The origin that each hidden type stands for.
-const HIDDEN_TYPES: [(HiddenType, Origin); 5] = [
+const HIDDEN_TYPES: [(HiddenType, Origin); 6] = [
     (HiddenType::Json, Origin::Json),
     (HiddenType::Instant, Origin::Instant),
     (HiddenType::Numeric, Origin::Unconstrained),
     (HiddenType::Uuid, Origin::Uuid),
     (HiddenType::Char, Origin::Char),
+    (HiddenType::Literal, Origin::Literal),
 ];
 
 /// Resolves the types of all expressions in `plan`. Also returns the hidden type of each result column.
-pub fn resolve_types(
-    plan: LogicalPlan,
-    consumer: ResultConsumer,
-) -> Result<(LogicalPlan, Vec<Option<HiddenType>>)> {
-    let mut resolved = union_and_values::with_json_types(TypeResolver::default().node(plan)?)?;
-    if consumer == ResultConsumer::Client {
-        resolved = union_and_values::literals_as_doubles(resolved)?;
-    }
+pub fn resolve_types(plan: LogicalPlan) -> Result<(LogicalPlan, Vec<Option<HiddenType>>)> {
+    let resolved = union_and_values::with_json_types(TypeResolver::default().node(plan)?)?;
     let hidden = |(origin, field): (&Origin, &FieldRef)| {
         let found = HIDDEN_TYPES.iter().find(|(_, own)| own == origin);
         Some(found.filter(|_| !field.data_type().is_nested())?.0)

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
-use kalam_arrow_results::ResultConsumer;
 use kalam_model::{Field, TableId, ViewDef};
 use kalam_sql::ParameterType;
 
@@ -41,7 +40,7 @@ pub trait Planner: Send + Sync {
 /// The output that a query is planned for: its rows or its EXPLAIN output.
 #[derive(Clone, Copy)]
 pub enum PlanTarget {
-    Rows(ResultConsumer),
+    Rows,
     Explanation(ExplainMode),
 }
 

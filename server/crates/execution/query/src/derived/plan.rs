@@ -11,7 +11,6 @@ use kalam_engine::{IdGenerator, ReadView};
 use kalam_link_core::{DataType, ErrorCode, Value};
 use kalam_model::{Change, DeclaredType, Field, HiddenType, Row};
 use kalam_query_runtime::Error;
-use kalam_query_runtime::ResultConsumer;
 use kalam_query_runtime::output::{arrow_conversion, json_encoding};
 use kalam_sql::ast;
 use kalam_store::arrow_types::SEQ_COLUMN;
@@ -134,8 +133,7 @@ impl LivePlan {
     ) -> Result<Vec<Vec<Value>>, Error> {
         let fields = &self.layout.fields;
         let fields = &fields[..fields.len() - usize::from(self.is_numbered)];
-        let result =
-            (self.direct).fall_back(env, view, &self.query, fallback, ResultConsumer::Client);
+        let result = (self.direct).fall_back(env, view, &self.query, fallback);
         let mut stream = result.await?.stream;
         let (mut rows, mut bytes) = (Vec::new(), 0);
         while let Some(batch) = stream.next().await {

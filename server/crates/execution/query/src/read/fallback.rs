@@ -14,7 +14,6 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use kalam_direct_read::Obstacle;
 use kalam_engine::ReadView;
 use kalam_link_core::ErrorCode;
-use kalam_query_runtime::ResultConsumer;
 use kalam_query_runtime::{Error, PlanTarget, QueryStream};
 use kalam_sql::ast;
 use kalam_sql::column_names::contains_subquery;
@@ -104,9 +103,8 @@ impl DirectPlan {
         read_view: &ReadView,
         query: &ast::Query,
         fallback: Fallback,
-        consumer: ResultConsumer,
     ) -> Result<QueryStream, Error> {
-        let planned = Box::pin(self.run_planned(env, read_view, query, PlanTarget::Rows(consumer)));
+        let planned = Box::pin(self.run_planned(env, read_view, query, PlanTarget::Rows));
         match self.choose_path(env, read_view, fallback, planned).await? {
             Path::LongRun(read) => Ok(read.rows),
             Path::Planner(mut rows, _) => {

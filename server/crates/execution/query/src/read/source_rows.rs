@@ -6,7 +6,6 @@ use futures::StreamExt as _;
 use kalam_engine::ReadView;
 use kalam_link_core::Value;
 use kalam_model::Field;
-use kalam_query_runtime::ResultConsumer;
 use kalam_query_runtime::output::result::EncodedColumns;
 use kalam_query_runtime::output::{arrow_conversion, json_encoding};
 use kalam_query_runtime::{Error, OutputMemory, QueryStream};
@@ -76,8 +75,7 @@ impl SourceRows {
                     columns: plan.columns(),
                 },
                 Err(fallback) => {
-                    let rows =
-                        plan.fall_back(env, read_view, query, fallback, ResultConsumer::Statement);
+                    let rows = plan.fall_back(env, read_view, query, fallback);
                     Self::Planned(PlannedRows::new(env, Box::pin(rows).await?))
                 }
             },

@@ -78,10 +78,7 @@ impl Compiler<'_, '_> {
     pub(super) fn convert_results(&mut self) -> Option<()> {
         let PendingBlock { block, outputs, .. } = &mut self.current;
         for (id, Output { value, field, .. }) in block.outputs.iter_mut().zip(outputs) {
-            if matches!(value.sql_type, SqlType::Interval | SqlType::JsonText)
-                || value.sql_type.is_literal_decimal()
-            {
-                self.has_client_values |= value.sql_type.is_literal_decimal();
+            if matches!(value.sql_type, SqlType::Interval | SqlType::JsonText) {
                 let (mut converted, name) = (
                     block.exprs[id.0].clone(),
                     ast::Expr::Identifier(ast::Ident::new(&field.name)),
@@ -198,6 +195,7 @@ pub fn computed_field(name: String, index: usize, sql_type: &SqlType) -> Field {
         SqlType::Stored(_, Origin::Unconstrained) => Some(HiddenType::Numeric),
         SqlType::Stored(_, Origin::Uuid) => Some(HiddenType::Uuid),
         SqlType::Char => Some(HiddenType::Char),
+        _ if sql_type.is_literal_decimal() => Some(HiddenType::Literal),
         _ => None,
     };
     Field {

@@ -97,7 +97,7 @@ impl SqlType {
         }
     }
 
-    /// Returns whether this is a decimal that is computed only from literals and integers, which clients receive as a DOUBLE.
+    /// Returns whether this is a decimal that is computed only from literals and integers.
     #[must_use]
     pub const fn is_literal_decimal(&self) -> bool {
         matches!(self, Self::Stored(DataType::Decimal { .. }, Origin::Plain))
@@ -186,7 +186,6 @@ impl SqlType {
     #[must_use]
     pub fn in_result(&self) -> (DataType, Option<DeclaredType>) {
         match self {
-            _ if self.is_literal_decimal() => (DataType::Double, None),
             Self::Stored(data_type, _) => (*data_type, None),
             Self::JsonText => (DataType::Json, None),
             Self::Unknown | Self::Null | Self::Char | Self::Tsvector => (DataType::Text, None),
@@ -203,9 +202,6 @@ impl SqlType {
         match self {
             Self::Interval => SharedCall::new(&INTERVAL_TEXT).with_arguments(vec![value], ast),
             Self::JsonText => self.to_json_argument(value, ast),
-            _ if self.is_literal_decimal() => {
-                cast_to(value, DataType::Double, OnFailure::Error, ast)
-            }
             _ => Ok(value),
         }
     }

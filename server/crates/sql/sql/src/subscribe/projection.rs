@@ -302,7 +302,6 @@ impl<'a> SelectListBinder<'a> {
 
     fn bind(&mut self, expr: &ast::Expr, compiled: Expr) -> Result<ComputedColumn, Error> {
         let source = self.source(expr, &compiled)?;
-        let may_be_double = compiled.returns_decimal_as_double();
         let is_json = compiled.sql_type.holds_json();
         let binder = Binder {
             params: self.params,
@@ -312,9 +311,6 @@ impl<'a> SelectListBinder<'a> {
         };
         let mut root = binder.value(compiled.root)?;
         compile_patterns(&root, &ScanBudget::new(ScanBudget::SMALL))?;
-        if may_be_double && matches!(root.ty.known(), Some(DataType::Decimal { .. })) {
-            root = cast_to(root, DataType::Double, OnFailure::Error, expr)?;
-        }
         if is_json && root.ty.known() == Some(DataType::Text) {
             root = cast_to(root, DataType::Json, OnFailure::Error, expr)?;
         }

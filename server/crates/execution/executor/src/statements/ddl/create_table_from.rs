@@ -8,7 +8,9 @@ use std::sync::Arc;
 use kalam_engine::{Engine, Table};
 use kalam_link_core::quote;
 use kalam_model::object_name::{check_identifier, check_new_identifier};
-use kalam_model::{Action, DeclaredType, Field, HiddenType, TableDef, TableKind, TypeSynonym};
+use kalam_model::{
+    Action, DataType, DeclaredType, Field, HiddenType, TableDef, TableKind, TypeSynonym,
+};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::read::{self, Planning};
 use kalam_query::request::statement_env::StatementEnv;
@@ -16,6 +18,7 @@ use kalam_query_runtime::Error;
 use kalam_query_runtime::names::{table_lookup, visibility};
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::ast::{Expr, Query, SelectItem, SetExpr};
+use kalam_sql::decimal_arithmetic::DECIMAL_SCALE_DEFAULT;
 use kalam_sql::from_items::{self, NamedItem};
 use kalam_sql::statement::{ColumnSource, CreateTable, CreateTableFrom, NewColumn, TableRef};
 use kalam_sql::{ColumnScope, fold};
@@ -128,11 +131,23 @@ async fn derive_columns(
             DeclaredType::Array(_) => reads_type(env, query, own),
             _ => !matches!(own, DeclaredType::Char | DeclaredType::Record(_)),
         });
-        let is_numeric = field.hidden == Some(HiddenType::Numeric)
-            && field.data_type == kalam_sql::unconstrained_decimal(None, None);
+        let numeric = kalam_sql::unconstrained_decimal(None, None);
+        let data_type = match (field.hidden, field.data_type) {
+            // The type of `0.5` would round the values that are inserted later.
+            (Some(HiddenType::Literal), DataType::Decimal { scale, .. })
+                if scale <= DECIMAL_SCALE_DEFAULT =>
+            {
+                numeric
+            }
+            (hidden, shown) => hidden.map_or(shown, |own| own.data_type(shown)),
+        };
+        let is_numeric = matches!(
+            field.hidden,
+            Some(HiddenType::Numeric | HiddenType::Literal)
+        ) && data_type == numeric;
         create.columns.push(NewColumn {
             name: name.clone(),
-            data_type: (field.hidden).map_or(field.data_type, |own| own.data_type(field.data_type)),
+            data_type,
             max_chars: None,
             declared: declared
                 .or(is_numeric.then_some(DeclaredType::Synonym(TypeSynonym::Numeric))),

@@ -146,12 +146,12 @@ async fn expressions_have_wire_types() {
     let reply = db.try_run(&root, sql, &[]).await.unwrap();
     assert_eq!(
         reply.rows,
-        r#"[[null,"1",1.5,"ab","P1D",["1","2"],{"k":"1"},"1","NaN","2",true,36,26,"root"]]"#
+        r#"[[null,"1","1.5","ab","P1D",["1","2"],{"k":"1"},"1","NaN","2",true,36,26,"root"]]"#
     );
     let types = serde_json::to_string(&reply.types).unwrap();
     assert_eq!(
         types,
-        r#"["Text","BigInt","Double","Text","Text","Json","Json","BigInt","Double","BigInt","Boolean","Int","Int","Text"]"#
+        r#"["Text","BigInt",{"Decimal":{"precision":2,"scale":1}},"Text","Text","Json","Json","BigInt","Double","BigInt","Boolean","Int","Int","Text"]"#
     );
     assert_eq!(reply.names[9], "count(*)");
 }

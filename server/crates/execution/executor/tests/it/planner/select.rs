@@ -620,7 +620,7 @@ async fn the_conversion_of_a_result_keeps_its_order() {
         let rows = db
             .rows(&root, &format!("SELECT {value} FROM t ORDER BY id"))
             .await;
-        let rows: Vec<[f64; 1]> = serde_json::from_str(&rows).unwrap();
+        let rows: Vec<[f64; 1]> = serde_json::from_str(&rows.replace('"', "")).unwrap();
         assert!(rows.len() == 30_000 && rows.is_sorted(), "{value}");
     }
 }

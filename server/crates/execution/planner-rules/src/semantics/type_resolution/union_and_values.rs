@@ -98,7 +98,7 @@ impl OutputColumns {
     }
 }
 
-pub(super) fn literals_as_doubles(resolved: ResolvedPlan) -> Result<ResolvedPlan> {
+fn literals_as_doubles(resolved: ResolvedPlan) -> Result<ResolvedPlan> {
     if !resolved.origins.contains(&Origin::Literal) {
         return Ok(resolved);
     }

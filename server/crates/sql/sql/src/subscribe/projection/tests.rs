@@ -94,7 +94,7 @@ fn an_expression_is_named_after_its_text() {
         "",
         &[
             ("upper(name)", &Value::Text("ALICE".to_owned())),
-            ("half", &Value::Double(0.5)),
+            ("half", &Value::Decimal("0.5".parse().unwrap())),
             ("missing", &Value::Null),
             ("version", &Value::BigInt(42)),
             ("big", KEY),
