@@ -7,6 +7,7 @@
 //! | `KALAMDB_COMPARISON_STATEMENTS=5000` | Runs that many statements. |
 //! | `KALAMDB_COMPARISON_SEED=7` | Generates other rows and statements. |
 //! | `KALAMDB_COMPARISON_TEMPLATES='^array_'` | Uses only the templates that match the regular expression. |
+//! | `KALAMDB_SERVER_BINARY=path` | Compares another build of the server. |
 
 mod common_types;
 pub mod connection;
@@ -14,16 +15,19 @@ mod correlated;
 mod coverage;
 mod differences;
 pub mod generator;
+pub mod grammar;
+mod statements;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::net::SocketAddr;
 use std::str::FromStr;
 
 use kalam_testkit::by_form;
 use regex::Regex;
 
-use crate::harness::TestNode;
 use crate::harness::postgres_server::PostgresServer;
+use crate::harness::{FULL_DRAIN, RESULT_CACHE, ServerProcess, unused_address};
 use crate::text_generator::SeededRng;
 use connection::{Connection, Outcome};
 use differences::{AllowedDifferences, Difference};
@@ -107,8 +111,8 @@ async fn each_allowed_difference_exists_and_is_in_the_manual() {
 /// The databases, with the same tables and rows.
 struct Servers {
     postgres: PostgresServer,
-    /// In the order of [`SERVER_NAMES`].
-    kalamdb: Vec<TestNode>,
+    /// Each server with the address of its PostgreSQL listener, in the order of [`SERVER_NAMES`].
+    kalamdb: Vec<(ServerProcess, SocketAddr)>,
 }
 
 impl Servers {
@@ -123,8 +127,16 @@ impl Servers {
             kalamdb: Vec::new(),
         };
         for limit in [direct_rows_max, 0].map(|limit| limit.to_string()) {
-            let settings = [("KALAMDB_LIMITS_DIRECT_ROWS_MAX", limit.as_str())];
-            servers.kalamdb.push(TestNode::start_with(&settings).await);
+            let listener = unused_address();
+            let settings = [
+                ("KALAMDB_LIMITS_DIRECT_ROWS_MAX", limit.as_str()),
+                ("KALAMDB_POSTGRES_LISTEN", listener.as_str()),
+                ("KALAMDB_POSTGRES_AUTH_TIMEOUT_MS", "60000"),
+                (RESULT_CACHE.0, "0"),
+                (FULL_DRAIN.0, "20"),
+            ];
+            let process = ServerProcess::start(&settings).await;
+            servers.kalamdb.push((process, listener.parse().unwrap()));
         }
         let mut client = servers.connect().await;
         for connection in client.kalamdb.iter_mut().chain([&mut client.postgres]) {
@@ -137,8 +149,8 @@ impl Servers {
 
     async fn connect(&mut self) -> Client {
         let mut kalamdb = Vec::new();
-        for node in &self.kalamdb {
-            kalamdb.push(Connection::to_kalamdb(node).await);
+        for (process, listener) in &self.kalamdb {
+            kalamdb.push(Connection::to_listener(*listener, process.token()).await);
         }
         Client {
             postgres: Connection::to_postgres(&mut self.postgres).await,
@@ -147,8 +159,8 @@ impl Servers {
     }
 
     async fn stop(self) {
-        for node in self.kalamdb {
-            node.stop().await;
+        for (process, _) in self.kalamdb {
+            process.stop().await;
         }
     }
 }

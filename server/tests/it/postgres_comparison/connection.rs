@@ -1,6 +1,7 @@
 //! A client for both databases, which returns the types of a result and the text of its values in one round trip.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use bytes::BytesMut;
 use fallible_iterator::FallibleIterator;
@@ -57,10 +58,14 @@ impl Connection {
     }
 
     pub async fn to_kalamdb(node: &TestNode) -> Self {
-        let stream = TcpStream::connect(node.postgres_address()).await.unwrap();
+        Self::to_listener(node.postgres_address(), &node.token(ROOT).await).await
+    }
+
+    pub async fn to_listener(address: SocketAddr, token: &str) -> Self {
+        let stream = TcpStream::connect(address).await.unwrap();
         let mut output = BytesMut::new();
         frontend::startup_message([("user", ROOT), INTERVAL_STYLE], &mut output).unwrap();
-        frontend::password_message(node.token(ROOT).await.as_bytes(), &mut output).unwrap();
+        frontend::password_message(token.as_bytes(), &mut output).unwrap();
         Self::start(Either::Right(stream), &output).await
     }
 

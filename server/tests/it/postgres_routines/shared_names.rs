@@ -1,21 +1,18 @@
 //! Generates routines whose variables, arguments, labels, aliases and columns share names, from the grammar in
 //! `tests/postgres-comparison/routine_names.grammar`. Each call must return PostgreSQL's rows, or fail.
 
-use std::collections::BTreeMap;
-
 use kalam_testkit::by_form;
 
 use crate::harness::TestNode;
 use crate::harness::postgres_server::PostgresServer;
 use crate::postgres_comparison::connection::Connection;
+use crate::postgres_comparison::grammar::Grammar;
 use crate::text_generator::SeededRng;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn routines_with_shared_names_return_the_rows_of_postgres_or_fail() {
-    let path = crate::package_dir().join("tests/postgres-comparison/routine_names.grammar");
-    let text = std::fs::read_to_string(path).unwrap();
-    let grammar = Grammar::parse(&text);
+    let grammar = Grammar::load("routine_names.grammar");
     let (node, mut server) = (TestNode::start().await, PostgresServer::spawn());
     let mut check = Check {
         postgres: Connection::to_postgres(&mut server).await,
@@ -24,7 +21,9 @@ async fn routines_with_shared_names_return_the_rows_of_postgres_or_fail() {
         differences: Vec::new(),
         rejections: Vec::new(),
     };
-    check.run_on_both(&grammar.0["setup"].join("; ")).await;
+    check
+        .run_on_both(&grammar.alternatives("setup").join("; "))
+        .await;
     let seeds = match std::env::var("KALAMDB_ROUTINE_SEED") {
         Ok(seed) => seed.parse().map(|seed: u64| seed..seed + 1).unwrap(),
         Err(_) => 0..by_form(200, 2_000, 50_000),
@@ -50,33 +49,6 @@ async fn routines_with_shared_names_return_the_rows_of_postgres_or_fail() {
     node.stop().await;
 }
 
-/// The alternatives of each symbol.
-struct Grammar<'a>(BTreeMap<&'a str, Vec<&'a str>>);
-
-impl<'a> Grammar<'a> {
-    fn parse(text: &'a str) -> Self {
-        let mut rules = BTreeMap::<_, Vec<_>>::new();
-        for line in text.lines() {
-            if !line.is_empty() && !line.starts_with('#') {
-                let (symbol, alternatives) = line.split_once(": ").expect(line);
-                let known = rules.entry(symbol).or_default();
-                known.extend(alternatives.split(" | "));
-            }
-        }
-        Self(rules)
-    }
-
-    fn expand(&self, symbol: &str, rng: &mut SeededRng) -> String {
-        let parts = rng.pick(&self.0[symbol]).split(['{', '}']).enumerate();
-        parts
-            .map(|(index, part)| match index % 2 {
-                0 => part.to_owned(),
-                _ => self.expand(part, rng),
-            })
-            .collect()
-    }
-}
-
 /// A connection to each database, and the results so far.
 struct Check {
     postgres: Connection,
@@ -90,16 +62,16 @@ struct Check {
 
 impl Check {
     /// Creates and calls a routine. Some seeds call it again after a change to a table or a view.
-    async fn run_case(&mut self, grammar: &Grammar<'_>, seed: u64) {
+    async fn run_case(&mut self, grammar: &Grammar, seed: u64) {
         let mut rng = SeededRng::seeded(seed);
-        let routine = grammar.expand("routine", &mut rng);
+        let routine = grammar.expand("{routine}", &mut rng);
         self.run_on_both("DROP FUNCTION IF EXISTS f").await;
         let (theirs, ours) =
             tokio::join!(self.postgres.query(&routine), self.kalamdb.query(&routine));
         let case = format!("seed {seed}: {routine} {:?}", [theirs.err(), ours.err()]);
         self.compare_call(&case).await;
         if rng.one_in(4) {
-            let change = grammar.expand("change", &mut rng);
+            let change = grammar.expand("{change}", &mut rng);
             let (change, undo) = change.split_once(" UNDO ").unwrap();
             self.run_on_both(change).await;
             self.compare_call(&format!("{case} after {change}")).await;
