@@ -39,6 +39,18 @@ const CLIENTS: usize = 2;
 /// The KalamDB servers, as the report names them.
 const SERVER_NAMES: [&str; 2] = ["direct reads on", "direct reads off"];
 
+/// The session time zones of the second run of a template with times. Lord Howe's clocks change by half an hour.
+const ZONES: [&str; 2] = ["America/New_York", "Australia/Lord_Howe"];
+
+/// The parts of the templates whose result can depend on the time zone.
+const ZONE_WORDS: [&str; 5] = [
+    "moment",
+    "timestamptz",
+    "TIMESTAMPTZ",
+    "to_timestamp",
+    "date_trunc",
+];
+
 /// The number of attempts to fill a template with arguments whose types PostgreSQL accepts.
 const ATTEMPTS_MAX: usize = 50;
 
@@ -68,9 +80,19 @@ async fn generated_queries_match_postgres() {
             for number in (first..count).step_by(CLIENTS) {
                 let mut rng = SeededRng::seeded((seed << 32) + number as u64);
                 let index = number % templates.len();
-                let generate = || generator.statement(&templates[index], first, &mut rng);
-                let found = client.compare(generate).await.into_iter();
-                let found = found.rev().find(|found| !allowed.contains(found));
+                let mut generate = || generator.statement(&templates[index], first, &mut rng);
+                let mut found = client.compare(&mut generate).await;
+                if ZONE_WORDS
+                    .iter()
+                    .any(|word| templates[index].contains(word))
+                {
+                    let zone = ZONES[(index + number / templates.len()) % ZONES.len()];
+                    found.extend(client.compare_in(zone, generate).await);
+                }
+                let found = found
+                    .into_iter()
+                    .rev()
+                    .find(|found| !allowed.contains(found));
                 unlisted.extend(found.map(|found| (index, found)));
             }
             unlisted
@@ -186,6 +208,30 @@ impl Client {
             invalid = format!("{sql}: {expected:?}");
         }
         panic!("PostgreSQL rejects every statement of a template, such as {invalid}");
+    }
+
+    /// Works like [`compare`](Self::compare) in a session time zone.
+    async fn compare_in(
+        &mut self,
+        zone: &str,
+        generate: impl FnMut() -> String,
+    ) -> Vec<Difference> {
+        self.set_time_zone(zone).await;
+        let mut found = self.compare(generate).await;
+        for difference in &mut found {
+            difference.sql += &format!(" -- in {zone}");
+        }
+        self.set_time_zone("UTC").await;
+        found
+    }
+
+    async fn set_time_zone(&mut self, zone: &str) {
+        for connection in self.kalamdb.iter_mut().chain([&mut self.postgres]) {
+            connection
+                .query(&format!("SET TIME ZONE '{zone}'"))
+                .await
+                .unwrap();
+        }
     }
 
     /// Runs a statement on each KalamDB server. If the statement hides its value, `value_query` can explain a difference.

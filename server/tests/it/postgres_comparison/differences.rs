@@ -12,7 +12,7 @@ use super::data_file;
 /// One aspect in which the outcomes of a statement differ. `differences.toml` describes the format of the two sides.
 #[derive(Clone)]
 pub struct Difference {
-    sql: String,
+    pub sql: String,
     server: &'static str,
     postgres: String,
     kalamdb: String,
