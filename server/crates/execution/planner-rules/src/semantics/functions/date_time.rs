@@ -14,10 +14,12 @@ use arrow::datatypes::{
     TimeUnit,
 };
 use datafusion::common::{Result, ScalarValue};
-use kalam_link_core::DataType;
+use kalam_link_core::{DataType, Value};
+use kalam_model::ColumnType;
 use kalam_segment::arrow_types::arrow_type;
 use kalam_sql::functions::Interval;
 use kalam_sql::functions::calendar::Bins;
+use kalam_sql::functions::time_zones::Zone;
 
 use super::scalar_function::{Kernel, LastParsed, as_strings, sql_error, strict_cast};
 
@@ -164,10 +166,12 @@ impl ArrowText {
     /// Returns the new string, or `None` if Arrow gets `text` as it is.
     pub fn rewrite(self, text: &str) -> Option<String> {
         match self {
-            Self::Timestamp => {
-                kalam_sql::with_seconds(text).or_else(|| kalam_sql::with_microseconds(text))
-            }
-            Self::LocalTimestamp => kalam_sql::without_offset(text).map(str::to_owned),
+            Self::Timestamp => kalam_sql::with_seconds(text)
+                .or_else(|| kalam_sql::with_microseconds(text))
+                .or_else(|| named_zone_as_utc(text)),
+            Self::LocalTimestamp => kalam_sql::without_offset(text)
+                .or_else(|| Some(split_zone_name(text)?.0))
+                .map(str::to_owned),
             Self::Date => {
                 // Only Arrow parses the name of a time zone.
                 let (date, time) = text.split_at_checked("2026-01-31".len())?;
@@ -196,6 +200,23 @@ impl ArrowText {
             target,
         )
     }
+}
+
+fn split_zone_name(text: &str) -> Option<(&str, Zone)> {
+    let (time, name) = text.rsplit_once(' ')?;
+    name.starts_with(char::is_alphabetic).then_some(())?;
+    Some((time, Zone::parse(name).ok()?))
+}
+
+/// Converts a time that ends with the name of a zone, for which Arrow would use its own, older time zone data.
+fn named_zone_as_utc(text: &str) -> Option<String> {
+    let (time, zone) = split_zone_name(text)?;
+    let time = kalam_sql::with_microseconds(time).unwrap_or_else(|| time.to_owned());
+    let column = ColumnType::from(DataType::Timestamp).column("");
+    let Ok(Value::Timestamp(local)) = kalam_sql::coerce(Value::Text(time), &column) else {
+        return None;
+    };
+    Some(kalam_sql::timestamp_in_text(zone.to_utc(local).ok()?).ok()? + "Z")
 }
 
 impl Kernel for ArrowText {
