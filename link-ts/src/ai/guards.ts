@@ -41,7 +41,7 @@ export function expectUnchanged(
     .map((row) =>
       guard(
         "count(*) = 1",
-        `${BY_KEY} AND coalesce(request_id, '') = $3 AND ($4::JSONB IS NULL OR parts::JSONB = $4::JSONB)`,
+        `${BY_KEY} AND coalesce(request_id, '') = $3 AND ($4::JSON IS NULL OR parts::JSON = $4::JSON)`,
         [
           conversation,
           row.id,

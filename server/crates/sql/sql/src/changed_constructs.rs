@@ -78,6 +78,17 @@ const CONSTRUCTS: &[Construct] = &[
             }
         },
     ),
+    (V6, "the text of a cast to JSONB", |part| {
+        // `'{}'` and `'[]'` are already normalised.
+        let normalizes = |it: &ast::Expr| {
+            matches!(it, ast::Expr::Cast { expr, data_type: ast::DataType::JSONB, .. }
+                if functions::syntax::string_literal(expr).is_none_or(|text| text.len() > 2))
+        };
+        part.value.is(DataType::Text)
+            && part.has(|own| {
+                own.sql_type().holds_json() && walk::any_expression(&own.ast, normalizes)
+            })
+    }),
     (V5, "base64 in encode()", |part| {
         part.calls("encode") && !matches!(part.literal(1), Some("hex" | "base64pad" | "escape"))
     }),

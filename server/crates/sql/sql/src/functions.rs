@@ -39,6 +39,11 @@ pub fn is_built_in(name: &str) -> bool {
 pub fn is_unreserved(name: &str) -> bool {
     matches!(
         name,
-        "assert_true" | "digest" | "gen_random_bytes" | "round_timestamp" | "seq_time"
+        "assert_true"
+            | "digest"
+            | "gen_random_bytes"
+            | "normalize_jsonb"
+            | "round_timestamp"
+            | "seq_time"
     )
 }

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 
 use kalam_link_core::{DataType, Decimal, Value};
 
-use super::Kind::{Any, Bytes, Integer, Text, Timestamp};
-use super::signature::{BYTES, DATE, LIKE_FIRST, Returns, TEXT};
-use super::{Argument, Call, Datum, Function, Type};
+use super::Kind::{Any, Bytes, Integer, Json, Text, Timestamp};
+use super::signature::{BYTES, DATE, JSON, LIKE_FIRST, Returns, TEXT};
+use super::{Argument, Call, Datum, Function, Type, normalize_jsonb};
 use crate::bytea;
 use crate::cast::{OnFailure, cast, invalid, to_text};
 use crate::coerce::round_timestamp;
@@ -19,6 +19,13 @@ use crate::error::Error;
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("bytea", &[Bytes], BYTES, to_bytea),
+    // The last step of a cast to JSONB.
+    Function::new("normalize_jsonb", &[Json], JSON, |call| {
+        let json = call.json(0)?;
+        call.spend(json.len())?;
+        let normalized = normalize_jsonb(&json)?;
+        Ok(Datum::json(normalized.unwrap_or_else(|| json.into_owned())))
+    }),
     Function::new("date", &[Timestamp], DATE, to_date),
     Function::new(
         "round_timestamp",

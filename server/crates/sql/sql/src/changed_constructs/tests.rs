@@ -40,6 +40,7 @@ fn i11_a_changed_construct_is_found_until_the_version_that_changed_it() {
         (V5, V6, "due::TEXT LIKE '%T%'"),
         (V5, V6, "due < TIMESTAMP '2026-01-31 23:30:00-05'"),
         (V5, V6, "(j ->> 'at')::TIMESTAMP > due"),
+        (V5, V6, "j::JSONB::TEXT = s"),
         (V4, V5, "s = encode('a', 'base64')"),
         (V4, V5, "NOT (n > 0 AND lower(encode('a', s)) = s)"),
         (V4, V5, "length(to_tsvector(s)) > 1"),

@@ -51,6 +51,20 @@ pub fn rewritten_call(expr: &Expr) -> Option<PlainCall<'_>> {
             ))
         }
         Expr::Cast {
+            kind,
+            expr,
+            data_type: ast::DataType::JSONB,
+            ..
+        } => {
+            let json = Expr::Cast {
+                kind: kind.clone(),
+                expr: expr.clone(),
+                data_type: ast::DataType::JSON,
+                format: None,
+            };
+            Some(("normalize_jsonb", vec![Cow::Owned(json)]))
+        }
+        Expr::Cast {
             expr, data_type, ..
         } => {
             use ast::{CharacterLength as Length, DataType as T};
