@@ -107,7 +107,7 @@ impl fmt::Display for DataType {
             Self::SmallInt => f.write_str("SMALLINT"),
             Self::Int => f.write_str("INT"),
             Self::BigInt => f.write_str("BIGINT"),
-            Self::Float => f.write_str("FLOAT"),
+            Self::Float => f.write_str("REAL"),
             Self::Double => f.write_str("DOUBLE"),
             Self::Decimal { precision, scale } => write!(f, "DECIMAL({precision},{scale})"),
             Self::Text => f.write_str("TEXT"),
@@ -134,6 +134,9 @@ pub struct Field {
     /// The column's constraints.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub flags: Vec<FieldFlag>,
+    /// The type of an array's innermost values. A subscription reports it separately.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub element_type: Option<DataType>,
 }
 
 /// A constraint of a result column.

@@ -7,6 +7,7 @@
 //! | `KALAMDB_COMPARISON_STATEMENTS=5000` | Runs that many statements. |
 //! | `KALAMDB_COMPARISON_SEED=7` | Generates other rows and statements. |
 //! | `KALAMDB_COMPARISON_TEMPLATES='^array_'` | Uses only the templates that match the regular expression. |
+//! | `KALAMDB_SERVER_BINARY=path` | Compares another build of the server. |
 
 mod common_types;
 pub mod connection;
@@ -14,16 +15,19 @@ mod correlated;
 mod coverage;
 mod differences;
 pub mod generator;
+pub mod grammar;
+mod statements;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::net::SocketAddr;
 use std::str::FromStr;
 
 use kalam_testkit::by_form;
 use regex::Regex;
 
-use crate::harness::TestNode;
 use crate::harness::postgres_server::PostgresServer;
+use crate::harness::{FULL_DRAIN, RESULT_CACHE, ServerProcess, unused_address};
 use crate::text_generator::SeededRng;
 use connection::{Connection, Outcome};
 use differences::{AllowedDifferences, Difference};
@@ -34,6 +38,18 @@ const CLIENTS: usize = 2;
 
 /// The KalamDB servers, as the report names them.
 const SERVER_NAMES: [&str; 2] = ["direct reads on", "direct reads off"];
+
+/// The session time zones of the second run of a template with times. Lord Howe's clocks change by half an hour.
+const ZONES: [&str; 2] = ["America/New_York", "Australia/Lord_Howe"];
+
+/// The parts of the templates whose result can depend on the time zone.
+const ZONE_WORDS: [&str; 5] = [
+    "moment",
+    "timestamptz",
+    "TIMESTAMPTZ",
+    "to_timestamp",
+    "date_trunc",
+];
 
 /// The number of attempts to fill a template with arguments whose types PostgreSQL accepts.
 const ATTEMPTS_MAX: usize = 50;
@@ -64,9 +80,19 @@ async fn generated_queries_match_postgres() {
             for number in (first..count).step_by(CLIENTS) {
                 let mut rng = SeededRng::seeded((seed << 32) + number as u64);
                 let index = number % templates.len();
-                let generate = || generator.statement(&templates[index], first, &mut rng);
-                let found = client.compare(generate).await.into_iter();
-                let found = found.rev().find(|found| !allowed.contains(found));
+                let mut generate = || generator.statement(&templates[index], first, &mut rng);
+                let mut found = client.compare(&mut generate).await;
+                if ZONE_WORDS
+                    .iter()
+                    .any(|word| templates[index].contains(word))
+                {
+                    let zone = ZONES[(index + number / templates.len()) % ZONES.len()];
+                    found.extend(client.compare_in(zone, generate).await);
+                }
+                let found = found
+                    .into_iter()
+                    .rev()
+                    .find(|found| !allowed.contains(found));
                 unlisted.extend(found.map(|found| (index, found)));
             }
             unlisted
@@ -107,8 +133,8 @@ async fn each_allowed_difference_exists_and_is_in_the_manual() {
 /// The databases, with the same tables and rows.
 struct Servers {
     postgres: PostgresServer,
-    /// In the order of [`SERVER_NAMES`].
-    kalamdb: Vec<TestNode>,
+    /// Each server with the address of its PostgreSQL listener, in the order of [`SERVER_NAMES`].
+    kalamdb: Vec<(ServerProcess, SocketAddr)>,
 }
 
 impl Servers {
@@ -123,8 +149,16 @@ impl Servers {
             kalamdb: Vec::new(),
         };
         for limit in [direct_rows_max, 0].map(|limit| limit.to_string()) {
-            let settings = [("KALAMDB_LIMITS_DIRECT_ROWS_MAX", limit.as_str())];
-            servers.kalamdb.push(TestNode::start_with(&settings).await);
+            let listener = unused_address();
+            let settings = [
+                ("KALAMDB_LIMITS_DIRECT_ROWS_MAX", limit.as_str()),
+                ("KALAMDB_POSTGRES_LISTEN", listener.as_str()),
+                ("KALAMDB_POSTGRES_AUTH_TIMEOUT_MS", "60000"),
+                (RESULT_CACHE.0, "0"),
+                (FULL_DRAIN.0, "20"),
+            ];
+            let process = ServerProcess::start(&settings).await;
+            servers.kalamdb.push((process, listener.parse().unwrap()));
         }
         let mut client = servers.connect().await;
         for connection in client.kalamdb.iter_mut().chain([&mut client.postgres]) {
@@ -137,8 +171,8 @@ impl Servers {
 
     async fn connect(&mut self) -> Client {
         let mut kalamdb = Vec::new();
-        for node in &self.kalamdb {
-            kalamdb.push(Connection::to_kalamdb(node).await);
+        for (process, listener) in &self.kalamdb {
+            kalamdb.push(Connection::to_listener(*listener, process.token()).await);
         }
         Client {
             postgres: Connection::to_postgres(&mut self.postgres).await,
@@ -147,8 +181,8 @@ impl Servers {
     }
 
     async fn stop(self) {
-        for node in self.kalamdb {
-            node.stop().await;
+        for (process, _) in self.kalamdb {
+            process.stop().await;
         }
     }
 }
@@ -174,6 +208,30 @@ impl Client {
             invalid = format!("{sql}: {expected:?}");
         }
         panic!("PostgreSQL rejects every statement of a template, such as {invalid}");
+    }
+
+    /// Works like [`compare`](Self::compare) in a session time zone.
+    async fn compare_in(
+        &mut self,
+        zone: &str,
+        generate: impl FnMut() -> String,
+    ) -> Vec<Difference> {
+        self.set_time_zone(zone).await;
+        let mut found = self.compare(generate).await;
+        for difference in &mut found {
+            difference.sql += &format!(" -- in {zone}");
+        }
+        self.set_time_zone("UTC").await;
+        found
+    }
+
+    async fn set_time_zone(&mut self, zone: &str) {
+        for connection in self.kalamdb.iter_mut().chain([&mut self.postgres]) {
+            connection
+                .query(&format!("SET TIME ZONE '{zone}'"))
+                .await
+                .unwrap();
+        }
     }
 
     /// Runs a statement on each KalamDB server. If the statement hides its value, `value_query` can explain a difference.

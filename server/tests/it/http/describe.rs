@@ -39,7 +39,7 @@ fn fits(value: &Json, column: &Json) -> bool {
     match name.split('(').next().unwrap() {
         _ if value.is_null() => column["nullable"] == true,
         _ if name.ends_with("[]") => value.is_array(),
-        "RECORD" | "FLOAT" | "DOUBLE" => true,
+        "RECORD" | "REAL" | "DOUBLE" => true,
         "BOOLEAN" => value.is_boolean(),
         "SMALLINT" | "INT" | "TIMESTAMP" | "DATETIME" | "DATE" | "TIME" => value.is_number(),
         "BYTES" | "EMBEDDING" => value.is_array(),
@@ -120,9 +120,23 @@ async fn parameters_and_columns_have_their_declared_types() {
             "INSERT INTO b VALUES ($1, 1, $2) RETURNING a",
             "BIGINT TIMESTAMP -> INT",
         ),
+        ("SELECT coalesce(note::JSON, '{}') FROM a", " -> JSON"),
+        (
+            "SELECT max(coalesce(note::JSON, '{}')) FROM a GROUP BY ROLLUP (name)",
+            " -> JSON?",
+        ),
         ("SELECT round($1, 2)", "parameter $1: its type is not known"),
+        (
+            "SELECT id * $1 FROM b",
+            "parameter $1: the type of the result depends on whether it has a fraction",
+        ),
+        ("SELECT id FROM b WHERE id * $1 > 1", "BIGINT -> BIGINT"),
         ("DELETE FROM a", " -> "),
         ("DROP TABLE a", " -> "),
+        (
+            "SELECT id, $2::text FROM a WHERE id + $1 > 0 GROUP BY ROLLUP (id)",
+            "INT TEXT -> INT? TEXT?",
+        ),
     ] {
         assert_eq!(signature(&node, sql).await, expected, "{sql}");
     }

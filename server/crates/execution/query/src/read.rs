@@ -16,7 +16,6 @@ use futures::{StreamExt as _, stream};
 use kalam_direct_read::PlainQuery;
 use kalam_engine::ReadView;
 use kalam_model::Field;
-use kalam_query_runtime::ResultConsumer;
 use kalam_query_runtime::output::result::{self, StatementResult};
 use kalam_query_runtime::output::unsent_responses::GrowingReservation;
 use kalam_query_runtime::output::{arrow_conversion, json_encoding};
@@ -62,7 +61,7 @@ async fn run_cached(
     query: &ast::Query,
 ) -> Result<StatementResult, Error> {
     pending_seqs::check(env, query)?;
-    let plan = prepared.direct(&read_view.catalog, &env.namespace, query);
+    let plan = prepared.direct(&read_view.catalog, &env.namespace, env.time_zone(), query);
     let cacheable = || CacheableQuery::of(env, read_view, prepared, query);
     let was_costly = plan.is_costly.load(Ordering::Relaxed);
     let known = was_costly.then(cacheable).flatten();
@@ -78,7 +77,7 @@ async fn run_cached(
         ),
         Err(fallback) => {
             let planned = Box::pin(async {
-                let rows = plan.fall_back(env, read_view, query, fallback, ResultConsumer::Client);
+                let rows = plan.fall_back(env, read_view, query, fallback);
                 collect(env, rows.await?).await
             });
             (planned.await?, true)
@@ -100,7 +99,7 @@ pub async fn batches(
     query: &ast::Query,
 ) -> Result<QueryStream, Error> {
     let read_view = env.read_view();
-    let plan = prepared.direct(&read_view.catalog, &env.namespace, query);
+    let plan = prepared.direct(&read_view.catalog, &env.namespace, env.time_zone(), query);
     let bytes = |rows: &[Vec<_>]| {
         rows.iter()
             .map(|row| arrow_conversion::row_bytes(row))
@@ -122,7 +121,7 @@ pub async fn batches(
         Ok(_) => Fallback::TooManyBytes,
         Err(fallback) => fallback,
     };
-    (plan.fall_back(env, &read_view, query, fallback, ResultConsumer::Client)).await
+    (plan.fall_back(env, &read_view, query, fallback)).await
 }
 
 /// The amount of planning that describes a query which does not compile.
@@ -140,7 +139,9 @@ pub async fn describe(
     query: &ast::Query,
     planning: Planning,
 ) -> Result<Vec<Field>, Error> {
-    let plan = DirectPlan::compile(&env.catalog(), &env.namespace, query);
+    let plan = env
+        .time_zone()
+        .scope(|| DirectPlan::compile(&env.catalog(), &env.namespace, query));
     // The planner reports a missing parameter.
     if let Some(plain) = plan.query_for(env.caller)
         && highest_parameter(query) <= env.params.len()

@@ -5,13 +5,13 @@ use std::cmp::Ordering;
 use kalam_link_core::{DataType, Value};
 use kalam_model::ColumnDef;
 
-use crate::cast::{self, timestamp_in_text, to_text, wrong_type};
+use crate::cast::{self, to_text, wrong_type};
 use crate::coerce::assignment_cast::coerce_literal;
 use crate::compare::{compare, integer};
 use crate::error::Error;
 use crate::library::{Datum, append_json};
 use crate::result_types::Ty;
-use crate::{TEXT_BYTES_MAX, array, bytea};
+use crate::{TEXT_BYTES_MAX, array};
 
 /// An operation on one-dimensional arrays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -356,9 +356,6 @@ pub fn text_of(value: &Value) -> Result<String, Error> {
     Ok(match value {
         Value::Null => String::new(),
         Value::Boolean(flag) => if *flag { "t" } else { "f" }.to_owned(),
-        Value::Timestamp(micros) => timestamp_in_text(*micros)?,
-        Value::DateTime(micros) => timestamp_in_text(*micros)? + "+00",
-        Value::Bytes(bytes) => bytea::format(bytes),
         _ => to_text(value)?,
     })
 }

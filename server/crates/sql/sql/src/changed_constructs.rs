@@ -7,7 +7,7 @@
 
 use std::ops::ControlFlow;
 
-use kalam_model::SqlVersion::{self, V2, V3, V4, V5};
+use kalam_model::SqlVersion::{self, V2, V3, V4, V5, V6};
 use kalam_model::{ColumnDef, DataType, TableDef, Value};
 use sqlparser::ast::{self, BinaryOperator, Visitor};
 
@@ -26,6 +26,69 @@ use crate::{functions, walk};
 type Construct = (SqlVersion, &'static str, fn(&Part<'_>) -> bool);
 
 const CONSTRUCTS: &[Construct] = &[
+    (V6, "the replacement of regexp_replace()", |part| {
+        let is_plain = |text: &str| {
+            let is_group = |after: &str| matches!(after.as_bytes(), [b'1'..=b'9', rest @ ..] if !rest.first().is_some_and(u8::is_ascii_digit));
+            !text.contains('$') && text.split('\\').skip(1).all(is_group)
+        };
+        part.calls("regexp_replace") && !part.literal(2).is_some_and(is_plain)
+    }),
+    (V6, "a CASE with a number in quotes", |part| {
+        let choices = part.choices();
+        let is_number = |text: &str| text.trim().parse::<f64>().is_ok();
+        matches!(part.value.ast, ast::Expr::Case { .. })
+            && choices.iter().any(|own| !own.ty().may_be_text())
+            && (choices.iter()).any(|own| own.literal().is_some_and(is_number))
+    }),
+    (V6, "a cast to FLOAT", |part| {
+        let written = match &part.value.ast {
+            ast::Expr::Cast { data_type, .. } => data_type,
+            ast::Expr::TypedString(typed) => &typed.data_type,
+            _ => return false,
+        };
+        matches!(
+            crate::element_type(written).unwrap_or(written),
+            ast::DataType::Float(_)
+        )
+    }),
+    (V6, "BYTES as a string", |part| part.prints(DataType::Bytes)),
+    (V6, "a time as a string", |part| {
+        (part.casts_to(DataType::Text) && part.prints(DataType::Timestamp))
+            || part.prints(DataType::DateTime)
+            || part.prints(DataType::Time)
+    }),
+    (
+        V6,
+        "a cast of a string with an offset to TIMESTAMP",
+        |part| {
+            let may_have_offset = |own: &Operand| {
+                own.ty().may_be_text()
+                    && !own.is_null()
+                    && own
+                        .literal()
+                        .is_none_or(|text| crate::without_offset(text).is_some())
+            };
+            match &part.value.ast {
+                ast::Expr::TypedString(typed) => {
+                    let text = typed.value.value.clone().into_string();
+                    part.value.is(DataType::Timestamp)
+                        && text.is_some_and(|text| crate::without_offset(&text).is_some())
+                }
+                _ => part.casts_to(DataType::Timestamp) && part.has(may_have_offset),
+            }
+        },
+    ),
+    (V6, "the text of a cast to JSONB", |part| {
+        // `'{}'` and `'[]'` are already normalised.
+        let normalizes = |it: &ast::Expr| {
+            matches!(it, ast::Expr::Cast { expr, data_type: ast::DataType::JSONB, .. }
+                if functions::syntax::string_literal(expr).is_none_or(|text| text.len() > 2))
+        };
+        part.value.is(DataType::Text)
+            && part.has(|own| {
+                own.sql_type().holds_json() && walk::any_expression(&own.ast, normalizes)
+            })
+    }),
     (V5, "base64 in encode()", |part| {
         part.calls("encode") && !matches!(part.literal(1), Some("hex" | "base64pad" | "escape"))
     }),
@@ -55,7 +118,7 @@ const CONSTRUCTS: &[Construct] = &[
         (part.calls("concat concat_ws") && part.has_type(DataType::Boolean))
             || (part.calls("format") && part.has(is_list_or_span))
     }),
-    (V4, "a function of a FLOAT", |part| {
+    (V4, "a function of a REAL", |part| {
         let is_function = !part.function.is_empty() && !part.is_operator() && !part.calls("abs");
         ((is_function || part.is_choice()) && part.has_type(DataType::Float))
             || (part.calls("sign") && part.has(Operand::is_float))
@@ -125,7 +188,7 @@ const CONSTRUCTS: &[Construct] = &[
     (V2, "a function of a string or a time", |part| {
         part.calls("split_part text_match text_highlights date_part")
     }),
-    (V2, "a computation with a FLOAT or a NUMERIC", |part| {
+    (V2, "a computation with a REAL or a NUMERIC", |part| {
         let is_cast = matches!(part.value.ast, ast::Expr::Cast { .. });
         (part.calls("+ - * / %") && part.has_type(DataType::Float))
             || (is_cast && matches!(part.value.ty(), Ty::Known(DataType::Decimal { .. })))
@@ -251,6 +314,15 @@ impl Part<'_> {
 
     fn casts_to(&self, target: DataType) -> bool {
         matches!(self.value.ast, ast::Expr::Cast { .. }) && self.value.is(target)
+    }
+
+    /// Returns whether the node converts an operand of this type, or an array of it, to a string.
+    fn prints(&self, source: DataType) -> bool {
+        let converts =
+            self.casts_to(DataType::Text) || self.calls("|| concat concat_ws array_to_string");
+        converts
+            && self.value.is(DataType::Text)
+            && self.has(|own| own.is(source) || own.ty() == Ty::Array(source))
     }
 
     fn has(&self, test: impl Fn(&Operand) -> bool) -> bool {

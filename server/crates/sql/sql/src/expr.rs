@@ -5,18 +5,19 @@
 
 use std::sync::Arc;
 
-use kalam_functions::coerce::assignment_cast::{coerce_literal, coerce_written};
+use kalam_functions::array;
+use kalam_functions::coerce::assignment_cast::{coerce_literal, coerce_written, rounds_literals};
 use kalam_functions::coerce::coerce;
 use kalam_functions::routine_results::RoutineResults;
 use kalam_functions::scan_budget::ScanBudget;
-use kalam_functions::{array, decimal_arithmetic};
 use kalam_link_core::{DataType, Decimal, SeqId, UserId, Value};
 use kalam_model::{ColumnDef, TableDef, Timestamp};
 use sqlparser::ast;
 
 use crate::error::Error;
 use crate::eval::Context;
-use crate::params::bind_indexed;
+use crate::functions::time_zones::Zone;
+use crate::params::{bind_indexed, read_checked};
 use crate::rounded_params::RoundedParams;
 
 pub(crate) mod arrays;
@@ -37,6 +38,7 @@ pub(crate) mod literal;
 pub(crate) mod operand_types;
 mod operators;
 pub(crate) mod origin;
+pub(crate) mod session_zone;
 pub(crate) mod shared_call;
 pub(crate) mod sql_type;
 mod text_forms;
@@ -150,6 +152,8 @@ pub struct Expr {
     uses: Usage,
     /// The exact value, if the whole expression is a numeric literal, including one with an exponent.
     exact: Option<Decimal>,
+    /// The time zone in which the expression was compiled, and in which its value is assigned.
+    zone: Zone,
     pub sql_type: SqlType,
 }
 
@@ -189,8 +193,13 @@ pub fn compile_operand(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr,
     Ok(expr)
 }
 
-/// Compiles an expression that the catalog stores.
+/// Compiles an expression that the catalog stores. It is computed in UTC, so that its result does not depend on the session.
 pub fn compile_stored(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
+    Zone::UTC.scope(|| compile_storable(ast, scope))
+}
+
+/// Works like [`compile_stored`] in the session's time zone.
+pub(crate) fn compile_storable(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
     let compiled = compile::compile_root(ast, scope, &[])?;
     if compiled.uses.unstorable {
         return Err(compile::needs_planner(ast));
@@ -207,24 +216,19 @@ impl Expr {
             .map(std::borrow::Cow::into_owned)
     }
 
-    /// Evaluates the expression for a result column. A decimal computed only from literals and integers is returned as
-    /// a DOUBLE.
+    /// Evaluates the expression for a result column.
     pub fn eval_output(
         &self,
         rows: &RowValues<'_>,
         context: &EvalContext<'_>,
     ) -> Result<Value, Error> {
         Ok(match self.eval(rows, context)? {
-            Value::Decimal(number) if self.returns_decimal_as_double() => {
-                Value::Double(decimal_arithmetic::to_double(number))
+            Value::Text(text) if self.sql_type == SqlType::JsonText => {
+                crate::check_json(&text)?;
+                Value::Json(text)
             }
             other => other,
         })
-    }
-
-    /// Returns whether a decimal result is computed only from literals and integers.
-    pub(crate) fn returns_decimal_as_double(&self) -> bool {
-        self.uses.declared_decimals == 0 && self.parameter().is_none()
     }
 
     /// Returns the type of the value that [`eval_output`](Self::eval_output) returns.
@@ -263,7 +267,17 @@ impl Expr {
         context: &EvalContext<'_>,
         column: &ColumnDef,
     ) -> Result<Value, Error> {
-        if self.exact.is_some() || matches!(self.root.node, Node::Constant(Value::Double(_))) {
+        let rounds = rounds_literals(column.data_type);
+        if let Some(index) = self.parameter().filter(|_| rounds) {
+            return bind_indexed(context, index, column).or_else(|error| {
+                let number = read_checked(context, index, Some(column.data_type)).ok();
+                let rounded = number.and_then(|number| coerce_written(number, column).ok());
+                rounded.ok_or(error)
+            });
+        }
+        let is_literal =
+            self.exact.is_some() || matches!(self.root.node, Node::Constant(Value::Double(_)));
+        if is_literal && !rounds {
             return self.assign_with(rows, context, column, coerce_literal);
         }
         self.assign_with(rows, context, column, coerce_written)
@@ -286,6 +300,7 @@ impl Expr {
             Some(number) => coerce(Value::Decimal(number), column),
             None => {
                 let value = array::for_column(self.eval(rows, context)?, self.root.ty, column)?;
+                let value = session_zone::assign_in_zone(self.zone, value, column)?;
                 // A base64 parameter inside COALESCE or CASE cannot take its type from the column, so it arrives as
                 // text.
                 let base64 = match (&value, column.data_type) {

@@ -52,7 +52,9 @@ pub use error::{Error, local_time_hint};
 pub use expr::conversion::compile_conversion;
 pub use expr::inputs::{InputType, compile_with_inputs, row_to_json};
 pub use expr::literal::{DecimalRecovery, recover_decimal};
+pub use expr::session_zone::assign_in_zone;
 pub use expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
+pub use kalam_functions::library::time_zones::Zone;
 
 pub use index_mapping::{
     ConflictTarget, declared_index, map_index, predicate_conditions, record_versions,
@@ -60,9 +62,11 @@ pub use index_mapping::{
 pub use kalam_functions::array_literal::parse_array_literal;
 pub use kalam_functions::cast::timestamp_in_text;
 pub use kalam_functions::coerce::assignment_cast::{
-    coerce_literal, coerce_written, with_text_form,
+    coerce_literal, coerce_written, rounds_literals, with_text_form,
 };
-pub use kalam_functions::coerce::time::{with_microseconds, with_seconds, without_time};
+pub use kalam_functions::coerce::time::{
+    reject_offset, with_microseconds, with_seconds, without_offset, without_time,
+};
 pub use kalam_functions::coerce::{check_json, coerce};
 pub use kalam_functions::json_operators::{
     JsonKey, is_json_container, json_concat, json_text, json_value, replace_unpaired_surrogates,

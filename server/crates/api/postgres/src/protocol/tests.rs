@@ -171,7 +171,7 @@ proptest! {
         changes.iter().for_each(|(at, byte)| *at.get_mut(&mut bytes) = *byte);
         let text = binary::to_text(&bytes, &pg_type).unwrap_or_default();
         prop_assert!(text.len() < 1_000);
-        prop_assert!(parameters::to_json(Some(&text), &pg_type).is_ok() || !changes.is_empty());
+        prop_assert!(parameters::to_json(Some(&text), &pg_type, kalam_sql::Zone::UTC).is_ok() || !changes.is_empty());
     }
 
     #[test]
@@ -217,20 +217,8 @@ proptest! {
 fn rewrites_leave_names_and_strings_alone() {
     for (sql, expected) in [
         (
-            "CREATE TABLE t (float float, b FLOAT(24), UNIQUE (b, float))",
-            "CREATE TABLE t (float DOUBLE , b REAL , UNIQUE (b, float))",
-        ),
-        (
             "(SELECT now() AS float)",
             "(SELECT CAST(now() AS TIMESTAMPTZ) AS float)",
-        ),
-        (
-            "ALTER TABLE t ADD COLUMN float float(53)",
-            "ALTER TABLE t ADD COLUMN float DOUBLE ",
-        ),
-        (
-            "SELECT CAST(float AS FLOAT), 'float'::float AS float",
-            "SELECT CAST(float AS DOUBLE ), 'float'::DOUBLE  AS float",
         ),
         (
             r"SELECT pg_catalog.lower('\x00'), '\x00'::bytea",

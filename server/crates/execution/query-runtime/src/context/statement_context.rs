@@ -10,7 +10,7 @@ use kalam_arrow_results::with_hidden_type;
 use kalam_engine::{IdGenerator, ReadView};
 use kalam_model::{Field, Namespace, Timestamp, UserId};
 use kalam_sql::routine_results::RoutineResults;
-use kalam_sql::{EvalContext, PUBLIC_SCHEMA, RoundedParams, ScanBudget};
+use kalam_sql::{EvalContext, PUBLIC_SCHEMA, RoundedParams, ScanBudget, Zone};
 
 use crate::error::Error;
 use crate::output::arrow_conversion::arrow_field;
@@ -22,6 +22,7 @@ pub struct StatementContext {
     /// The namespace of unqualified names.
     pub namespace: Namespace,
     pub is_postgres_listener: bool,
+    pub time_zone: Zone,
     /// The first characters of the statement's text, for `system.queries`.
     pub sql: String,
     /// The `X-Request-ID` header, by which a client finds its query in `system.queries`.
@@ -32,8 +33,10 @@ pub struct StatementContext {
     pub params: Vec<serde_json::Value>,
     /// The numeric parameters that lost precision when the request's JSON was parsed.
     pub rounded: Option<RoundedParams>,
-    /// The value of `NOW()`.
+    /// The start of the statement.
     pub now: Timestamp,
+    /// The value of `NOW()`.
+    pub transaction_start: Timestamp,
     /// The source of generated ids.
     pub ids: IdGenerator,
     /// The state of the database that the statement reads.
@@ -70,7 +73,7 @@ impl StatementContext {
     /// Returns the context for evaluating the statement's constants without DataFusion.
     pub fn eval<'a>(&'a self, user: &'a UserId) -> EvalContext<'a> {
         EvalContext {
-            now: self.now,
+            now: self.transaction_start,
             user,
             params: &self.params,
             rounded: self.rounded.as_ref(),

@@ -6,7 +6,6 @@ use futures::StreamExt as _;
 use kalam_engine::ReadView;
 use kalam_link_core::Value;
 use kalam_model::Field;
-use kalam_query_runtime::ResultConsumer;
 use kalam_query_runtime::output::result::EncodedColumns;
 use kalam_query_runtime::output::{arrow_conversion, json_encoding};
 use kalam_query_runtime::{Error, OutputMemory, QueryStream};
@@ -33,7 +32,9 @@ impl SourceRows {
     /// Starts a query, as a direct read if possible.
     pub async fn open(env: &StatementEnv<'_>, query: &ast::Query) -> Result<Self, Error> {
         let read_view = env.read_view();
-        let plan = DirectPlan::compile(&read_view.catalog, &env.namespace, query);
+        let plan = env
+            .time_zone()
+            .scope(|| DirectPlan::compile(&read_view.catalog, &env.namespace, query));
         Self::open_compiled(env, &read_view, query, &plan.without_cached_rows()).await
     }
 
@@ -52,7 +53,7 @@ impl SourceRows {
                 columns,
             });
         }
-        let plan = prepared.direct(&read_view.catalog, &env.namespace, query);
+        let plan = prepared.direct(&read_view.catalog, &env.namespace, env.time_zone(), query);
         Box::pin(Self::open_compiled(env, &read_view, query, &plan)).await
     }
 
@@ -74,8 +75,7 @@ impl SourceRows {
                     columns: plan.columns(),
                 },
                 Err(fallback) => {
-                    let rows =
-                        plan.fall_back(env, read_view, query, fallback, ResultConsumer::Statement);
+                    let rows = plan.fall_back(env, read_view, query, fallback);
                     Self::Planned(PlannedRows::new(env, Box::pin(rows).await?))
                 }
             },

@@ -27,7 +27,7 @@ use kalam_query_runtime::{Error, Limits, QueryRunner, ResultBudget};
 use kalam_routines::cache::RoutineCache;
 use kalam_sql::routine_results::RoutineResults;
 use kalam_sql::statement::IfExists;
-use kalam_sql::{EvalContext, RoundedParams, ScanBudget};
+use kalam_sql::{EvalContext, RoundedParams, ScanBudget, Zone};
 use serde_json::Value as Json;
 use tokio_util::task::TaskTracker;
 
@@ -242,6 +242,11 @@ impl<'a> StatementEnv<'a> {
         }
     }
 
+    /// Returns the value of `NOW()`. Policies and expiry use the statement's own time instead.
+    fn transaction_start(&self) -> Timestamp {
+        self.meta.settings.transaction_start.unwrap_or(self.now)
+    }
+
     /// Resets the time and the deadline for the next statement.
     pub fn restart(&mut self) {
         self.now = Timestamp::now();
@@ -254,6 +259,11 @@ impl<'a> StatementEnv<'a> {
         self.sql.len() + rows.map_or(0, |rows| rows.size().memory_bytes())
     }
 
+    #[inline]
+    pub const fn time_zone(&self) -> Zone {
+        self.meta.settings.time_zone
+    }
+
     /// Returns the statement's inputs for the planner.
     pub fn context(&self) -> StatementContext {
         self.context_at(self.read_view())
@@ -263,12 +273,14 @@ impl<'a> StatementEnv<'a> {
         StatementContext {
             namespace: self.namespace.clone(),
             is_postgres_listener: self.meta.settings.is_postgres_listener,
+            time_zone: self.time_zone(),
             sql: self.sql.chars().take(SQL_CHARS_MAX).collect(),
             x_request_id: self.meta.x_request_id.map(str::to_owned),
             client_ip: self.meta.client_ip,
             params: self.params.to_vec(),
             rounded: self.meta.rounded.cloned(),
             now: self.now,
+            transaction_start: self.transaction_start(),
             ids: self.ids.clone(),
             read_view,
             cte_results: self.cte_results.to_vec(),
@@ -312,7 +324,7 @@ impl<'a> StatementEnv<'a> {
     /// Returns a context in which compiled expressions may scan `scan_bytes` bytes of text in total.
     pub fn eval_within(&self, scan_bytes: usize) -> EvalContext<'a> {
         EvalContext {
-            now: self.now,
+            now: self.transaction_start(),
             user: &self.caller.user,
             params: self.params,
             rounded: self.meta.rounded,

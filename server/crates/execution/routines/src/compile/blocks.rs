@@ -3,7 +3,6 @@
 use kalam_link_core::DataType;
 use kalam_model::routine::ValueType;
 use kalam_query_runtime::Error;
-use kalam_sql::ast;
 use kalam_sql::enum_names::written_name;
 use kalam_sql::parse::routine::value_type_of;
 
@@ -272,10 +271,10 @@ impl Compiler<'_> {
             return self.typed_column("", &ValueType::Enum(name));
         }
         let resolved = kalam_sql::column_type(&written)?;
-        let value_type = match written {
-            ast::DataType::Float(ast::ExactNumberInfo::None) => ValueType::Fixed(DataType::Double),
-            _ if kalam_sql::is_unconstrained_decimal(&written) => ValueType::Numeric,
-            _ => ValueType::Fixed(resolved.data_type),
+        let value_type = if kalam_sql::is_unconstrained_decimal(&written) {
+            ValueType::Numeric
+        } else {
+            ValueType::Fixed(resolved.data_type)
         };
         Ok(Column {
             column_type: Some(kalam_sql::defined_type(&written)?)

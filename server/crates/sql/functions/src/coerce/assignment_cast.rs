@@ -3,7 +3,7 @@
 //! Defaults do not get them, because every node of a cluster must be able to evaluate a stored default.
 
 use kalam_link_core::{DataType, Decimal, Value};
-use kalam_model::{ColumnDef, DeclaredType};
+use kalam_model::{ColumnDef, DeclaredType, TypeSynonym};
 
 use super::coerce;
 use super::time::{CALENDAR_DAYS, DAY_MICROS, parse_date_time, parse_time};
@@ -46,11 +46,25 @@ fn is_stored_form(value: &Value, column: &ColumnDef) -> bool {
 }
 
 fn convert(value: Value, column: &ColumnDef) -> Result<Value, Error> {
-    let rounded = rounded(&value, column.data_type);
+    let rounded = match (&column.declared, &value) {
+        // A NUMERIC without a precision never rounds. As in PostgreSQL, it takes 15 digits of a DOUBLE.
+        (Some(DeclaredType::Synonym(TypeSynonym::Numeric)), Value::Double(number)) => {
+            format!("{number:.14e}").parse().ok()
+        }
+        (Some(DeclaredType::Synonym(TypeSynonym::Numeric)), _) => None,
+        _ => rounded(&value, column.data_type),
+    };
     coerce_literal(rounded.map_or(value, Value::Decimal), column)
 }
 
-/// Like [`coerce_written`], for a literal, which is never rounded.
+/// Returns whether a written literal or parameter is rounded to the type's scale. A type with the maximum precision may stand
+/// for a NUMERIC that has more digits in PostgreSQL.
+#[must_use]
+pub const fn rounds_literals(target: DataType) -> bool {
+    matches!(target, DataType::Decimal { precision, .. } if precision < Decimal::PRECISION_MAX)
+}
+
+/// Like [`coerce_written`], but never rounds.
 pub fn coerce_literal(value: Value, column: &ColumnDef) -> Result<Value, Error> {
     coerce(cast(&value, column.data_type).unwrap_or(value), column)
 }
@@ -107,6 +121,7 @@ fn rounded(value: &Value, target: DataType) -> Option<Decimal> {
     };
     match value {
         Value::Decimal(number) => round(*number, digits).ok(),
+        Value::Text(text) if rounds_literals(target) => round(text.parse().ok()?, digits).ok(),
         _ if is_integer(target) => None,
         Value::Float(number) => from_float(number, reliable).ok(),
         Value::Double(number) => from_float(number, reliable).ok(),

@@ -33,6 +33,14 @@ fn table() -> TableDef {
 #[test]
 fn i11_a_changed_construct_is_found_until_the_version_that_changed_it() {
     for (before, since, sql) in [
+        (V5, V6, "regexp_replace(s, '(a)', '$1') = 'a'"),
+        (V5, V6, "CASE WHEN n > 0 THEN n ELSE '0' END > '9'"),
+        (V5, V6, "f <= 0.1::FLOAT"),
+        (V5, V6, "decode(s, 'hex')::TEXT = 'a'"),
+        (V5, V6, "due::TEXT LIKE '%T%'"),
+        (V5, V6, "due < TIMESTAMP '2026-01-31 23:30:00-05'"),
+        (V5, V6, "(j ->> 'at')::TIMESTAMP > due"),
+        (V5, V6, "j::JSONB::TEXT = s"),
         (V4, V5, "s = encode('a', 'base64')"),
         (V4, V5, "NOT (n > 0 AND lower(encode('a', s)) = s)"),
         (V4, V5, "length(to_tsvector(s)) > 1"),
@@ -42,7 +50,7 @@ fn i11_a_changed_construct_is_found_until_the_version_that_changed_it() {
         (V3, V4, "concat(n > 0) <> 'true'"),
         (V3, V4, "sqrt(f) > 1"),
         (V3, V4, "sign(d) = 0"),
-        (V3, V4, "(j ->> 'at')::TIMESTAMP > due"),
+        (V3, V4, "(j ->> 'at')::TIMESTAMPTZ > due"),
         (V3, V4, "to_hex(n) = s"),
         (V3, V4, "regexp_replace(s, 'a|ab', '') = ''"),
         (V3, V4, "substring(s FROM 'a|ab') = 'ab'"),

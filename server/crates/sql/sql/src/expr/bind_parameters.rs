@@ -11,11 +11,13 @@ use kalam_model::user_column;
 use serde_json::Value as Json;
 use sqlparser::ast;
 
+use super::casts::drop_offset;
 use super::compile::{cast_to, constant, fold, is_foldable, needs_planner, require};
 use super::concat::{concatenation, is_json_scalar};
 use super::conditions::{between, in_list};
 use super::json_operands::JSON;
 use super::operand_types::{comparable_pair, unify_branches, unify_compared};
+use super::untyped_operands::read_numbers;
 use super::{Node, OnFailure, RowValues, Ty, TypedNode};
 use crate::error::Error;
 use crate::eval::Context;
@@ -56,7 +58,11 @@ impl Binder<'_> {
                 {
                     return Ok(constant(value));
                 }
-                let cast = cast_to(self.expr(*input)?, target, on_failure, self.ast)?;
+                let mut input = self.expr(*input)?;
+                if rounds_time {
+                    drop_offset(&mut input, target);
+                }
+                let cast = cast_to(input, target, on_failure, self.ast)?;
                 return Ok(cast.with_rounded_time(rounds_time));
             }
             Node::AddInterval { input, by } => {
@@ -210,11 +216,15 @@ impl Binder<'_> {
     ) -> Result<(Node, Ty), Error> {
         let mut whens = Vec::with_capacity(branches.len());
         let mut results = Vec::with_capacity(branches.len() + 1);
+        let unbound = (branches.iter().map(|(_, result)| result)).chain([&otherwise]);
+        let is_untyped =
+            Vec::from_iter(unbound.map(|own| matches!(own.node, Node::Parameter { .. })));
         for (when, result) in branches {
             whens.push(self.expr(when)?);
             results.push(self.expr(result)?);
         }
         results.push(self.expr(otherwise)?);
+        read_numbers(&mut results, &is_untyped);
         let operand = match operand {
             None => {
                 require(whens.iter().all(|when| when.ty.may_be_boolean()), self.ast)?;

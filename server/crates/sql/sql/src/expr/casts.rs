@@ -1,7 +1,7 @@
 //! Compiles explicit casts, and reads a string literal as the type that it is cast to or compared with.
 
 use kalam_functions::bytea;
-use kalam_functions::cast::local_date;
+use kalam_functions::cast::{local_date, local_time};
 use kalam_functions::decimal_arithmetic::{unconstrained_decimal, with_exponent};
 use kalam_functions::result_types::{is_decimal, is_integer};
 use kalam_link_core::{DataType, Value};
@@ -9,6 +9,7 @@ use sqlparser::ast;
 
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
 use super::origin::Origin;
+use super::session_zone::before_cast;
 use super::shared_call::SharedCall;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
@@ -32,6 +33,7 @@ impl Compiler<'_> {
             ast::CastKind::TryCast | ast::CastKind::SafeCast => OnFailure::Null,
         };
         let is_strict = on_failure == OnFailure::Error;
+        let may_round = std::mem::take(&mut self.is_rounded_cast) || !is_strict;
         if is_strict && let Some(of) = self.named_enum(data_type) {
             return self.enum_cast(inner, data_type, &of, ast);
         }
@@ -64,8 +66,10 @@ impl Compiler<'_> {
             return self.shared(named("bytea"), vec![input], ast);
         }
         if is_unconstrained_decimal(data_type) {
-            input = self.with_rounding_check(input, ast)?;
             let is_literal = string_literal(inner).is_some() || numeric_literal(inner).is_some();
+            if !is_literal && !may_round {
+                input = self.with_rounding_check(input, ast)?;
+            }
             target = match &input.node {
                 Node::Constant(value) if is_literal => {
                     unconstrained_decimal(input.ty.known(), Some(value))
@@ -91,16 +95,26 @@ impl Compiler<'_> {
         {
             input = constant(Value::Decimal(number));
         }
+        // A conversion of a parameter would fail where TRY_CAST returns NULL.
+        if is_strict || input.ty != Ty::Unknown {
+            input = before_cast(input, target, ast)?;
+        }
         drop_time(&mut input, target);
+        drop_offset(&mut input, target);
         let is_time = matches!(target, DataType::Timestamp | DataType::DateTime);
         Ok(cast_to(input, target, on_failure, ast)?.with_rounded_time(is_time))
     }
 
-    /// Adds the check that the input of an exact cast needs. Decimals and literals keep their scale without it.
+    /// Rejects a string that a cast to NUMERIC would round, and also a float if the cast is exact.
     fn with_rounding_check(&self, input: TypedNode, ast: &ast::Expr) -> Result<TypedNode, Error> {
-        use DataType::{Double, Float, Json, Text};
-        let may_round = matches!(input.ty, Ty::Known(Text | Json | Float | Double));
-        if may_round && self.exact_casts.contains(ast) && input.reads_row() {
+        let is_checked = match input.ty {
+            Ty::Known(DataType::Text | DataType::Json) => true,
+            Ty::Known(DataType::Float | DataType::Double) => {
+                self.exact_casts.contains(ast) && input.reads_row()
+            }
+            _ => false,
+        };
+        if is_checked {
             return SharedCall::new(&REJECT_ROUNDING).with_arguments(vec![input], ast);
         }
         Ok(input)
@@ -126,6 +140,12 @@ impl Compiler<'_> {
             {
                 *operand = constant(Value::Bytes(bytea::decode(text)?));
             }
+            if target == DataType::Timestamp
+                && self.origin != Origin::Instant
+                && let Some(text) = string_literal(ast)
+            {
+                crate::reject_offset(text)?;
+            }
             drop_time(operand, target);
         }
         Ok(())
@@ -138,6 +158,15 @@ fn drop_time(input: &mut TypedNode, target: DataType) {
         && let Some(date) = local_date(value, target)
     {
         *value = date;
+    }
+}
+
+/// Removes the offset from a string constant, if `target` is TIMESTAMP.
+pub(super) fn drop_offset(input: &mut TypedNode, target: DataType) {
+    if let Node::Constant(value) = &mut input.node
+        && let Some(time) = local_time(value, target)
+    {
+        *value = time;
     }
 }
 

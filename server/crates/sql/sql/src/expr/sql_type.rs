@@ -26,7 +26,7 @@ pub enum SqlType {
     Null,
     /// A type whose values are stored as they are.
     Stored(DataType, Origin),
-    /// A choice between JSON values, such as `coalesce(tags, '[]')`. Clients receive it as TEXT.
+    /// A choice between JSON values, such as `coalesce(tags, '[]')`. Its values are strings until they are returned.
     JsonText,
     /// CHAR(n), which is compared without trailing spaces.
     Char,
@@ -97,7 +97,7 @@ impl SqlType {
         }
     }
 
-    /// Returns whether this is a decimal that is computed only from literals and integers, which clients receive as a DOUBLE.
+    /// Returns whether this is a decimal that is computed only from literals and integers.
     #[must_use]
     pub const fn is_literal_decimal(&self) -> bool {
         matches!(self, Self::Stored(DataType::Decimal { .. }, Origin::Plain))
@@ -139,6 +139,13 @@ impl SqlType {
             (Self::Stored(own, first), Self::Stored(other, second)) if own == other => {
                 Some(Self::Stored(*own, first.common(*second)))
             }
+            // The planner applies the session's time zone.
+            (Self::Stored(DataType::DateTime, _), Self::Stored(..))
+            | (Self::Stored(..), Self::Stored(DataType::DateTime, _))
+                if crate::Zone::of_session().is_some() =>
+            {
+                None
+            }
             // The planner rounds the decimal to a FLOAT.
             (Self::Stored(DataType::Float, _), Self::Stored(own, _))
             | (Self::Stored(own, _), Self::Stored(DataType::Float, _))
@@ -179,11 +186,9 @@ impl SqlType {
     #[must_use]
     pub fn in_result(&self) -> (DataType, Option<DeclaredType>) {
         match self {
-            _ if self.is_literal_decimal() => (DataType::Double, None),
             Self::Stored(data_type, _) => (*data_type, None),
-            Self::Unknown | Self::Null | Self::JsonText | Self::Char | Self::Tsvector => {
-                (DataType::Text, None)
-            }
+            Self::JsonText => (DataType::Json, None),
+            Self::Unknown | Self::Null | Self::Char | Self::Tsvector => (DataType::Text, None),
             Self::Enum(of) => (DataType::Text, Some(DeclaredType::Enum(Arc::clone(of)))),
             Self::Interval => (DataType::Text, Some(DeclaredType::Interval)),
             Self::Array(element, _) | Self::InferredArray(element, _) => {
@@ -196,9 +201,7 @@ impl SqlType {
     pub fn to_result(&self, value: TypedNode, ast: &ast::Expr) -> Result<TypedNode, Error> {
         match self {
             Self::Interval => SharedCall::new(&INTERVAL_TEXT).with_arguments(vec![value], ast),
-            _ if self.is_literal_decimal() => {
-                cast_to(value, DataType::Double, OnFailure::Error, ast)
-            }
+            Self::JsonText => self.to_json_argument(value, ast),
             _ => Ok(value),
         }
     }

@@ -66,7 +66,10 @@ fn literals_have_the_types_of_datafusion() {
         ("DATE '1970-01-02'", V::Date(1)),
         ("TIME '00:00:01.5'", V::Time(1_500_000)),
         ("TIMESTAMP '1970-01-01 00:00:01'", V::Timestamp(1_000_000)),
-        ("TIMESTAMP '1970-01-01T02:00:00+02:00'", V::Timestamp(0)),
+        (
+            "TIMESTAMP '1970-01-01T02:00:00+02:00'",
+            V::Timestamp(7_200_000_000),
+        ),
         ("-(9223372036854775807)", V::BigInt(-i64::MAX)),
         ("- -1", V::BigInt(1)),
         ("+1", V::BigInt(1)),
@@ -318,14 +321,14 @@ fn casts_convert_as_the_planner_does() {
         ("CAST(single AS TEXT)", text("1.5")),
         ("CAST(TRUE AS TEXT)", text("true")),
         ("CAST(day AS TEXT)", text("2024-02-29")),
-        ("CAST(at AS TEXT)", text("2024-02-29T12:00:00")),
-        ("CAST(utc AS TEXT)", text("2024-02-29T12:00:00Z")),
+        ("CAST(at AS TEXT)", text("2024-02-29 12:00:00")),
+        ("CAST(utc AS TEXT)", text("2024-02-29 12:00:00+00")),
         ("CAST(clock AS TEXT)", text("01:00:00")),
         (
             "CAST(uuid AS TEXT)",
             text("67e55044-10b1-426f-9247-bb680e5fe0c8"),
         ),
-        ("CAST(X'6869' AS TEXT)", text("hi")),
+        ("CAST(X'68ff' AS TEXT)", text(r"\x68ff")),
         ("CAST('hi' AS BYTEA)", V::Bytes(b"hi".to_vec())),
         ("CAST(at AS DATE)", V::Date(19_782)),
         (
@@ -349,7 +352,7 @@ fn casts_convert_as_the_planner_does() {
         ("TRY_CAST(99999 AS SMALLINT)", V::Null),
         ("TRY_CAST('5' AS INT)", V::Int(5)),
         ("CAST('NaN' AS DOUBLE) > 1", V::Boolean(true)),
-        ("CAST('1e3' AS FLOAT)", V::Float(1000.0)),
+        ("CAST('1e3' AS REAL)", V::Float(1000.0)),
     ]);
     for expression in [
         "CAST('x' AS INT)",
@@ -359,7 +362,6 @@ fn casts_convert_as_the_planner_does() {
         "CAST(123.45 AS DECIMAL(3,1))",
         "CAST('{' AS JSON)",
         "CAST('x' AS UUID)",
-        "CAST(X'ff' AS TEXT)",
     ] {
         let error = eval(expression);
         assert!(
@@ -478,7 +480,7 @@ fn parameters_are_literals_of_their_json_type() {
         ("price + $1", json!(["0.125"]), decimal("12.625")),
         ("price * $1", json!([2]), decimal("25.00")),
         ("single + $1", json!([0.1]), V::Float(1.6)),
-        ("CAST(0.1 AS FLOAT) = $1", json!([0.1]), V::Boolean(true)),
+        ("CAST(0.1 AS REAL) = $1", json!([0.1]), V::Boolean(true)),
         ("single < $1", json!([1e300]), V::Boolean(true)),
         ("json = $1", json!([{"a": 1}]), V::Boolean(true)),
         ("$1 || 'b'", json!(["a"]), text("ab")),

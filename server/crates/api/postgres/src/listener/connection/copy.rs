@@ -10,6 +10,7 @@ use kalam_executor::{InputRows, RequestReservation};
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{DataType, Value, quote};
 use kalam_model::Field;
+use kalam_sql::Zone;
 use kalam_sql::parse::copy::CopyStatement;
 use serde_json::Value as Json;
 
@@ -39,6 +40,7 @@ struct Import<'a> {
     table: &'a str,
     fields: Vec<Field>,
     types: Vec<Type>,
+    zone: Zone,
     rows: InputRows,
     /// The line of each row.
     lines: Vec<u64>,
@@ -141,6 +143,7 @@ impl Connection {
         let type_of = |field: &Field| types::column_type(field.data_type, field.declared.as_ref());
         let mut import = Import {
             types: fields.iter().map(type_of).collect(),
+            zone: self.settings.time_zone(),
             table,
             rows: InputRows::new(fields.iter().map(|field| field.name.clone()).collect()),
             fields,
@@ -160,9 +163,6 @@ impl Connection {
 
     async fn load(&mut self, import: &mut Import<'_>, copy: &CopyStatement) -> Result<u64, Error> {
         self.receive_rows(import, copy).await?;
-        if !copy.format.is_binary && import.types.contains(&Type::TIMESTAMPTZ) {
-            self.warn_about_time_zone();
-        }
         let (rows, lines) = import.take_rows();
         if import.load.is_none() {
             match self.insert(import, import.table, &rows, &lines).await {
@@ -277,7 +277,9 @@ impl Connection {
         copy: &CopyStatement,
     ) -> Result<(), Error> {
         let bytes_max = self.context.limits.command_bytes_max;
-        let mut reader = CopyReader::new(copy.format.clone(), import.types.clone(), bytes_max);
+        let names = import.fields.iter().map(|own| own.name.clone()).collect();
+        let mut reader = CopyReader::new(copy.format.clone(), import.types.clone(), bytes_max)
+            .with_options(&copy.import, names)?;
         let mut is_done = false;
         while !is_done {
             match self.client.receive_copy_data().await? {
@@ -341,10 +343,12 @@ impl Import<'_> {
     fn read_row(&mut self, reader: &mut CopyReader) -> Result<bool, Error> {
         let has_row = reader.next_row(&mut |index, value| {
             let field = &self.fields[index];
-            push_value(&mut self.rows, value, field, &self.types[index]).map_err(|mut error| {
-                error.message = format!("column '{}': {}", field.name, error.message);
-                error
-            })
+            push_value(&mut self.rows, value, field, &self.types[index], self.zone).map_err(
+                |mut error| {
+                    error.message = format!("column '{}': {}", field.name, error.message);
+                    error
+                },
+            )
         })?;
         if !has_row {
             return Ok(false);
@@ -372,8 +376,19 @@ fn push_value(
     value: CopyValue<'_>,
     field: &Field,
     pg_type: &Type,
+    zone: Zone,
 ) -> Result<(), Error> {
-    let of_json = |json: Json| kalam_sql::typed_param(&json, field.data_type);
+    let of_json = |json: Json| {
+        kalam_sql::typed_param(&json, field.data_type).or_else(|error| {
+            // The INSERT rounds the number.
+            match kalam_sql::decimal_param(&json) {
+                Ok(number @ Value::Decimal(_)) if kalam_sql::rounds_literals(field.data_type) => {
+                    Ok(number)
+                }
+                _ => Err(error),
+            }
+        })
+    };
     let value = match value {
         CopyValue::Text(text) if field.data_type == DataType::Text => {
             rows.push_text(&text);
@@ -381,7 +396,7 @@ fn push_value(
         }
         CopyValue::Text(text) => match parse_number(&text, field.data_type) {
             Some(number) => number,
-            None => of_json(parameters::to_json(Some(&text), pg_type)?)?,
+            None => of_json(parameters::to_json(Some(&text), pg_type, zone)?)?,
         },
         CopyValue::Integer(number) => match (field.data_type, i32::try_from(number)) {
             (DataType::BigInt, _) => Value::BigInt(number),

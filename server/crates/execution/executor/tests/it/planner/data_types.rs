@@ -13,7 +13,7 @@ async fn table_with_every_type() -> Db {
     db.run(&root, "CREATE NAMESPACE t").await;
     db.run(
         &root,
-        "CREATE SHARED TABLE t.all (id INT PRIMARY KEY, b BOOLEAN, s SMALLINT, l BIGINT, f FLOAT, d DOUBLE, \
+        "CREATE SHARED TABLE t.all (id INT PRIMARY KEY, b BOOLEAN, s SMALLINT, l BIGINT, f REAL, d DOUBLE, \
          n DECIMAL(12,3), x TEXT, ts TIMESTAMP, dt DATETIME, da DATE, ti TIME, j JSON, by BYTES, u UUID, e EMBEDDING(2))",
     )
     .await;
@@ -146,12 +146,12 @@ async fn expressions_have_wire_types() {
     let reply = db.try_run(&root, sql, &[]).await.unwrap();
     assert_eq!(
         reply.rows,
-        r#"[[null,"1",1.5,"ab","P1D",["1","2"],{"k":"1"},"1","NaN","2",true,36,26,"root"]]"#
+        r#"[[null,"1","1.5","ab","P1D",["1","2"],{"k":"1"},"1","NaN","2",true,36,26,"root"]]"#
     );
     let types = serde_json::to_string(&reply.types).unwrap();
     assert_eq!(
         types,
-        r#"["Text","BigInt","Double","Text","Text","Json","Json","BigInt","Double","BigInt","Boolean","Int","Int","Text"]"#
+        r#"["Text","BigInt",{"Decimal":{"precision":2,"scale":1}},"Text","Text","Json","Json","BigInt","Double","BigInt","Boolean","Int","Int","Text"]"#
     );
     assert_eq!(reply.names[9], "count(*)");
 }

@@ -365,7 +365,7 @@ async fn a_number_that_a_column_cannot_hold_is_compared_like_a_literal() {
     let root = caller("root", Role::System);
     db.run(
         &root,
-        "CREATE SHARED TABLE t (id INT PRIMARY KEY, s SMALLINT, b BIGINT, f FLOAT)",
+        "CREATE SHARED TABLE t (id INT PRIMARY KEY, s SMALLINT, b BIGINT, f REAL)",
     )
     .await;
     db.run(&root, "INSERT INTO t VALUES (1, 1, 1, 1), (2, 2, 2, 2)")
@@ -620,7 +620,7 @@ async fn the_conversion_of_a_result_keeps_its_order() {
         let rows = db
             .rows(&root, &format!("SELECT {value} FROM t ORDER BY id"))
             .await;
-        let rows: Vec<[f64; 1]> = serde_json::from_str(&rows).unwrap();
+        let rows: Vec<[f64; 1]> = serde_json::from_str(&rows.replace('"', "")).unwrap();
         assert!(rows.len() == 30_000 && rows.is_sorted(), "{value}");
     }
 }

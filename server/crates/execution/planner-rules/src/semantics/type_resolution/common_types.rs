@@ -8,10 +8,10 @@ use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::ColumnType;
 use kalam_sql::DecimalRecovery;
 use kalam_sql::decimal_arithmetic::PrecisionScale;
-use kalam_sql::expr_tree::rounds_decimals_to_float;
+use kalam_sql::expr_tree::{Origin, rounds_decimals_to_float};
 
 use super::operand::Operand;
-use super::{json_values, untyped_operands};
+use super::{json_values, session_zone, untyped_operands};
 use crate::common::scalar_values::decimal_scalar;
 use crate::semantics::functions::date_time::{INTERVAL, TIMESTAMP, ToInterval, time_type};
 use crate::semantics::functions::decimal_arithmetic::{decimal_type, digits_of};
@@ -27,7 +27,7 @@ pub(super) enum CoercionContext {
     Division,
     /// `coalesce`, similar functions, and VALUES. Strings are parsed as the type of the other operands.
     Choice,
-    /// CASE and UNION. If any branch is a string, numbers are converted to strings.
+    /// CASE and UNION. If any branch is a string that is no number, numbers are converted to strings.
     Branches,
 }
 
@@ -38,10 +38,18 @@ pub(super) fn unify(operands: &mut [Operand<'_>], context: CoercionContext) -> R
             untyped_operands::type_compared(operands)?;
             json_values::compare_by_value(operands);
         }
-        CoercionContext::Choice | CoercionContext::Branches => {
+        CoercionContext::Choice => untyped_operands::type_alternatives(operands)?,
+        CoercionContext::Branches => {
             untyped_operands::type_alternatives(operands)?;
+            untyped_operands::read_numbers(operands);
         }
         CoercionContext::Arithmetic | CoercionContext::Division => {}
+    }
+    if !matches!(
+        context,
+        CoercionContext::Arithmetic | CoercionContext::Division
+    ) {
+        session_zone::unify_instants(operands)?;
     }
     if any(operands, |own| *own == ArrowType::Binary) {
         strings_to_bytes(operands)?;
@@ -56,6 +64,7 @@ pub(super) fn unify(operands: &mut [Operand<'_>], context: CoercionContext) -> R
     if any(operands, ArrowType::is_temporal) {
         if context == CoercionContext::Comparison {
             reject_time_with_number(operands)?;
+            reject_offsets(operands)?;
         }
         unify_times(operands, context);
     }
@@ -216,6 +225,23 @@ fn reject_time_with_number(operands: &[Operand<'_>]) -> Result<()> {
         }
         _ => Ok(()),
     }
+}
+
+/// Rejects the strings with an offset that are compared with a TIMESTAMP, unless an operand denotes an instant.
+fn reject_offsets(operands: &[Operand<'_>]) -> Result<()> {
+    let is_instant = |own: &Operand<'_>| {
+        own.typed.origin == Origin::Instant
+            || matches!(own.data_type(), ArrowType::Timestamp(_, Some(_)))
+    };
+    if operands.iter().any(is_instant)
+        || !any(operands, |own| matches!(own, ArrowType::Timestamp(..)))
+    {
+        return Ok(());
+    }
+    let mut texts = operands.iter().filter_map(Operand::text);
+    texts
+        .try_for_each(kalam_sql::reject_offset)
+        .map_err(sql_error)
 }
 
 fn unify_times(operands: &mut [Operand<'_>], context: CoercionContext) {

@@ -14,22 +14,24 @@ use datafusion::logical_expr::{
 use kalam_arrow_results::wire_type_of;
 use kalam_link_core::{DataType, Value};
 use kalam_segment::arrow_types::arrow_type;
+use kalam_sql::Zone;
 use kalam_sql::decimal_arithmetic::{Arithmetic, fits_double};
 use kalam_sql::expr_tree::Origin;
 use kalam_sql::functions;
-use kalam_sql::functions::casts::ROUND_JSON;
+use kalam_sql::functions::casts::{REJECT_ROUNDING, ROUND_JSON};
 use kalam_sql::functions::is_fractional_in_postgres;
 
 use super::common_types::{CoercionContext, as_interval, unify, unify_alternatives};
 use super::operand::{Operand, TypeInfo, decimal_literal};
 use super::union_and_values::OutputColumns;
-use super::{Input, ResolvedPlan, function_calls, json_values, untyped_operands};
+use super::{Input, ResolvedPlan, function_calls, json_values, session_zone, untyped_operands};
 use crate::common::plan_inspection::is_comparison;
 use crate::limits::cancellation;
 use crate::semantics::cast_types::{INSTANT, UNCONSTRAINED_DECIMAL};
 use crate::semantics::declared_arrays::element_of;
 use crate::semantics::functions::aggregates::{correct_in_groups, sort_distinct_values};
 use crate::semantics::functions::array_call::ArrayCall;
+use crate::semantics::functions::date_time::ArrowText;
 use crate::semantics::functions::decimal_arithmetic::{DecimalOperator, decimal_type, digits_of};
 use crate::semantics::functions::scalar_function::Kernel as _;
 use crate::semantics::functions::shared::{self, resolve_call};
@@ -74,15 +76,29 @@ impl<'a> ExprScope<'a> {
         })?;
         cancellation::check()?;
         let mut expr = resolved.data;
+        check_rounding(&mut expr, &parts);
         let is_instant = returns_instant(&expr, &parts);
         json_values::resolve_call_keys(&mut expr, &parts);
-        if let Some(other) = self.resolve_root(&mut expr, &mut parts)? {
+        let zone = Zone::of_session();
+        if let Some(zone) = zone
+            && let Some(other) = session_zone::resolve(zone, &mut expr, &mut parts, &self.schema)?
+        {
+            expr = other;
+        } else if let Some(other) = self.resolve_root(&mut expr, &mut parts)? {
             expr = other;
         }
         correct_call_keys(&mut expr, &self.schema);
         let mut typed = self.describe(&expr, &parts);
         if is_instant {
             typed = TypeInfo::new(typed.data_type, Origin::Instant);
+        }
+        // In another zone than UTC, an instant such as NOW() must differ from a local time by its type.
+        if zone.is_some()
+            && typed.origin == Origin::Instant
+            && matches!(typed.data_type, ArrowType::Timestamp(_, None))
+        {
+            let (expr, typed) = (&mut expr, &mut typed);
+            Operand { expr, typed }.cast(&arrow_type(DataType::DateTime));
         }
         if typed.data_type.is_list() {
             typed.element = element_of(&expr, &self.schema);
@@ -182,6 +198,12 @@ impl<'a> ExprScope<'a> {
             Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) => {
                 if field.name() == UNCONSTRAINED_DECIMAL {
                     Arc::make_mut(field).set_data_type(unconstrained_decimal(expr, &parts[0]));
+                }
+                if matches!(field.data_type(), ArrowType::Timestamp(_, None))
+                    && !field.metadata().is_empty()
+                    && parts[0].data_type.is_string()
+                {
+                    drop_offset(expr);
                 }
                 function_calls::cast_input(
                     Operand {
@@ -339,6 +361,41 @@ fn as_operator(mut expr: Expr) -> Expr {
         return binary_expr(take(&mut call.args[0]), *operator, take(&mut call.args[1]));
     }
     expr
+}
+
+/// Makes a cast of a string to NUMERIC fail instead of rounding, unless it is the first argument of `round` or `trunc`.
+fn check_rounding(expr: &mut Expr, parts: &[TypeInfo]) {
+    match expr {
+        Expr::Cast(Cast { expr: input, field })
+            if field.name() == UNCONSTRAINED_DECIMAL
+                && parts[0].data_type.is_string()
+                && input.as_literal().is_none() =>
+        {
+            **input = shared::scalar_function(&REJECT_ROUNDING).call(vec![take(input)]);
+        }
+        Expr::ScalarFunction(call) if matches!(call.name(), "round" | "trunc") => {
+            if let Some(Expr::Cast(cast)) = call.args.first_mut()
+                && let Expr::ScalarFunction(check) = &mut *cast.expr
+                && check.name() == REJECT_ROUNDING.name()
+            {
+                let input = take(&mut check.args[0]);
+                *cast.expr = input;
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Removes the offset from a string that is explicitly cast to TIMESTAMP.
+fn drop_offset(input: &mut Expr) {
+    match input {
+        Expr::Literal(ScalarValue::Utf8(Some(text)), _) => {
+            if let Some(local) = ArrowText::LocalTimestamp.rewrite(text) {
+                *text = local;
+            }
+        }
+        _ => *input = ArrowText::LocalTimestamp.call(vec![take(input)]),
+    }
 }
 
 fn unconstrained_decimal(input: &Expr, typed: &TypeInfo) -> ArrowType {
