@@ -76,7 +76,7 @@ impl ClusterOptions {
             // Upstream: <https://github.com/databendlabs/openraft/issues/1706>
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
-            backoff: "50ms 100ms ...400ms".to_owned(),
+            backoff: Some("50ms 100ms ...400ms".to_owned()),
             ..Config::default()
         };
         config.validate().map_err(Error::stopped)

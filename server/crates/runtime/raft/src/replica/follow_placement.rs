@@ -136,7 +136,7 @@ impl<E: Environment> ReplicaState<E> {
         );
         if let Some(old) = membership
             .membership()
-            .learner_ids()
+            .non_write_voter_ids()
             .find(|id| !placed.contains(id))
         {
             return Some(if self.recent_report(old).is_some() {
