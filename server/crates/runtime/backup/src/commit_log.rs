@@ -184,7 +184,7 @@ impl Repository {
         plain.push(b'\n');
         plain.extend(log.commits);
         let mut stored = vec![VERSION];
-        stored.extend_from_slice(&lz4_flex::compress_prepend_size(&plain));
+        stored.extend_from_slice(&lz4_flex::block::compress_prepend_size(&plain));
         let checksum = crc32c::crc32c(&stored);
         stored.extend_from_slice(&checksum.to_be_bytes());
         let (directory, file) = entry.path();
@@ -233,7 +233,7 @@ impl Repository {
 }
 
 fn decode(compressed: &[u8], name: &LogName) -> Option<LogFile> {
-    let mut header = lz4_flex::decompress_size_prepended(compressed).ok()?;
+    let mut header = lz4_flex::block::decompress_size_prepended(compressed).ok()?;
     let commits = header.split_off(header.iter().position(|byte| *byte == b'\n')? + 1);
     let Header { name: own, summary } = serde_json::from_slice(&header).ok()?;
     (own == *name && summary.files.iter().all(BackupFile::has_plain_names))
