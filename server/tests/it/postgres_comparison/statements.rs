@@ -57,18 +57,15 @@ async fn check(flush: Option<&str>) {
     let setup = grammar.alternatives("setup").into_iter();
     let setup = Vec::from_iter(setup.map(|sql| grammar.expand(sql, &mut rng)));
     let mut servers = Servers::start(DIRECT_ROWS_MAX, &setup).await;
-    let mut subscribers = Vec::new();
-    for (process, _) in &servers.kalamdb {
-        if let Some(flush) = flush {
+    if let Some(flush) = flush {
+        for (process, _) in &servers.kalamdb {
             process.sql_ok(flush).await;
         }
-        let subscriber = kalam_link::Client::connect(process.url(), Auth::jwt(process.token()));
-        subscribers.push(subscriber.await.unwrap());
     }
     let mut run = Run {
         grammar,
         client: servers.connect().await,
-        subscribers,
+        subscribers: Vec::new(),
         seed,
         mismatches: Vec::new(),
         rejections: Vec::new(),
@@ -77,6 +74,10 @@ async fn check(flush: Option<&str>) {
     let is_live = |number: &u64| number.is_multiple_of(LIVE_PERIOD);
     for number in (0..count).filter(|number| !is_live(number)) {
         run.compare_statement(number).await;
+    }
+    for (process, _) in &servers.kalamdb {
+        let subscriber = kalam_link::Client::connect(process.url(), Auth::jwt(process.token()));
+        run.subscribers.push(subscriber.await.unwrap());
     }
     for number in (0..count).filter(is_live) {
         run.compare_live_query(number).await;
@@ -234,7 +235,7 @@ async fn next_result(live: &mut Live, sql: &str, expected: &ResultSet) -> Option
         Ok(Some(Ok(snapshot))) => snapshot,
         Ok(Some(Err(error))) => {
             // The error of a subscription has no SQLSTATE.
-            let is_clear = error.to_string().contains("not supported");
+            let is_clear = error.code() == Some("UNSUPPORTED");
             let state = if is_clear { UNSUPPORTED } else { "XX000" };
             return Some(Err(format!("{state} {error}")));
         }
