@@ -3,8 +3,9 @@
 //! This file runs the rewrites that concern names:
 //! - Subqueries and result columns without a name get one.
 //! - A table exposes the hidden column `_seq` only to statements that mention it. In such a statement, every wildcard
-//!   over a table gets an `EXCLUDE`, and a wildcard over several tables becomes one wildcard per table. A subquery that
-//!   selects `_seq` by name exposes it like any other column. A hidden key is exposed together with `_seq`.
+//!   over a table gets an `EXCLUDE`. A subquery that selects `_seq` by name exposes it like any other column. A hidden
+//!   key is exposed together with `_seq`.
+//! - A wildcard over several tables becomes one wildcard per table.
 //! - In a USING or NATURAL join, the name of a join column refers to the merged column of both tables.
 //! - GROUP BY a primary key includes the other columns of that table.
 //! - The names of windows, whole rows, table functions, sort keys and outer columns resolve as in PostgreSQL.
@@ -36,7 +37,7 @@ mod wildcard_expansion;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    self, Expr, ObjectName, OrderBy, Query, Select, SetExpr, Visitor, VisitorMut,
+    self, Expr, ObjectName, OrderBy, Query, Select, SelectItem, SetExpr, Visitor, VisitorMut,
 };
 use kalam_model::hidden_key::ROW_ID;
 use kalam_segment::arrow_types::SEQ_COLUMN;
@@ -192,7 +193,8 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
             let (order_by, scopes) = (order_by.as_ref(), &self.scopes);
             group_by_key::add_dependent_columns(select, order_by, self.relations, scopes)?;
         }
-        if !by_name && !self.exposes_seq {
+        let is_wildcard = |item: &SelectItem| matches!(item, SelectItem::Wildcard(_));
+        if !by_name && !self.exposes_seq && !select.projection.iter().any(is_wildcard) {
             return Ok(());
         }
         let mut from = FromReader {

@@ -1,5 +1,8 @@
 //! Expands `*` where DataFusion would return the wrong columns. The expansion omits `_seq` and includes each USING
 //! column once.
+//!
+//! A query without USING needs the expansion too, because DataFusion 56 applies the USING of any subquery or view to it:
+//! `SELECT * FROM t x, t y WHERE EXISTS (SELECT 1 FROM t x JOIN t y USING (a))` would omit `y.a`.
 
 use datafusion::sql::sqlparser::ast::{
     ExcludeSelectItem, ObjectName, Select, SelectItem, SelectItemQualifiedWildcardKind,
