@@ -64,9 +64,14 @@ pub(super) fn number_repeated_aliases<R: RelationLookup>(body: &mut SetExpr, rel
         if let SelectItem::ExprWithAlias { alias, .. } = item
             && repeated.contains(&fold(alias))
         {
-            *alias = Ident::with_quote('"', format!("{}{SEPARATOR}{position}", fold(alias)));
+            *alias = Ident::with_quote('"', numbered(&fold(alias), position));
         }
     }
+}
+
+/// Returns the name that a result column with a repeated alias has while the query is planned.
+pub(super) fn numbered(alias: &str, position: usize) -> String {
+    format!("{alias}{SEPARATOR}{position}")
 }
 
 /// Gives the numbered result columns their aliases back. Columns with different qualifiers can have the same name.

@@ -10,7 +10,8 @@ use datafusion::sql::sqlparser::ast::{
 };
 use kalam_sql::fold;
 
-use super::from_sources::{FromPart, FromSource, quoted};
+use super::from_sources::{FromPart, FromSource, UsingResolution, quoted, resolve_name};
+use super::repeated_names::numbered;
 use super::using_columns::result_column;
 use crate::error::Error;
 
@@ -28,7 +29,7 @@ pub(super) fn expand_wildcards(
                     let options = excluding(options, &hidden(source));
                     select.projection.push(SelectItem::Wildcard(options));
                 }
-                _ => match items_per_part(&options, parts) {
+                _ => match items_per_part(&options, parts, select.projection.len()) {
                     Some(items) => select.projection.extend(items),
                     None if has_outer || parts.iter().any(exposes_seq) => {
                         let what = "this wildcard over several tables";
@@ -49,10 +50,11 @@ pub(super) fn expand_wildcards(
     Ok(())
 }
 
-/// Returns one SELECT item for each part, or `None` if a part cannot be named.
+/// Returns one SELECT item for each part, or `None` if a part cannot be named. `first` is the position of the first item.
 fn items_per_part(
     options: &WildcardAdditionalOptions,
     parts: &[FromPart],
+    first: usize,
 ) -> Option<Vec<SelectItem>> {
     let is_plain = options.opt_exclude.is_none()
         && options.opt_except.is_none()
@@ -62,9 +64,15 @@ fn items_per_part(
     if !is_plain {
         return None;
     }
-    let item = |part: &FromPart| match part {
+    let item = |(part, position): (&FromPart, usize)| match part {
         FromPart::Merged(merged) if !merged.is_resolved => None,
-        FromPart::Merged(merged) => Some(result_column(*merged.value.clone()?, &merged.name)),
+        FromPart::Merged(merged) => {
+            let name = match resolve_name(parts, &merged.name) {
+                UsingResolution::Ambiguous => numbered(&merged.name, position),
+                _ => merged.name.clone(),
+            };
+            Some(result_column(*merged.value.clone()?, &name))
+        }
         FromPart::Source(source) => {
             let qualifier = source.qualifier.clone()?;
             let kind = SelectItemQualifiedWildcardKind::ObjectName(qualifier);
@@ -72,7 +80,7 @@ fn items_per_part(
             Some(SelectItem::QualifiedWildcard(kind, options))
         }
     };
-    parts.iter().map(item).collect()
+    parts.iter().zip(first..).map(item).collect()
 }
 
 /// Returns the columns of `source` that `*` omits.
