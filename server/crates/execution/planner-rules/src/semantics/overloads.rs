@@ -2,14 +2,17 @@
 //!
 //! DataFusion checks its own signature as soon as it needs the type of a call, which is before type resolution replaces the
 //! function. It shows only operators to an expression planner, so these calls are first wrapped in a marker operator.
+//!
+//! The operand of a minus sign gets a marker too. DataFusion rejects `-rank() OVER ()`, because its ranks are unsigned.
 
 use std::ops::ControlFlow;
 
+use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
-use datafusion::logical_expr::{Expr, ExprSchemable as _, WindowFunctionDefinition};
+use datafusion::logical_expr::{Expr, ExprSchemable as _, WindowFunctionDefinition, cast};
 use kalam_arrow_results::is_time_span;
-use kalam_sql::ast::{self, BinaryOperator};
+use kalam_sql::ast::{self, BinaryOperator, UnaryOperator};
 use kalam_sql::walk;
 
 use super::functions::aggregates::correct_for_intervals;
@@ -18,6 +21,8 @@ use super::syntax::expression_builders::{binary, take};
 use crate::common::identifiers::unqualified_name;
 
 const MARKER: &str = "may be overloaded";
+
+const SIGN_MARKER: &str = "may be unsigned";
 
 /// The functions other than `substr`, which has its own syntax.
 const OVERLOADED: [&str; 5] = [
@@ -28,7 +33,7 @@ const OVERLOADED: [&str; 5] = [
     "regexp_instr",
 ];
 
-/// Wraps the calls that [`Overloads`] must see.
+/// Wraps the calls and operands that [`Overloads`] must see.
 pub(super) fn mark_overloads(query: &mut ast::Query) {
     let _ = walk::expressions_mut(query, |expr| {
         let is_marked = match &*expr {
@@ -38,11 +43,30 @@ pub(super) fn mark_overloads(query: &mut ast::Query) {
             other => matches!(other, ast::Expr::Substring { .. }),
         };
         if is_marked {
-            let marker = BinaryOperator::Custom(MARKER.to_owned());
-            *expr = binary(take(expr), marker, ast::Expr::value(ast::Value::Null));
+            mark(expr, MARKER);
+        } else if let ast::Expr::UnaryOp {
+            op: UnaryOperator::Minus,
+            expr: operand,
+        } = expr
+            && may_be_unsigned(operand)
+        {
+            mark(operand, SIGN_MARKER);
         }
         ControlFlow::<()>::Continue(())
     });
+}
+
+fn mark(expr: &mut ast::Expr, marker: &str) {
+    let marker = BinaryOperator::Custom(marker.to_owned());
+    *expr = binary(take(expr), marker, ast::Expr::value(ast::Value::Null));
+}
+
+fn may_be_unsigned(expr: &ast::Expr) -> bool {
+    match expr {
+        ast::Expr::Nested(inner) => may_be_unsigned(inner),
+        ast::Expr::Value(_) | ast::Expr::Interval(_) | ast::Expr::UnaryOp { .. } => false,
+        _ => true,
+    }
 }
 
 /// The expression planner that removes the markers.
@@ -55,6 +79,13 @@ impl ExprPlanner for Overloads {
         expr: RawBinaryExpr,
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
+        if matches!(&expr.op, BinaryOperator::Custom(name) if name == SIGN_MARKER) {
+            let operand = match expr.left.get_type(schema) {
+                Ok(own) if own.is_unsigned_integer() => cast(expr.left, ArrowType::Int64),
+                _ => expr.left,
+            };
+            return Ok(PlannerResult::Planned(operand));
+        }
         if !matches!(&expr.op, BinaryOperator::Custom(name) if name == MARKER) {
             return Ok(PlannerResult::Original(expr));
         }
