@@ -18,6 +18,7 @@ pub(crate) mod functional_dependencies;
 pub(crate) mod hide_input_orders;
 pub(crate) mod keep_filter_above_aggregate;
 pub(crate) mod keep_regex_backslashes;
+pub(crate) mod lateral_limit;
 pub(crate) mod lateral_unnest;
 pub(crate) mod project_recursive_terms;
 pub(crate) mod qualify_wildcards;

@@ -37,7 +37,8 @@ mod wildcard_expansion;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    self, Expr, ObjectName, OrderBy, Query, Select, SelectItem, SetExpr, Visitor, VisitorMut,
+    self, Expr, ObjectName, OrderBy, Query, Select, SelectItem, SetExpr, TableFactor, Visitor,
+    VisitorMut,
 };
 use kalam_model::hidden_key::ROW_ID;
 use kalam_segment::arrow_types::SEQ_COLUMN;
@@ -48,6 +49,7 @@ use kalam_sql::{fold, walk};
 use crate::common::plan_inspection::contains_expr;
 use crate::error::Error;
 use crate::limits::plan_size::CopyBudget;
+use crate::workarounds::lateral_limit::limit_to_distinct;
 use crate::workarounds::qualify_wildcards::qualify_wildcards;
 use crate::workarounds::strip_values_metadata::strip_values_metadata;
 use crate::workarounds::values_with_subqueries::values_to_union;
@@ -134,6 +136,18 @@ impl<R: RelationLookup> VisitorMut for SelectRewriter<'_, R> {
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<R::Error> {
         if let Expr::Subquery(query) = expr {
             query.pipe_operators.clear();
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<R::Error> {
+        if let TableFactor::Derived {
+            lateral: true,
+            subquery,
+            ..
+        } = factor
+        {
+            limit_to_distinct(subquery);
         }
         ControlFlow::Continue(())
     }
