@@ -32,6 +32,7 @@ async fn a_setting_accepts_only_the_values_that_keep_results_correct() {
         ("hnsw.ef_search", "100", "0"),
         ("intervalstyle", "POSTGRES", "sql_standard"),
         ("ivfflat.iterative_scan", "relaxed_order", "strict_order"),
+        ("lc_monetary", "'C'", "'de_DE'"),
         ("maintenance_work_mem", "'8GB'", "much"),
         ("transaction_timeout", "0", "5"),
         ("xmloption", "content", "document"),

@@ -104,6 +104,7 @@ pub(super) const DEFINITIONS: &[Definition] = &[
         Accepts::OneOf(&["user", "shared"]),
     ),
     ("kalam.user_rows", "", Accepts::OneOf(&["", "own"])),
+    ("lc_monetary", "C", Accepts::Synonyms(&["c", "posix"])),
     ("lock_timeout", "0", Accepts::Duration),
     ("max_identifier_length", "63", Accepts::Nothing),
     ("max_index_keys", "32", Accepts::Nothing),
