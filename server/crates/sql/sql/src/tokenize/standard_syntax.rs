@@ -6,6 +6,7 @@
 //! - `OVERRIDING SYSTEM VALUE` is removed, because an identity column always accepts a value.
 //! - `TRIM(BOTH FROM x)` becomes `TRIM(BOTH x)`.
 //! - `COLLATE` is removed if it names the order of code points, which all strings have.
+//! - `top` is a name, unless a number follows it. sqlparser would read `SELECT top` as SQL Server's clause.
 //! - `TABLESPACE pg_default` is removed.
 //! - `OPERATOR(schema.=)`, which a dump writes for the comparisons of an extension's type, becomes `=`.
 
@@ -30,6 +31,7 @@ pub(super) fn rewrite(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
                 | Keyword::COLLATE
                 | Keyword::TABLESPACE
                 | Keyword::OPERATOR
+                | Keyword::TOP
         )
     };
     if !(0..tokens.len()).any(is_trigger) {
@@ -110,6 +112,11 @@ fn remove_noise_words(tokens: &mut [TokenWithSpan], at: usize) {
         {
             for part in [name, open, schema, period, close] {
                 part.token = REMOVED;
+            }
+        }
+        [K::TOP, ..] if !matches!(token(tokens, at + 1), Some(Token::Number(..))) => {
+            if let Token::Word(word) = &mut tokens[at].token {
+                word.keyword = K::NoKeyword;
             }
         }
         [K::COLLATE, ..] => {
