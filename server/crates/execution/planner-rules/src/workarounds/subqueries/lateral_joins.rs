@@ -152,6 +152,11 @@ fn has_ungrouped_aggregate(plan: &LogicalPlan) -> bool {
 /// Returns whether the groups of one outer row stay the same when DataFusion also groups by the compared columns.
 fn keeps_groups(aggregate: &Aggregate) -> bool {
     let (mut keys, conditions) = (aggregate.group_expr.clone(), conditions(&aggregate.input));
+    // The select list below DISTINCT may lack the compared columns.
+    let mut source = &aggregate.input;
+    while let LogicalPlan::Projection(projection) = &**source {
+        source = &projection.input;
+    }
     for condition in &conditions {
         if let Expr::BinaryExpr(equality) = condition
             && equality.op == Operator::Eq
@@ -159,7 +164,7 @@ fn keeps_groups(aggregate: &Aggregate) -> bool {
             let (left, right) = (&*equality.left, &*equality.right);
             for (own, outer) in [(left, right), (right, left)] {
                 if !outer.any_column_refs() {
-                    keys.push(without_widening(own, aggregate.input.schema()).clone());
+                    keys.push(without_widening(own, source.schema()).clone());
                 }
             }
         }
