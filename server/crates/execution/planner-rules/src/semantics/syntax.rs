@@ -208,7 +208,8 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
             group_by_key::add_dependent_columns(select, order_by, self.relations, scopes)?;
         }
         let is_wildcard = |item: &SelectItem| matches!(item, SelectItem::Wildcard(_));
-        if !by_name && !self.exposes_seq && !select.projection.iter().any(is_wildcard) {
+        let has_wildcard = !select.from.is_empty() && select.projection.iter().any(is_wildcard);
+        if !by_name && !self.exposes_seq && !has_wildcard {
             return Ok(());
         }
         let mut from = FromReader {
