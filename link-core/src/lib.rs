@@ -28,7 +28,6 @@ pub mod quote;
 mod random;
 pub mod retry;
 pub mod session;
-mod sorted_map;
 pub mod statements;
 mod subscription;
 #[cfg(any(test, feature = "testing"))]

@@ -28,7 +28,7 @@ mod subscriptions;
 mod sync;
 mod wire_ids;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 pub use input::{
     CredentialsFailure, Delivery, Input, NetworkHint, QueryId, SocketQuery, Subscribe,
@@ -43,7 +43,6 @@ use crate::BytesEncoding;
 use crate::ids::{SeqId, SubscriptionId, UserId};
 use crate::live_rows::LiveRows;
 use crate::message::RowOptions;
-use crate::sorted_map::SortedMap;
 use crate::subscription::Subscription;
 use crate::time::Millis;
 use backoff::Backoff;
@@ -98,7 +97,7 @@ pub struct Session {
     row_options: RowOptions,
     link: Link,
     reconnect: ReconnectState,
-    subscriptions: SortedMap<SubscriptionId, Subscription>,
+    subscriptions: BTreeMap<SubscriptionId, Subscription>,
     wire_ids: WireIds,
     queries: Queries,
     syncs: Syncs,
@@ -124,7 +123,7 @@ impl Session {
             options,
             row_options: RowOptions::default(),
             link: Link::Offline,
-            subscriptions: SortedMap::default(),
+            subscriptions: BTreeMap::new(),
             wire_ids: WireIds::default(),
             queries: Queries::default(),
             syncs: Syncs::default(),

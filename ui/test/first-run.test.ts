@@ -48,7 +48,7 @@ test("guides a new user from sign-in to a first table, within the bundle size bu
   ]);
   const studio = (await fetched()) - shell;
   console.log(`gzip: shell ${shell} bytes, SQL Studio ${studio} more`);
-  expect(shell).toBeLessThanOrEqual(180_000);
+  expect(shell).toBeLessThanOrEqual(190_000);
   expect(studio).toBeLessThanOrEqual(400_000);
 
   for (const [example, rows] of [

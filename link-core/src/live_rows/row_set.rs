@@ -1,5 +1,6 @@
 //! Stores rows by identity and in sort order, including the older versions of a STREAM table's rows.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::change_log::ChangeLog;
@@ -7,7 +8,6 @@ use super::sort_key::{Term, row_seq};
 use super::{Position, RowChange};
 use crate::ids::SeqId;
 use crate::message::{Change, ChangeType, KeyField, Row, SubscriptionAck};
-use crate::sorted_map::SortedMap;
 use crate::value::{Field, FieldFlag};
 
 /// The rules by which a subscription's rows are identified, sorted and expired.
@@ -86,9 +86,9 @@ fn seq_identity(seq: SeqId) -> Arc<[u8]> {
 #[derive(Clone, Debug, Default)]
 pub(super) struct RowSet {
     layout: RowLayout,
-    visible: SortedMap<Position, Arc<Row>>,
+    visible: BTreeMap<Position, Arc<Row>>,
     /// The position of each identity. It is empty without ORDER BY, because the identity is then the position.
-    positions: SortedMap<Arc<[u8]>, Position>,
+    positions: BTreeMap<Arc<[u8]>, Position>,
     /// All versions of a STREAM table's rows. It is empty for other tables.
     versions: Versions,
 }
@@ -96,9 +96,9 @@ pub(super) struct RowSet {
 /// The row versions of a STREAM table. Only the newest version of each identity is visible.
 #[derive(Clone, Debug, Default)]
 struct Versions {
-    by_seq: SortedMap<SeqId, (Arc<[u8]>, Arc<Row>)>,
+    by_seq: BTreeMap<SeqId, (Arc<[u8]>, Arc<Row>)>,
     /// The sequence numbers of each identity, in ascending order.
-    by_identity: SortedMap<Arc<[u8]>, Vec<SeqId>>,
+    by_identity: BTreeMap<Arc<[u8]>, Vec<SeqId>>,
 }
 
 impl Versions {
@@ -130,7 +130,7 @@ impl RowSet {
         &self.layout
     }
 
-    pub(super) fn shown(&self) -> &SortedMap<Position, Arc<Row>> {
+    pub(super) fn shown(&self) -> &BTreeMap<Position, Arc<Row>> {
         &self.visible
     }
 
@@ -289,7 +289,7 @@ impl RowSet {
     /// Returns the server time at which the oldest row expires.
     pub(super) fn next_expiry_unix_ms(&self) -> Option<u64> {
         let ttl_ms = self.layout.ttl_ms?;
-        let (oldest, _) = self.versions.by_seq.first()?;
+        let (oldest, _) = self.versions.by_seq.first_key_value()?;
         Some(oldest.unix_ms().saturating_add(ttl_ms))
     }
 
@@ -299,7 +299,7 @@ impl RowSet {
             .next_expiry_unix_ms()
             .is_some_and(|expiry| expiry <= unix_ms)
         {
-            let Some((&oldest, _)) = self.versions.by_seq.first() else {
+            let Some((&oldest, _)) = self.versions.by_seq.first_key_value() else {
                 return;
             };
             self.remove_version(oldest, log);

@@ -1,12 +1,12 @@
 //! Applies the outbox's patches to the server's rows of a query, and finds the edits to the rows that the application has.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::stored_write::{Operation, Patch};
 use crate::json::{Object, fields};
 use crate::live_rows::{LiveRows, Position};
 use crate::message::Row;
-use crate::sorted_map::SortedMap;
 
 /// The application's replacement for the query's SQL. It gets a patched row as JSON, and returns the row to show, if any.
 pub type MapRow<'a> = &'a mut dyn FnMut(&str) -> Option<String>;
@@ -26,7 +26,7 @@ type PlacedRow = (Position, Arc<Row>);
 pub(super) struct PatchedRows {
     shown: Vec<PlacedRow>,
     /// The patched keys, by their signature. They are kept because `map` is expensive.
-    keys: SortedMap<String, PatchedKey>,
+    keys: BTreeMap<String, PatchedKey>,
     /// The version of the server's rows that `keys` was computed from, and whether their columns were known.
     basis: (u64, bool),
     /// The number of keys so far, which orders the rows that the query cannot tell apart.
@@ -51,7 +51,7 @@ impl PatchedRows {
         map: Option<MapRow<'_>>,
     ) -> Vec<RowEdit> {
         self.patch_keys(rows, patches, map);
-        let mut overlay: SortedMap<Position, Option<Arc<Row>>> = SortedMap::default();
+        let mut overlay: BTreeMap<Position, Option<Arc<Row>>> = BTreeMap::new();
         for key in self.keys.values() {
             for (position, _) in &key.hidden {
                 overlay.insert(position.clone(), None);

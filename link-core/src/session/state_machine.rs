@@ -355,7 +355,7 @@ impl Session {
             self.change_user();
         }
         self.event(SessionEvent::Connected { user, role });
-        for (_, subscription) in self.subscriptions.iter_mut() {
+        for subscription in self.subscriptions.values_mut() {
             subscription.on_authenticated(&self.history);
         }
         self.attach_subscriptions();

@@ -89,7 +89,7 @@ impl Session {
 
     /// Resets all subscriptions because a different user has signed in.
     pub(super) fn change_user(&mut self) {
-        for (_, subscription) in self.subscriptions.iter_mut() {
+        for subscription in self.subscriptions.values_mut() {
             subscription.change_user();
         }
         self.emit_all_events();

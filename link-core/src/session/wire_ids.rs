@@ -4,8 +4,9 @@
 //! frames, possibly including an acknowledgement, would be mistaken for the new subscription's. So an id is sent
 //! unchanged only once per connection, and gets a numeric suffix after that.
 
+use std::collections::BTreeMap;
+
 use crate::ids::SubscriptionId;
-use crate::sorted_map::SortedMap;
 
 // The number of used ids to remember. Beyond it, every id gets a suffix.
 const USED_MAX: usize = 4_096;
@@ -19,9 +20,9 @@ pub(super) const RESERVED: [&str; 3] = ["subscribe", "protocol", "rate_limit"];
 /// The mapping from wire ids to the application's ids.
 #[derive(Debug, Default)]
 pub(super) struct WireIds {
-    names: SortedMap<SubscriptionId, SubscriptionId>,
+    names: BTreeMap<SubscriptionId, SubscriptionId>,
     /// The ids that were sent without a suffix, up to [`USED_MAX`].
-    used: SortedMap<SubscriptionId, SubscriptionId>,
+    used: BTreeMap<SubscriptionId, SubscriptionId>,
     /// The last suffix, which keeps increasing across connections.
     number: u64,
 }
@@ -29,8 +30,8 @@ pub(super) struct WireIds {
 impl WireIds {
     /// Forgets all ids, for a new connection.
     pub(super) fn clear(&mut self) {
-        self.names = SortedMap::default();
-        self.used = SortedMap::default();
+        self.names.clear();
+        self.used.clear();
     }
 
     /// Returns a wire id for `name` that has not been used on this connection.
