@@ -1,12 +1,18 @@
-//! A minimal JSON reader and writer.
+//! Reads JSON with the lexer `hifijson`, and writes JSON objects. Values can stay unparsed text in both directions.
 //!
-//! Clients use it instead of serde so that rows stay unparsed text and the WebAssembly build stays small. The reader
-//! validates everything, including the values that it skips.
+//! Clients use it instead of serde, which would enlarge the WebAssembly build: see
+//! `docs/internals/decisions/0006-browser-driver.md`. The reader validates everything, including the values that it skips.
 
 mod fields;
 mod object_builder;
 
 use std::borrow::Cow;
+
+use hifijson::escape::{Lex as _, Lit};
+use hifijson::num::Lex as _;
+use hifijson::str::LexAlloc as _;
+use hifijson::token::Lex as _;
+use hifijson::{Expect, Read as _, SliceLexer};
 
 pub use fields::{array, field, items, number_field, text_field};
 pub(crate) use fields::{fields, raw_field};
@@ -24,6 +30,17 @@ pub struct JsonError {
     pub kind: JsonErrorKind,
 }
 
+impl From<Expect> for JsonError {
+    fn from(_: Expect) -> Self {
+        // `Reader::sequence` fills in the position.
+        Self {
+            expected: "valid JSON",
+            at: 0,
+            kind: JsonErrorKind::Malformed,
+        }
+    }
+}
+
 /// The category of a [`JsonError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JsonErrorKind {
@@ -38,6 +55,8 @@ pub enum JsonErrorKind {
 pub(crate) struct Reader<'a> {
     text: &'a str,
     at: usize,
+    /// The number of open brackets.
+    depth: usize,
 }
 
 type Result<T> = std::result::Result<T, JsonError>;
@@ -52,39 +71,25 @@ pub(crate) fn one_value(text: &str) -> Result<&str> {
 
 impl<'a> Reader<'a> {
     pub fn new(text: &'a str) -> Self {
-        Self { text, at: 0 }
+        Self {
+            text,
+            at: 0,
+            depth: 0,
+        }
     }
 
     /// Reads an object. `field` is called with each key and must consume its value.
     pub fn object(&mut self, field: &mut dyn FnMut(&str, &mut Self) -> Result<()>) -> Result<()> {
-        self.open(b'{', "an object")?;
-        if self.eat(b'}') {
-            return Ok(());
-        }
-        loop {
-            let name = self.text()?;
-            self.punctuation(b':', "`:`")?;
-            field(&name, self)?;
-            if self.eat(b'}') {
-                return Ok(());
-            }
-            self.punctuation(b',', "`,` or `}`")?;
-        }
+        self.sequence(*b"{}", "an object", &mut |reader| {
+            let name = reader.text()?;
+            reader.colon()?;
+            field(&name, reader)
+        })
     }
 
     /// Reads an array. `item` is called for each element and must consume it.
     pub fn array(&mut self, item: &mut dyn FnMut(&mut Self) -> Result<()>) -> Result<()> {
-        self.open(b'[', "an array")?;
-        if self.eat(b']') {
-            return Ok(());
-        }
-        loop {
-            item(self)?;
-            if self.eat(b']') {
-                return Ok(());
-            }
-            self.punctuation(b',', "`,` or `]`")?;
-        }
+        self.sequence(*b"[]", "an array", item)
     }
 
     /// Reads a string, which is copied only if it contains escapes.
@@ -95,13 +100,11 @@ impl<'a> Reader<'a> {
         let begin = self.at + 1;
         self.string()?;
         let inner = &self.text[begin..self.at - 1];
-        if inner.contains('\\') {
-            unescape(inner)
-                .map(Cow::Owned)
-                .ok_or_else(|| self.malformed("a valid Unicode string"))
-        } else {
-            Ok(Cow::Borrowed(inner))
+        if !inner.contains('\\') {
+            return Ok(Cow::Borrowed(inner));
         }
+        let decoded = SliceLexer::new(&self.text.as_bytes()[begin..]).str_string();
+        decoded.map_err(|_| self.malformed("a valid Unicode string"))
     }
 
     pub fn is_text(&mut self) -> bool {
@@ -127,49 +130,26 @@ impl<'a> Reader<'a> {
 
     /// Consumes a `null`, if one comes next.
     pub fn null(&mut self) -> bool {
-        self.peek();
-        let is_null = self.rest().starts_with(b"null");
+        let is_null = self.peek() == Some(b'n') && self.rest().starts_with(b"null");
         if is_null {
             self.at += 4;
         }
         is_null
     }
 
-    /// Skips a value and returns its text.
+    /// Skips a value and returns its text. `hifijson::ignore` would not limit the nesting.
     pub fn raw(&mut self) -> Result<&'a str> {
-        self.peek();
+        let next = self.peek();
         let begin = self.at;
-        let mut open = Brackets::default();
-        loop {
-            match self.peek() {
-                Some(bracket @ (b'{' | b'[')) => {
-                    self.at += 1;
-                    if open.depth >= DEPTH_MAX {
-                        return Err(self.malformed("less nesting"));
-                    }
-                    open.push(bracket);
-                    if !self.eat(bracket + 2) {
-                        self.name_of_field(&open)?;
-                        continue;
-                    }
-                    open.pop();
-                }
-                Some(b'"') => self.string()?,
-                _ => self.word()?,
-            }
-            // A value has ended, which may also close its enclosing brackets.
-            loop {
-                let Some(closing) = open.closing() else {
-                    return Ok(&self.text[begin..self.at]);
-                };
-                if !self.eat(closing) {
-                    break;
-                }
-                open.pop();
-            }
-            self.punctuation(b',', "`,` or a closing bracket")?;
-            self.name_of_field(&open)?;
+        match next {
+            Some(b'"') => self.string()?,
+            Some(b'[') => self.array(&mut |item| item.raw().map(drop))?,
+            Some(b'{') => self.sequence(*b"{}", "an object", &mut Self::skip_field)?,
+            Some(b'a'..=b'z') if self.null_or_bool().is_some() => {}
+            Some(b'0'..=b'9' | b'-') if self.num_ignore().validate().is_ok() => {}
+            _ => return Err(self.malformed("a value")),
         }
+        Ok(&self.text[begin..self.at])
     }
 
     /// Like [`raw`](Self::raw), but does not scan a value whose end is known. No whitespace may precede such a value.
@@ -205,89 +185,66 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Skips a key and its colon, if the innermost open bracket is an object's.
-    fn name_of_field(&mut self, open: &Brackets) -> Result<()> {
-        if open.closing() == Some(b'}') {
-            if self.peek() != Some(b'"') {
-                return Err(self.malformed("a name"));
-            }
-            self.string()?;
-            self.punctuation(b':', "`:`")?;
+    /// Calls `item` for each of the comma-separated items between two brackets.
+    fn sequence(
+        &mut self,
+        [open, close]: [u8; 2],
+        expected: &'static str,
+        item: &mut dyn FnMut(&mut Self) -> Result<()>,
+    ) -> Result<()> {
+        if self.expect(Self::peek, open).is_none() {
+            return Err(self.unexpected(expected));
         }
-        Ok(())
+        if self.depth == DEPTH_MAX {
+            return Err(self.malformed("less nesting"));
+        }
+        self.depth += 1;
+        let read = self.seq(close, Self::peek, |_, reader| item(reader));
+        self.depth -= 1;
+        read.map_err(|error| JsonError {
+            at: self.at,
+            ..error
+        })
     }
 
+    /// Skips a key and its value, without decoding the key.
+    fn skip_field(&mut self) -> Result<()> {
+        if !self.is_text() {
+            return Err(self.malformed("a name"));
+        }
+        self.string()?;
+        self.colon()?;
+        self.raw().map(drop)
+    }
+
+    fn colon(&mut self) -> Result<()> {
+        let colon = self.expect(Self::peek, b':');
+        colon.ok_or_else(|| self.malformed("`:`"))
+    }
+
+    /// Skips a string, in which a surrogate may be unpaired. The lexer's `str_ignore` would take twice as long.
     fn string(&mut self) -> Result<()> {
-        let bytes = self.rest();
-        let mut index = 1;
+        self.at += 1;
         loop {
-            index += literal_prefix_len(&bytes[index..]);
-            match bytes.get(index) {
-                Some(b'"') => break,
-                Some(b'\\') => {
-                    index += match bytes.get(index + 1) {
-                        Some(b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't') => 2,
-                        Some(b'u') if self.is_hex(index + 2) => 6,
-                        _ => return Err(self.malformed("a valid escape")),
-                    }
-                }
+            self.at += literal_prefix_len(self.rest());
+            match self.take_next() {
+                Some(b'"') => return Ok(()),
+                Some(b'\\') => match self.take_next() {
+                    Some(b'u') if self.hex::<u16>().is_ok() => {}
+                    Some(escaped) if Lit::try_from(escaped).is_some() => {}
+                    _ => return Err(self.malformed("a valid escape")),
+                },
                 _ => return Err(self.malformed("the end of a string")),
             }
         }
-        self.at += index + 1;
-        Ok(())
     }
 
-    fn is_hex(&self, from: usize) -> bool {
-        let digits = self.rest().get(from..from + 4);
-        digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
-    }
-
-    /// Skips a number, `true`, `false` or `null`.
-    fn word(&mut self) -> Result<()> {
-        let is_part =
-            |byte: &&u8| matches!(byte, b'0'..=b'9' | b'a'..=b'z' | b'E' | b'+' | b'-' | b'.');
-        let length = self.rest().iter().take_while(is_part).count();
-        let word = &self.rest()[..length];
-        if matches!(word, b"true" | b"false" | b"null") || is_number(word) {
-            self.at += length;
-            Ok(())
-        } else {
-            Err(self.malformed("a value"))
-        }
-    }
-
-    fn open(&mut self, bracket: u8, expected: &'static str) -> Result<()> {
-        if self.eat(bracket) {
-            Ok(())
-        } else {
-            Err(self.unexpected(expected))
-        }
-    }
-
-    fn punctuation(&mut self, byte: u8, expected: &'static str) -> Result<()> {
-        if self.eat(byte) {
-            Ok(())
-        } else {
-            Err(self.malformed(expected))
-        }
-    }
-
-    #[inline(always)]
-    fn eat(&mut self, byte: u8) -> bool {
-        let found = self.peek() == Some(byte);
-        self.at += usize::from(found);
-        found
-    }
-
-    /// Skips whitespace and returns the next byte. It is inlined because a call would cost more than its body.
+    /// Skips whitespace and returns the next byte. Most calls find none, and avoid the cost of calling the lexer.
     #[inline(always)]
     fn peek(&mut self) -> Option<u8> {
-        loop {
-            match self.text.as_bytes().get(self.at) {
-                Some(b' ' | b'\n' | b'\r' | b'\t') => self.at += 1,
-                found => return found.copied(),
-            }
+        match self.peek_next() {
+            Some(..=b' ') => self.ws_peek(),
+            next => next,
         }
     }
 
@@ -297,28 +254,17 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A bit stack of open brackets. The lowest bit is the innermost, and 1 means an object.
-#[derive(Default)]
-struct Brackets {
-    objects: u128,
-    depth: usize,
-}
-
-impl Brackets {
-    fn push(&mut self, bracket: u8) {
-        self.objects = self.objects << 1 | u128::from(bracket == b'{');
-        self.depth += 1;
+impl hifijson::Read for Reader<'_> {
+    #[inline(always)]
+    fn peek_next(&mut self) -> Option<u8> {
+        self.text.as_bytes().get(self.at).copied()
     }
 
-    fn pop(&mut self) {
-        self.objects >>= 1;
-        self.depth -= 1;
-    }
-
-    /// Returns the byte that closes the innermost bracket.
-    fn closing(&self) -> Option<u8> {
-        let is_object = self.objects & 1 == 1;
-        (self.depth > 0).then_some(if is_object { b'}' } else { b']' })
+    #[inline(always)]
+    fn take_next(&mut self) -> Option<u8> {
+        let next = self.peek_next()?;
+        self.at += 1;
+        Some(next)
     }
 }
 
@@ -344,89 +290,6 @@ fn literal_prefix_len(bytes: &[u8]) -> usize {
     }
     let is_plain = |byte: &&u8| !matches!(byte, b'"' | b'\\' | 0..=0x1f);
     words.len() * 8 + rest.iter().take_while(is_plain).count()
-}
-
-/// Returns whether `word` matches `-? (0 | [1-9][0-9]*) (. [0-9]+)? ([eE] [+-]? [0-9]+)?`.
-fn is_number(word: &[u8]) -> bool {
-    fn digits(word: &[u8]) -> (usize, &[u8]) {
-        let count = word.iter().take_while(|byte| byte.is_ascii_digit()).count();
-        (count, &word[count..])
-    }
-    let word = word.strip_prefix(b"-").unwrap_or(word);
-    let (whole, mut rest) = digits(word);
-    if whole == 0 || (whole > 1 && word[0] == b'0') {
-        return false;
-    }
-    if let [b'.', fraction @ ..] = rest {
-        let (count, after) = digits(fraction);
-        if count == 0 {
-            return false;
-        }
-        rest = after;
-    }
-    if let [b'e' | b'E', exponent @ ..] = rest {
-        let unsigned = match exponent {
-            [b'+' | b'-', unsigned @ ..] => unsigned,
-            unsigned => unsigned,
-        };
-        let (count, after) = digits(unsigned);
-        return count > 0 && after.is_empty();
-    }
-    rest.is_empty()
-}
-
-/// Decodes the escapes of a validated string. Returns `None` for an unpaired surrogate.
-fn unescape(inner: &str) -> Option<String> {
-    let mut text = String::with_capacity(inner.len());
-    let mut parts = inner.split('\\');
-    text.push_str(parts.next()?);
-    while let Some(part) = parts.next() {
-        let mut rest = part.chars();
-        match rest.next() {
-            // An empty part is an escaped backslash. The text after it is in the next part.
-            None => {
-                text.push('\\');
-                text.push_str(parts.next().unwrap_or_default());
-            }
-            Some('u') => {
-                let unit = hexadecimal(part.get(1..5)?)?;
-                let mut tail = part.get(5..)?;
-                let mut code = unit;
-                if (0xd800..0xdc00).contains(&unit) {
-                    let low = parts
-                        .next()?
-                        .strip_prefix('u')
-                        .filter(|_| tail.is_empty())?;
-                    let second = hexadecimal(low.get(..4)?)?;
-                    if !(0xdc00..0xe000).contains(&second) {
-                        return None;
-                    }
-                    code = 0x1_0000 + ((unit - 0xd800) << 10) + (second - 0xdc00);
-                    tail = low.get(4..)?;
-                }
-                text.push(char::from_u32(code)?);
-                text.push_str(tail);
-            }
-            Some(escaped) => {
-                text.push(match escaped {
-                    'n' => '\n',
-                    't' => '\t',
-                    'r' => '\r',
-                    'b' => '\u{8}',
-                    'f' => '\u{c}',
-                    itself => itself,
-                });
-                text.push_str(rest.as_str());
-            }
-        }
-    }
-    Some(text)
-}
-
-/// Parses the digits of a `\u` escape. `from_str_radix` would add 200 bytes to the WebAssembly build.
-fn hexadecimal(digits: &str) -> Option<u32> {
-    let add = |unit: u32, digit: u8| Some(unit * 16 + char::from(digit).to_digit(16)?);
-    digits.bytes().try_fold(0, add)
 }
 
 /// Joins items with commas. `slice::join` would add more than a kilobyte to the WebAssembly build.

@@ -128,6 +128,18 @@ fn an_unpaired_surrogate_is_rejected() {
     assert_eq!(Reader::new(r#""\ud83d\ude00\\u""#).text().unwrap(), "😀\\u");
 }
 
+#[test]
+fn an_unpaired_surrogate_does_not_hide_the_later_fields() {
+    let write = r#"{"patches":[{"\ud83d":"\ud83d"}],"at":7}"#;
+    assert_eq!(number_field(write, "at"), Some(7));
+}
+
+#[test]
+fn an_error_has_its_position() {
+    let error = one_value(r#"{"a":[1 2]}"#).unwrap_err();
+    assert_eq!(error.to_string(), "valid JSON expected at byte 8");
+}
+
 fn values() -> impl Strategy<Value = Json> {
     let leaf = prop_oneof![
         Just(Json::Null),

@@ -76,7 +76,8 @@ const HEAVY: [&str; 25] = [
 ];
 
 /// The only dependencies that the client core may have.
-const LINK_CORE_DEPENDENCIES: [&str; 4] = ["base64", "serde", "serde_json", "thiserror"];
+const LINK_CORE_DEPENDENCIES: [&str; 5] =
+    ["base64", "hifijson", "serde", "serde_json", "thiserror"];
 
 fn packages() -> Vec<Package> {
     MetadataCommand::new()
