@@ -112,9 +112,13 @@ async fn i11_unique_indexes_are_rebuilt_when_the_unicode_or_zone_version_changes
         let catalog = node.catalog();
         let table = catalog.tables().find(|own| &*own.def.id.name == "names")?;
         let is_current = |index: &kalam_model::IndexDef| {
-            table.upgraded_index(index).is_none() && !index.name.ends_with("_upgrade")
+            table.upgraded_index(index).is_none() && !index.name.ends_with("upgrade")
         };
-        table.indexes.iter().all(is_current).then_some(())
+        table
+            .indexes
+            .iter()
+            .all(|index| is_current(index))
+            .then_some(())
     })
     .await;
     for row in ["(2, 'ANN', NULL)", "(3, NULL, 'new')"] {
