@@ -50,7 +50,7 @@ pub fn steps(text: &str) -> Vec<Step<'_>> {
         } else if rest.starts_with(';') {
             at += 1;
         } else if let Some(command) = rest.strip_prefix('\\') {
-            let end = command.find('\n').unwrap_or(command.len());
+            let end = command.find(['\n', '\r']).unwrap_or(command.len());
             steps.push(Step::Command(command[..end].trim_end()));
             at += 1 + end;
         } else {
@@ -84,7 +84,7 @@ fn sql_step(rest: &str, at: usize, last_statement: usize) -> (Step<'_>, usize) {
     for (piece, text) in pieces(&rest[last_statement..]) {
         if piece == Piece::Symbol && text == "\\" {
             let command = &rest[end + 1..];
-            let length = command.find('\n').unwrap_or(command.len());
+            let length = command.find(['\n', '\r']).unwrap_or(command.len());
             let step = Step::SqlWithCommand {
                 text: rest[..end].trim_end(),
                 start: at,

@@ -279,7 +279,8 @@ impl<'a> Lexer<'a> {
             '"' => self.quoted('"', Escape::Doubled, Open::QuotedName),
             '$' => self.dollar(),
             '-' if rest.starts_with("--") => {
-                self.at += rest.find('\n').map_or(rest.len(), |end| end + 1);
+                let end = rest.bytes().position(|byte| matches!(byte, b'\n' | b'\r'));
+                self.at += end.map_or(rest.len(), |end| end + 1);
                 Piece::Comment
             }
             '/' if rest.starts_with("/*") => self.comment(),

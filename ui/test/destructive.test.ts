@@ -16,6 +16,7 @@ const find = (sql: string) =>
 test.each([
   "drop table t",
   "-- tidy up\nDROP NAMESPACE n CASCADE",
+  "-- tidy up\rDROP TABLE t",
   "ALTER TABLE t DROP COLUMN c",
   'ALTER TABLE t DROP "default"',
   "ALTER TABLE t DROP default_price",
@@ -42,6 +43,7 @@ test.each([
   "SELECT 'DROP TABLE t'",
   "/* DROP TABLE t; */ SELECT 1",
   "delete from t where id = 1",
+  "DELETE FROM t -- one row\rWHERE id = 1",
   "UPDATE t SET c = '--' WHERE(id = 1)",
   "ALTER TABLE t ALTER COLUMN c DROP NOT NULL",
   "INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE SET c = 1",

@@ -18,6 +18,10 @@ fn statements_and_meta_commands_can_be_mixed() {
     check(" ; -- nothing\n", &[]);
     check("SELECT 1; SELECT 2", &["SELECT 1", "SELECT 2"]);
     check(
+        "-- c\rSELECT 1;\r\\timing\rSELECT 2;\r",
+        &["SELECT 1", "\\timing", "SELECT 2"],
+    );
+    check(
         "\\timing\nSELECT 1;\n\\d t\n",
         &["\\timing", "SELECT 1", "\\d t"],
     );

@@ -39,6 +39,7 @@ fn comments_hide_semicolons_and_are_not_statements() {
     );
     check("'--';'/*';x", &["'--'", "'/*'", "x"]);
     check("a -- b", &["a"]);
+    check("-- it's\ra; -- b;\r\nc -- d\re", &["a", "c -- d\re"]);
 }
 
 #[test]

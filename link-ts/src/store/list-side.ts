@@ -218,7 +218,7 @@ export class ListSide<T> {
 
 /** Matches a parameter and captures its number. It also matches the strings, names and comments in which `$` is no parameter. */
 const PARAMETER =
-  /\$(\d+)|e'(?:\\.|''|[^'\\])*'|'[^']*'|"[^"]*"|\$(\w*)\$.*?\$\2\$|--[^\n]*|\/\*.*?\*\/|\w[\w$]*/gis;
+  /\$(\d+)|e'(?:\\.|''|[^'\\])*'|'[^']*'|"[^"]*"|\$(\w*)\$.*?\$\2\$|--[^\n\r]*|\/\*.*?\*\/|\w[\w$]*/gis;
 
 function checkSpec({ pageSize, where, params }: ListSpec): void {
   if (!(pageSize >= 1)) throw invalid("`pageSize` must be at least 1");

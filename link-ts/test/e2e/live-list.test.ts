@@ -297,6 +297,7 @@ test("a list loads single pages of a view whose rows are too large to read ahead
 test.each([
   [{ pageSize: 0 }, "`pageSize` must be at least 1"],
   [{ where: "id > $1", startAt: 10 }, "parameter $1 is missing"],
+  [{ where: "id -- c\r> $1", startAt: 10 }, "parameter $1 is missing"],
   [
     { where: "id IN ($1, $2)", params: [3], startAt: 10 },
     "parameter $2 is missing",

@@ -23,7 +23,7 @@ export const QUOTED_TEXT =
 
 /** Matches parameters. It also matches strings, quoted identifiers and comments, so that their contents are skipped. */
 const TOKENS = new RegExp(
-  String.raw`${QUOTED_TEXT}|--[^\n]*|/\*.*?(?:\*/|$)|\$(\d+)`,
+  String.raw`${QUOTED_TEXT}|--[^\n\r]*|/\*.*?(?:\*/|$)|\$(\d+)`,
   "gs",
 );
 

@@ -13,7 +13,7 @@ export function writesAfterWith(sql: string): boolean {
 /** Splits SQL into uppercase words and parentheses. Comments are dropped, and any quoted text becomes `'`. */
 export function tokensOf(sql: string): string[] {
   const token = new RegExp(
-    `${QUOTED_TEXT}|--[^\\n]*|/\\*|(?<word>[\\p{L}_.][\\p{L}\\d_.$]*|[()])`,
+    `${QUOTED_TEXT}|--[^\\n\\r]*|/\\*|(?<word>[\\p{L}_.][\\p{L}\\d_.$]*|[()])`,
     "gsu",
   );
   const tokens: string[] = [];

@@ -95,7 +95,7 @@ function CreateDialog({ onClose }: Closable): ReactNode {
     required(timing || values.topic, "a timing, or choose a topic");
     // A second statement would run immediately instead of on the schedule.
     const code = values.statement.replace(
-      new RegExp(`${QUOTED_TEXT}|--[^\\n]*|/\\*.*?\\*/`, "gs"),
+      new RegExp(`${QUOTED_TEXT}|--[^\\n\\r]*|/\\*.*?\\*/`, "gs"),
       "",
     );
     if (/;\s*\S/.test(code))

@@ -5,16 +5,17 @@ mod precedence;
 
 pub(crate) use precedence::Precedence;
 
+use std::any::TypeId;
 use std::cell::Cell;
 
 use sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
     FunctionArguments, Ident, ObjectName, UnaryOperator,
 };
-use sqlparser::dialect::Dialect;
+use sqlparser::dialect::{Dialect, PostgreSqlDialect};
 use sqlparser::keywords::{Keyword, RESERVED_FOR_IDENTIFIER};
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::Token;
+use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, TokenizerError};
 
 /// The maximum nesting depth of parentheses, subqueries, function calls and prefix operators.
 pub const NESTING_MAX: usize = 96;
@@ -37,6 +38,7 @@ pub(crate) struct KalamDialect {
     has_insert_alias: Cell<bool>,
     /// Whether the latest operand is the value after ESCAPE, which no operator may extend.
     is_after_escape: Cell<bool>,
+    is_tokenizing: Cell<bool>,
 }
 
 impl Default for KalamDialect {
@@ -53,7 +55,16 @@ impl KalamDialect {
             options_follow: Cell::default(),
             has_insert_alias: Cell::default(),
             is_after_escape: Cell::default(),
+            is_tokenizing: Cell::default(),
         }
+    }
+
+    /// Splits `text` into tokens, including whitespace and comments.
+    pub fn tokenize(&self, text: &str) -> Result<Vec<TokenWithSpan>, TokenizerError> {
+        self.is_tokenizing.set(true);
+        let tokens = Tokenizer::new(self, text).tokenize_with_location();
+        self.is_tokenizing.set(false);
+        tokens
     }
 
     /// Resets the step budget for a statement of `tokens` tokens. A normal statement visits each token once or twice.
@@ -83,6 +94,15 @@ impl KalamDialect {
 }
 
 impl Dialect for KalamDialect {
+    // sqlparser ends a `--` comment at a carriage return only for its own PostgreSQL dialect.
+    fn dialect(&self) -> TypeId {
+        if self.is_tokenizing.get() {
+            TypeId::of::<PostgreSqlDialect>()
+        } else {
+            TypeId::of::<Self>()
+        }
+    }
+
     fn is_delimited_identifier_start(&self, ch: char) -> bool {
         ch == '"'
     }

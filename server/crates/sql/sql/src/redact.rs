@@ -3,7 +3,7 @@
 //! It uses the parser's own tokenizer, so both agree on where a string ends.
 
 use sqlparser::keywords::Keyword;
-use sqlparser::tokenizer::{Token, Tokenizer};
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::parser_dialect::KalamDialect;
 
@@ -11,10 +11,9 @@ use crate::parser_dialect::KalamDialect;
 /// becomes `?, …`. Returns `None` if the text cannot be tokenized.
 #[must_use]
 pub fn redact_literals(text: &str, tokens_max: usize) -> Option<String> {
-    let dialect = KalamDialect::default();
-    let tokens = Tokenizer::new(&dialect, text).tokenize().ok()?;
+    let tokens = KalamDialect::default().tokenize(text).ok()?;
     let (mut redacted, mut count, mut follows_space) = (String::new(), 0, false);
-    for token in tokens {
+    for TokenWithSpan { token, .. } in tokens {
         if matches!(token, Token::Whitespace(_)) {
             follows_space = count > 0;
             continue;
@@ -63,6 +62,7 @@ mod tests {
                 "VALUES (E'a\\'b', X'ff', $$;$$, $t$x$t$, '', true)",
                 "VALUES (?, …)",
             ),
+            ("SELECT a -- note\rFROM t", "SELECT a FROM t"),
             ("SELECT 1, 2, 3, a, 4", "SELECT ?, …, a, ?"),
         ] {
             assert_eq!(redact_literals(sql, usize::MAX).unwrap(), expected);

@@ -9,7 +9,7 @@ pub(crate) mod standard_syntax;
 
 use kalam_functions::PARAMETERS_MAX;
 use sqlparser::keywords::Keyword;
-use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, Word};
+use sqlparser::tokenizer::{Token, TokenWithSpan, Word};
 
 use crate::error::Error;
 use crate::parser_dialect::{KalamDialect, null_test};
@@ -34,13 +34,11 @@ pub(crate) struct Tokens {
 
 impl Tokens {
     pub fn read(dialect: &KalamDialect, text: &str) -> Result<Self, Error> {
-        let mut list = Tokenizer::new(dialect, text)
-            .tokenize_with_location()
-            .map_err(|error| Error::Syntax {
-                message: lower_first(error.message.trim_end_matches('.')),
-                line: error.location.line,
-                column: error.location.column,
-            })?;
+        let mut list = dialect.tokenize(text).map_err(|error| Error::Syntax {
+            message: lower_first(error.message.trim_end_matches('.')),
+            line: error.location.line,
+            column: error.location.column,
+        })?;
         list.dedup_by(join_vector_operator);
         list.dedup_by(json_syntax::join_operator);
         list.retain(|token| !matches!(token.token, Token::Whitespace(_)));
@@ -103,6 +101,12 @@ fn normalize(token: &mut TokenWithSpan) -> Result<usize, Error> {
                     "use X'…' for bytes and decimal digits for numbers",
                 ));
             }
+        }
+        Token::SingleQuotedByteStringLiteral(_) | Token::DoubleQuotedByteStringLiteral(_) => {
+            return Err(Error::unsupported_with_hint(
+                "a bit string",
+                "use X'…' for bytes; if `b` is a name, put a space after it",
+            ));
         }
         // Such a name would not survive being formatted and parsed again.
         Token::Word(Word {

@@ -679,6 +679,26 @@ fn a_batch_is_parsed_as_a_whole() {
 }
 
 #[test]
+fn a_line_comment_ends_at_a_carriage_return() {
+    for end in ["\r", "\r\n", "\n"] {
+        check(
+            &format!("-- it's{end}DELETE FROM b -- one row{end}WHERE id = 1"),
+            parsed("DELETE FROM b WHERE id = 1"),
+        );
+    }
+    let text = "SELECT '--\r'; -- é\rUSE a";
+    let statements = parse(text).unwrap().into_iter();
+    let ranges = Vec::from_iter(statements.map(|parsed| &text[parsed.range]));
+    assert_eq!(ranges, ["SELECT '--\r'", "USE a"]);
+}
+
+#[test]
+fn a_bit_string_is_not_a_column_with_an_alias() {
+    let error = rejected("SELECT B'101' FROM t");
+    assert_eq!(error.code().as_str(), "UNSUPPORTED");
+}
+
+#[test]
 fn stored_text_round_trips() {
     for text in [
         "'it''s'",
