@@ -1,7 +1,7 @@
 //! Rejects an administrator's statement that would silently skip the other accounts' rows of a per-user table.
 //!
 //! Every statement is scoped to its caller, but an administrator's backfill, cleanup or export is usually meant for everyone.
-//! A service also has rows of its own, so only its backfills are rejected.
+//! So is the UPDATE of a service that may impersonate users.
 //! `notice` covers the queries whose results can carry a notice.
 
 use std::collections::BTreeSet;
@@ -41,7 +41,7 @@ pub(crate) fn check(
     if env.caller.role == Role::Service
         && let Statement::Update(update) = statement
     {
-        return check_backfill(env, update);
+        return check_service_update(env, update);
     }
     for id in unchosen_tables(env, prepared, statement)? {
         if has_other_owner(env, &id, |_| true)? {
@@ -101,9 +101,8 @@ fn has_new_column(table: &Table) -> bool {
             .is_some_and(|earlier| earlier < count)
 }
 
-/// Rejects a service's UPDATE that fills one column from another for only its own rows, although it may impersonate other owners.
-/// A filter other than IS NULL shows that the service means some of its own rows, if it has any.
-fn check_backfill(env: &StatementEnv<'_>, update: &Update) -> Result<(), Error> {
+/// Rejects a service's UPDATE that is not by primary key, if it would skip the rows of accounts that the service may impersonate.
+fn check_service_update(env: &StatementEnv<'_>, update: &Update) -> Result<(), Error> {
     let (catalog, filter) = (env.catalog(), update.filter.as_ref());
     let id = table_lookup::table_id(&env.namespace, &update.table);
     let Some(def) = id
@@ -115,7 +114,6 @@ fn check_backfill(env: &StatementEnv<'_>, update: &Update) -> Result<(), Error> 
     if def.kind != TableKind::User
         || has_scope(env)
         || env.caller.is_definer()
-        || !copies_column(update, def)
         || filter.is_some_and(|filter| names_rows(filter, def, update.alias.as_deref()))
     {
         return Ok(());
@@ -124,29 +122,12 @@ fn check_backfill(env: &StatementEnv<'_>, update: &Update) -> Result<(), Error> 
     if account.is_none_or(|own| own.is_isolated || own.uses_own_rows) {
         return Ok(());
     }
-    let is_null_test = |part: &ast::Expr| matches!(part, ast::Expr::IsNull(_));
-    let is_selective = filter.is_some_and(|filter| !walk::any_expression(filter, is_null_test));
-    if notice::has_missed_rows(env, &def.id, is_selective)? {
+    if has_other_owner(env, &def.id, |owner| env.caller.may_impersonate(owner))? {
         return Err(Error::OtherUsersRows {
             table: def.id.to_string(),
         });
     }
     Ok(())
-}
-
-/// Returns whether an UPDATE computes a column from another column of its table.
-fn copies_column(update: &Update, table: &TableDef) -> bool {
-    update.assignments.iter().any(|one| {
-        let is_other = |name: &ast::Ident| {
-            let is_named = |column: &str| column.eq_ignore_ascii_case(&name.value);
-            !is_named(&one.column) && table.columns.iter().any(|column| is_named(&column.name))
-        };
-        matches!(&one.value, Cell::Expr(value) if walk::any_expression(value, |part| match part {
-            ast::Expr::Identifier(name) => is_other(name),
-            ast::Expr::CompoundIdentifier(names) => names.last().is_some_and(is_other),
-            _ => false,
-        }))
-    })
 }
 
 /// Like [`check`], for an UPDATE or DELETE by key of a per-user table. It fails if the caller lacks one of the rows, because

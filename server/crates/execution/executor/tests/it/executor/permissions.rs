@@ -59,7 +59,8 @@ async fn setup() -> Db {
     }
     db.run(
         &root,
-        "ALTER USER dora SET kalam.user_rows = own; ALTER USER sys SET kalam.user_rows = own",
+        "ALTER USER dora SET kalam.user_rows = own; ALTER USER sys SET kalam.user_rows = own;
+         ALTER USER svc SET kalam.user_rows = own",
     )
     .await;
     db
