@@ -10,8 +10,14 @@ use crate::error::Error;
 ///
 /// # Errors
 ///
-/// [`Error::NotText`] for any other encoding, because a wrong guess would store wrong strings.
+/// [`Error::Malformed`] for UTF-32, and [`Error::NotText`] for any other encoding, because a wrong guess would store wrong strings.
 pub fn decode(bytes: &[u8], path: &Path) -> Result<String, Error> {
+    if let [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] = bytes {
+        return Err(Error::Malformed {
+            path: path.to_owned(),
+            problem: "UTF-32 is not supported, so save the file as UTF-8".to_owned(),
+        });
+    }
     // SQL starts with an ASCII character, of which one byte is zero in UTF-16.
     let (encoding, mark_bytes) = Encoding::for_bom(bytes).unwrap_or(match bytes {
         [0, 1..=127, ..] => (UTF_16BE, 0),

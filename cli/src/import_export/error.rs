@@ -103,7 +103,7 @@ pub enum Error {
         "the segment {name} can have outdated and deleted rows, and no manifest beside it lists them"
     )]
     UnlistedSegment { name: String },
-    #[error("{name} is not text: it is {kind}")]
+    #[error("{name} cannot be read as text: it is {kind}")]
     NotText { name: String, kind: &'static str },
     #[error("{name} changed while it was being read")]
     Changed { name: String },

@@ -219,6 +219,8 @@ fn encodings_and_line_endings_change_neither_checksums_nor_strings() {
     }
     project.write("2.sql", b"-- Windows-1252\nINSERT INTO t VALUES ('\xe9');");
     project.check("up", 1, "2.sql is not valid UTF-8 in line 2");
+    project.write("2.sql", b"\xff\xfe\0\0;\0\0\0");
+    project.check("up", 1, "UTF-32 is not supported");
 }
 
 #[test]

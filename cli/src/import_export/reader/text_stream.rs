@@ -18,11 +18,14 @@ const HEAD_BYTES_MAX: usize = 1 << 20;
 const SIGNATURE_BYTES: usize = 4;
 const GZIP: &[u8] = b"\x1f\x8b";
 const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";
-const BINARY_SIGNATURES: [(&[u8], &str); 4] = [
+const UTF_32: &str = "encoded as UTF-32, so save it as UTF-8";
+const BINARY_SIGNATURES: [(&[u8], &str); 6] = [
     (b"PK\x03\x04", "a workbook or a zip archive"),
     (b"\xd0\xcf\x11\xe0", "an Excel 97 workbook"),
     (b"\xfd7zX", "compressed with xz"),
     (b"BZh9", "compressed with bzip2"),
+    (b"\xff\xfe\0\0", UTF_32),
+    (b"\0\0\xfe\xff", UTF_32),
 ];
 
 type Bytes = Box<dyn Read + Send>;

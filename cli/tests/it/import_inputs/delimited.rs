@@ -92,6 +92,14 @@ async fn utf_16_needs_a_byte_order_mark_or_the_option() {
 }
 
 #[tokio::test]
+async fn utf_32_is_named_as_the_cause() {
+    let table = Table::with(INVOICE_COLUMNS);
+    for bytes in [b"\xff\xfe\0\0a\0\0\0", b"\0\0\xfe\xff\0\0\0a"] {
+        table.import("in.csv", bytes).fails("UTF-32");
+    }
+}
+
+#[tokio::test]
 #[ignore = "slow"]
 async fn other_encodings_must_be_specified() {
     let table = Table::with("id INT PRIMARY KEY, v TEXT");
