@@ -82,7 +82,7 @@ pub fn weak_key_and_token(claims: &Value) -> (Value, String) {
         .output()
         .unwrap();
     assert!(signed.status.success(), "{signed:?}");
-    // The modulus follows the version in the PKCS #1 encoding.
+    // The modulus follows the version in the DER encoding of an RSAPrivateKey.
     let modulus = &include_bytes!("mock_oidc_provider/rsa-1024.der")[11..139];
     let jwk = json!({"kty": "RSA", "kid": "weak", "n": BASE64.encode(modulus), "e": "AQAB"});
     (jwk, format!("{message}.{}", BASE64.encode(signed.stdout)))

@@ -422,7 +422,7 @@ async fn writes_accept_parameters_in_every_json_format() {
     assert_eq!(updated.row_count, 1);
     for (index, bad) in [
         json!("x"),
-        json!(0.001),
+        json!(100_000_000),
         json!("2025-13-01"),
         json!("no"),
         json!(null),

@@ -18,8 +18,16 @@ fn sent(list: &str, rest: &str, params: &[Json]) -> Result<Vec<(String, Value)>,
     let named = query.carried.iter().map(|&position| {
         let (name, value) = (query.projection.name(&table, position), &row[position]);
         let data_type = query.projection.data_type(&table, position);
-        // A stored NULL or decimal does not record its column's exact type.
-        if position >= table.columns.len() || !matches!(value, Value::Null | Value::Decimal(_)) {
+        // A decimal does not record its precision, and a stored NULL or decimal does not record its column's type.
+        if position >= table.columns.len()
+            && let Value::Decimal(number) = value
+        {
+            assert!(
+                matches!(data_type, DataType::Decimal { scale, .. } if scale == number.scale())
+            );
+        } else if position >= table.columns.len()
+            || !matches!(value, Value::Null | Value::Decimal(_))
+        {
             assert_eq!(value.data_type().unwrap_or(DataType::Text), data_type);
         }
         (name.to_owned(), value.clone())
