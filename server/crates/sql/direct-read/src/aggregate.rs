@@ -113,9 +113,10 @@ impl<'a> AggregateSyntax<'a> {
             [Unnamed(Expr(only))] if !takes_two => (Some(only), None),
             _ => return None,
         };
+        let accepts_order = function.depends_on_order() || !is_distinct;
         let order_by = match &list.clauses[..] {
             [] => &[][..],
-            [FunctionArgumentClause::OrderBy(terms)] if function.depends_on_order() => terms,
+            [FunctionArgumentClause::OrderBy(terms)] if accepts_order => terms,
             _ => return None,
         };
         Some(Self {
