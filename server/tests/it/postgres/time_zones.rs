@@ -242,6 +242,21 @@ async fn defaults_follow_the_zone_and_stored_conditions_do_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_clock_of_a_catalog_query_follows_the_zone() {
+    let (node, mut client) = start("1000").await;
+    // At any time, one of these zones has another date than UTC.
+    for (zone, offset) in [("Pacific/Kiritimati", "+14"), ("Pacific/Pago_Pago", "-11")] {
+        let set = format!("SET TIME ZONE '{zone}'");
+        let query = "SELECT current_date, now(), current_setting('TimeZone')";
+        let rows = run(&mut client, &[&set, query]).await;
+        let (date, rest) = rows[0].split_once('|').unwrap();
+        assert!(rest.starts_with(&format!("{date} ")), "{rows:?}");
+        assert!(rest.ends_with(&format!("{offset}|{zone}")), "{rows:?}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forms_that_would_ignore_the_zone_are_rejected() {
     let (node, mut client) = start("1000").await;
     run(&mut client, &[NEW_YORK]).await;

@@ -12,7 +12,7 @@ pub(crate) mod row_encoder;
 pub(crate) mod rows;
 pub(crate) mod settings;
 pub(crate) mod template;
-mod time_zone;
+pub(crate) mod time_zone;
 pub(crate) mod types;
 pub(crate) mod values;
 
@@ -22,7 +22,6 @@ pub(crate) use error::Error;
 pub(crate) use pgwire::messages;
 pub(crate) use postgres_types::{Kind, Oid, Type};
 pub(crate) use values::Formats;
-pub(crate) use values::time::format as format_time;
 
 #[cfg(test)]
 mod tests;

@@ -18,7 +18,7 @@ pub(super) fn normalize(value: &str) -> Option<String> {
 }
 
 /// Reads a name, a number of hours east of UTC, or a POSIX zone such as `GMT-05:30`, whose offset is west of UTC.
-pub(super) fn parse(value: &str) -> Option<Zone> {
+pub(crate) fn parse(value: &str) -> Option<Zone> {
     let lower = value.to_ascii_lowercase();
     let name = lower.strip_prefix("etc/").unwrap_or(&lower);
     if matches!(

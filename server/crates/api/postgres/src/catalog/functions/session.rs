@@ -1,5 +1,7 @@
 //! Functions on the connection: its identity, settings and advisory locks.
 
+use kalam_sql::Zone;
+
 use super::{Call, Definition};
 use crate::catalog::relations::DATABASE;
 use crate::catalog::relations::system_relations::PG_CATALOG;
@@ -8,7 +10,8 @@ use crate::catalog::{LockKey, LockRequest, Result, cast, reject_if};
 use crate::protocol::error::sqlstate;
 use crate::protocol::rewrite::VERSION;
 use crate::protocol::settings::Scope;
-use crate::protocol::{Error, Type};
+use crate::protocol::values::time::{self, DAY_MICROS};
+use crate::protocol::{Error, Type, time_zone};
 
 /// The functions that the ordinary executor also has.
 pub(super) const SHARED_FUNCTIONS: &[Definition] = &[
@@ -16,7 +19,12 @@ pub(super) const SHARED_FUNCTIONS: &[Definition] = &[
         Ok(call.run.schema.caller.user.as_str().into())
     }),
     ("now current_timestamp() timestamptz", |call| {
-        Ok(crate::protocol::format_time(call.run.session.now().0, &Type::TIMESTAMPTZ).into())
+        Ok(time::format_in(call.run.session.now().0, zone(call)).into())
+    }),
+    ("current_date() date", |call| {
+        let local = zone(call).to_local(call.run.session.now().0).ok();
+        let days = local.map(|local| local.div_euclid(DAY_MICROS));
+        Ok(days.and_then(|days| time::format(days, &Type::DATE)).into())
     }),
 ];
 
@@ -70,6 +78,13 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     ),
     ("pg_advisory_unlock_all() void effect", advisory_lock),
 ];
+
+fn zone(call: &Call<'_, '_>) -> Zone {
+    let name = call.run.session.setting("TimeZone");
+    name.as_deref()
+        .and_then(time_zone::parse)
+        .unwrap_or_default()
+}
 
 fn current_setting(call: &mut Call<'_, '_>) -> Result<Value> {
     let (name, is_missing_ok) = (call[0].text(), call[1].is_true());
