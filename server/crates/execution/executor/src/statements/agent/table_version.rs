@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kalam_engine::{Catalog, Table};
 use kalam_link_core::Value;
 use kalam_link_core::cell::{append_cell, value_from_cell};
-use kalam_model::{Caller, ColumnDef, Row, TableDef, TableKind};
+use kalam_model::{Caller, ColumnDef, DataType, Row, TableDef, TableKind};
 use kalam_store::widen;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
@@ -200,8 +200,60 @@ pub(super) fn row_hash(
 
 /// Hashes the ids, names and types of columns. The result is stored.
 fn columns_hash(columns: &[ColumnDef]) -> String {
-    let columns =
-        (columns.iter()).map(|own| format!("{} {} {}\0", own.id.0, own.name, own.data_type));
+    let columns = columns.iter().map(|own| match own.data_type {
+        // Stored hashes have the former name of REAL.
+        DataType::Float => format!("{} {} FLOAT\0", own.id.0, own.name),
+        other => format!("{} {} {other}\0", own.id.0, own.name),
+    });
     let hash = XxHash64::oneshot(0, String::from_iter(columns).as_bytes());
     format!("{hash:x}")
+}
+
+#[cfg(test)]
+mod tests {
+    use kalam_model::{ColumnId, SqlVersion};
+
+    use super::*;
+
+    #[test]
+    fn i11_the_hash_of_columns_keeps_the_stored_type_names() {
+        let decimal = DataType::Decimal {
+            precision: 10,
+            scale: 2,
+        };
+        for (data_type, name) in [
+            (DataType::Boolean, "BOOLEAN"),
+            (DataType::SmallInt, "SMALLINT"),
+            (DataType::Int, "INT"),
+            (DataType::BigInt, "BIGINT"),
+            (DataType::Float, "FLOAT"),
+            (DataType::Double, "DOUBLE"),
+            (decimal, "DECIMAL(10,2)"),
+            (DataType::Text, "TEXT"),
+            (DataType::Timestamp, "TIMESTAMP"),
+            (DataType::DateTime, "DATETIME"),
+            (DataType::Date, "DATE"),
+            (DataType::Time, "TIME"),
+            (DataType::Json, "JSON"),
+            (DataType::Bytes, "BYTES"),
+            (DataType::Uuid, "UUID"),
+            (DataType::Embedding(3), "EMBEDDING(3)"),
+            (DataType::File, "FILE"),
+        ] {
+            let column = ColumnDef {
+                id: ColumnId(1),
+                name: "c".to_owned(),
+                data_type,
+                nullable: true,
+                default: None,
+                max_chars: None,
+                declared: None,
+                sql_version: SqlVersion::CURRENT,
+                initial: Value::Null,
+                comment: None,
+            };
+            let stored = XxHash64::oneshot(0, format!("1 c {name}\0").as_bytes());
+            assert_eq!(columns_hash(&[column]), format!("{stored:x}"), "{name}");
+        }
+    }
 }
