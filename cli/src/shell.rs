@@ -21,6 +21,7 @@ use kalam_link::core::statements::{Piece, line_and_column, pieces};
 use kalam_link::{Client, Json, SqlRequest, SqlResponse, Transport};
 
 use crate::connection::{Target, UserDirectories};
+use crate::dump::unversioned;
 use crate::error::{Error, is_connection_error};
 use crate::format_error::{Origin, render};
 use crate::output::{self, ColorMode, Format, Rows, Style};
@@ -435,8 +436,19 @@ impl Shell {
         }
         self.includes += 1;
         let name = path.display().to_string();
+        let upgraded = unversioned::is_dump(&text)
+            .then(|| unversioned::upgraded(&text))
+            .filter(|own| own.as_bytes() != text.as_bytes());
+        if upgraded.is_some() {
+            let _ = writeln!(
+                std::io::stderr(),
+                "warning: this file is loaded as a dump of an earlier release: FLOAT has 32 bits, and a policy whose \
+                 result has changed is closed, which `kalam doctor` reports. If you wrote the file for this release, \
+                 add the line `-- KalamDB SQL version 6`"
+            );
+        }
         let text = ScriptInput {
-            text: &text,
+            text: upgraded.as_deref().unwrap_or(&text),
             file: (name != "-").then_some(&name),
         };
         let outcome = Box::pin(self.run(text)).await;

@@ -4,6 +4,7 @@ use kalam_link::core::statements::{Ending, Open, Statement, split};
 use sha2::{Digest as _, Sha256};
 
 use super::MigrateError;
+use crate::dump::unversioned;
 use crate::script_parser::{
     TransactionEnd, chosen_namespace, code_pieces, is_begin, starts_with, transaction_end,
 };
@@ -42,6 +43,7 @@ pub enum StepKind {
 pub fn split_file(text: &str, path: &str) -> Result<Vec<Step>, MigrateError> {
     let mut steps = Vec::new();
     let (mut namespace, mut line, mut counted) = (None::<String>, 1_u64, 0);
+    let is_old_dump = unversioned::is_dump(text);
     let mut statements = split(text);
     while let Some(first) = statements.next() {
         line += text[counted..first.start].matches('\n').count() as u64;
@@ -53,7 +55,11 @@ pub fn split_file(text: &str, path: &str) -> Result<Vec<Step>, MigrateError> {
         let (last, kind) = step_end(first, &mut statements).map_err(unclosed)?;
         let sql = &text[first.start..last.start + last.text.len()];
         steps.push(Step {
-            sql: sql.to_owned(),
+            sql: if is_old_dump {
+                unversioned::with_policy_version(sql)
+            } else {
+                sql.to_owned()
+            },
             line,
             checksum: checksum(sql),
             namespace: namespace.clone(),

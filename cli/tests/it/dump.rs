@@ -221,3 +221,30 @@ fn a_list_of_bans_loads_after_the_policy_that_reads_it() {
     let (dump, target) = copy_schema(&source);
     assert_eq!(target.out(&["dump", "--schema"]), dump);
 }
+
+#[test]
+fn a_dump_without_a_version_keeps_its_floats_and_closes_changed_policies() {
+    let source = Server::start();
+    let setup = "CREATE SHARED TABLE t (id INT PRIMARY KEY, f REAL, b BYTES);
+        CREATE POLICY changed ON t USING (CAST(b AS TEXT) <> 'hi'); CREATE POLICY same ON t USING (id = 1)";
+    source.out(&["-c", setup]);
+    let (dump, target) = copy_schema(&source);
+    assert_eq!(target.out(&["dump", "--schema"]), dump);
+
+    let (version, statements) = dump.split_once('\n').unwrap();
+    assert_eq!(version, "-- KalamDB SQL version 6");
+    let (old, target) = (statements.replace("f REAL", "f FLOAT"), Server::start());
+    let path = target.path("old.sql");
+    std::fs::write(&path, old).unwrap();
+    let loaded = target.run(&["-f", path.to_str().unwrap()], "");
+    assert!(loaded.status.success());
+    let dumped = target.run(&["dump", "--schema"], "");
+    let reloaded = String::from_utf8(dumped.stdout).unwrap();
+    for part in [
+        "f REAL",
+        "\nCREATE POLICY changed ON \"default\".t FOR ALL\n  USING (false)",
+        "\nCREATE POLICY same ON \"default\".t FOR ALL\n  USING (id = 1)",
+    ] {
+        assert!(reloaded.contains(part), "{part} in\n{reloaded}");
+    }
+}

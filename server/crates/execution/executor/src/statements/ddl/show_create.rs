@@ -16,8 +16,8 @@ use kalam_link_core::{DataType, ErrorCode, Value};
 use kalam_model::connector::{ConnectorDef, ConnectorState};
 use kalam_model::topic::{Payload, TopicDef, TopicSource};
 use kalam_model::{
-    AccessLevel, Action, EnumType, Namespace, NamespaceDef, TableDef, TableId, TableOptions,
-    ViewDef,
+    AccessLevel, Action, EnumType, Namespace, NamespaceDef, SqlVersion, TableDef, TableId,
+    TableOptions, ViewDef,
 };
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -106,6 +106,10 @@ impl Script {
         for name in names {
             chosen.insert(namespaces::existing(catalog, name)?);
         }
+        // `kalam` loads a dump without this line as one of version 5.
+        let version = SqlVersion::CURRENT as u8;
+        self.statements
+            .push(format!("-- KalamDB SQL version {version}"));
         let is_chosen = |id: &TableId| chosen.contains(&id.namespace);
         for namespace in chosen.iter().filter_map(|name| catalog.namespace(name)) {
             self.add(namespace_statements(namespace));
