@@ -266,9 +266,14 @@ pub fn policies(shown: &QueryResult) -> Option<Finding> {
 pub fn definitions(shown: &QueryResult) -> Option<Finding> {
     let messages = shown.notices.iter().map(|notice| notice.message.clone());
     let broken = messages.filter(|message| !message.starts_with("policy "));
-    let hint =
-        "replace or drop each object; `kalam dump --schema` shows its definition as a comment";
-    list_problems("definitions", broken, hint)
+    let with_offsets = names(shown.rows.as_deref().unwrap_or_default())
+        .filter(|sql| !sql.starts_with("--") && super::outdated_objects::has_offset_zone(sql))
+        .map(|sql| {
+            let start = sql.lines().next().unwrap_or_default();
+            format!("`{start} …` has an offset as a time zone, instead of a name")
+        });
+    let hint = "replace or drop each object; `kalam dump --schema` shows its definition";
+    list_problems("definitions", broken.chain(with_offsets), hint)
 }
 
 /// Lists the tables that a restore has closed. Each row has the name of a table.

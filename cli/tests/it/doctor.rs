@@ -69,8 +69,15 @@ async fn accounts_that_need_a_review_are_named() {
         CREATE SHARED TABLE dropped (n INT PRIMARY KEY); CREATE VIEW v AS SELECT n FROM dropped; DROP TABLE dropped",
     )
     .await;
+    node.rows(
+        "CREATE SHARED TABLE times (at TIMESTAMP PRIMARY KEY);
+        CREATE VIEW east AS SELECT at AT TIME ZONE '+02:00' AS a FROM times;
+        CREATE VIEW named AS SELECT at AT TIME ZONE 'Etc/GMT-2' AS a FROM times",
+    )
+    .await;
     let ran = node.run(&["doctor"]).ok();
     for line in [
+        "`CREATE VIEW \"default\".east AS …` has an offset as a time zone",
         "ok    impersonation: other services can impersonate these service accounts: mailer\n",
         "warn  upgrade: account ann\n",
         "warn  definitions: view `default.v` is broken: ",

@@ -2,8 +2,8 @@
 //! each type of affected definition.
 //!
 //! To correct a result, add a [`SqlVersion`] and an entry in `CONSTRUCTS`. An entry may match too much, but never too little,
-//! because an unlisted change can make a policy show more rows. A change from a value to an error needs no entry: a policy
-//! hides a row on which it fails.
+//! because an unlisted change can make a policy show more rows. A change from a value to an error needs no entry, because a policy
+//! hides a row on which it fails. An expression that now fails on every row needs one, so that its definition is named.
 
 use std::ops::ControlFlow;
 
@@ -16,6 +16,7 @@ use crate::expr::origin::Origin;
 use crate::expr::sql_type::SqlType;
 use crate::expr::{ColumnScope, Expr, Node, Ty, compile_operand, compile_stored};
 use crate::functions::syntax::{array_comparison_as_list, plain_call, without_parentheses};
+use crate::functions::time_zones::Zone;
 use crate::parse::policy::with_email;
 use crate::parse::{canonical, parse_expr, parse_expr_with};
 use crate::parser_dialect::Precedence;
@@ -50,6 +51,15 @@ const CONSTRUCTS: &[Construct] = &[
             crate::element_type(written).unwrap_or(written),
             ast::DataType::Float(_)
         )
+    }),
+    (V6, "an offset as a time zone", |part| {
+        let is_rejected = |at: usize| {
+            part.literal(at)
+                .is_some_and(|zone| Zone::parse(zone).is_err())
+        };
+        let is_infix = matches!(part.value.ast, ast::Expr::AtTimeZone { .. });
+        (part.calls("timezone") && is_rejected(usize::from(is_infix)))
+            || (part.calls("date_trunc date_trunc_in_zone") && is_rejected(2))
     }),
     (V6, "BYTES as a string", |part| part.prints(DataType::Bytes)),
     (V6, "a time as a string", |part| {

@@ -40,6 +40,9 @@ fn i11_a_changed_construct_is_found_until_the_version_that_changed_it() {
         (V5, V6, "due::TEXT LIKE '%T%'"),
         (V5, V6, "due < TIMESTAMP '2026-01-31 23:30:00-05'"),
         (V5, V6, "(j ->> 'at')::TIMESTAMP > due"),
+        (V5, V6, "due AT TIME ZONE '+02:00' < due"),
+        (V5, V6, "timezone('+02:00', due) < due"),
+        (V5, V6, "date_trunc('day', due, '-05:00') < due"),
         (V5, V6, "j::JSONB::TEXT = s"),
         (V4, V5, "s = encode('a', 'base64')"),
         (V4, V5, "NOT (n > 0 AND lower(encode('a', s)) = s)"),
@@ -81,6 +84,7 @@ fn i11_ordinary_conditions_have_not_changed() {
         "coalesce(s, '') || 'a' ~ '^a|ab' AND n::TEXT LIKE '1%'",
         "CASE WHEN n > 0 THEN 'a' ELSE s END = encode('a', 'hex')",
         "due > NOW() - INTERVAL '1 day' AND due < '2030-01-01 00:00:00'::TIMESTAMP",
+        "due AT TIME ZONE 'Europe/Berlin' < due",
         "m > 1.5 AND c = 'a' AND s = ANY (ARRAY['a', 'b'])",
     ] {
         assert_eq!(in_condition(sql, &table(), V2), None, "{sql}");
