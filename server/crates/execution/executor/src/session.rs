@@ -184,7 +184,9 @@ impl CurrentTransaction {
             Err(TransactionError::Aborted.into())
         } else {
             let mut env = env.clone();
-            env.meta.settings.transaction_start = Some(self.started_at);
+            // The PostgreSQL listener's transaction can start before this one.
+            let start = &mut env.meta.settings.transaction_start;
+            start.get_or_insert(self.started_at);
             open.run(&env, prepared, cache).await
         };
         self.has_failed = result.is_err();

@@ -288,6 +288,7 @@ impl Connection {
             settings: RequestSettings {
                 is_postgres_listener: true,
                 time_zone: self.settings.time_zone(),
+                transaction_start: self.transaction.started_at,
                 uses_own_rows: self.settings.uses_own_rows(),
                 rejects_partial_reads: self.transaction.is_explicit
                     || self.transaction.is_exporting,

@@ -90,6 +90,7 @@ impl Connection {
         position: Position,
         fetch: Fetch<'_>,
     ) -> Result<Rows, Error> {
+        self.transaction.start();
         if statement.command.is_dml() {
             self.check_row_security()?;
         }

@@ -4,6 +4,7 @@
 //! transaction is opened only when a statement needs it, and DDL commits it early.
 
 use kalam_executor::Session;
+use kalam_model::Timestamp;
 use kalam_sql::parse::transaction::{AccessMode, TransactionControl, TransactionModes};
 
 use super::Connection;
@@ -28,6 +29,8 @@ pub(super) struct Transaction {
     /// Whether DDL has run, which a rollback does not undo.
     pub has_definitions: bool,
     pub session: Option<Session>,
+    /// The value of `NOW()`, which the statements before the executor's transaction need too.
+    pub started_at: Option<Timestamp>,
     /// The number of savepoints that have been created, including released ones.
     pub savepoints_created: u64,
     savepoints: Vec<Savepoint>,
@@ -44,6 +47,11 @@ struct Savepoint {
 }
 
 impl Transaction {
+    /// Fixes the value of `NOW()`, unless an earlier statement has.
+    pub fn start(&mut self) {
+        self.started_at.get_or_insert_with(Timestamp::now);
+    }
+
     pub const fn status(&self) -> TransactionStatus {
         match (self.is_explicit, self.has_failed) {
             (false, _) => TransactionStatus::Idle,
@@ -78,6 +86,7 @@ impl Transaction {
 
 impl Connection {
     pub(super) fn begin(&mut self, modes: TransactionModes) -> Result<(), Error> {
+        self.transaction.start();
         if std::mem::replace(&mut self.transaction.is_explicit, true) {
             self.notify(
                 Severity::Warning,
