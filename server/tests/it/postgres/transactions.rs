@@ -195,7 +195,10 @@ async fn now_is_the_start_of_the_transaction() {
     let (node, mut client) =
         start("CREATE TABLE t (id INT PRIMARY KEY, at TIMESTAMPTZ DEFAULT now())").await;
     client.ok("BEGIN").await;
+    let before_writes = client.ok("SELECT now()").await;
+    assert_eq!(client.ok("SELECT now()").await, before_writes);
     client.ok("INSERT INTO t (id) VALUES (1)").await;
+    assert_eq!(client.ok("SELECT at FROM t").await, before_writes);
     for query in [
         "SELECT id FROM t WHERE at = now()",
         "SELECT id FROM t WHERE at = now() INTERSECT SELECT 1",
@@ -206,6 +209,25 @@ async fn now_is_the_start_of_the_transaction() {
     assert_eq!(
         client.ok("SELECT id FROM t WHERE at < now()").await,
         json!([[1]])
+    );
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn generated_ids_keep_the_order_of_a_transactions_statements() {
+    let (node, mut client) =
+        start("CREATE TABLE t (id INT PRIMARY KEY, name TEXT DEFAULT ULID())").await;
+    client.ok("BEGIN").await;
+    for id in 1..=6 {
+        let insert = format!("INSERT INTO t (id) VALUES ({id})");
+        client.ok(&insert).await;
+        // A ULID is random within a millisecond.
+        tokio::time::sleep(std::time::Duration::from_millis(2)).await;
+    }
+    client.ok("COMMIT").await;
+    assert_eq!(
+        client.ok("SELECT id FROM t ORDER BY name").await,
+        json!([[1], [2], [3], [4], [5], [6]])
     );
     node.stop().await;
 }

@@ -139,13 +139,13 @@ impl IdGenerator {
 
 impl IdSource for IdGenerator {
     fn snowflake(&self, now: Timestamp) -> i64 {
-        let generate = || u128::from(self.engine.snowflakes().next(now).cast_unsigned());
+        let generate = || u128::from(self.fresh().snowflake(latest(now)).cast_unsigned());
         let id = u64::try_from(self.draw(IdKind::Snowflake, generate));
         id.expect("a snowflake id has 64 bits").cast_signed()
     }
 
     fn uuid_v7(&self, now: Timestamp) -> [u8; 16] {
-        let generate = || u128::from_be_bytes(self.fresh().uuid_v7(now));
+        let generate = || u128::from_be_bytes(self.fresh().uuid_v7(latest(now)));
         self.draw(IdKind::UuidV7, generate).to_be_bytes()
     }
 
@@ -155,6 +155,12 @@ impl IdSource for IdGenerator {
     }
 
     fn ulid(&self, now: Timestamp) -> String {
-        ulid::Ulid(self.draw(IdKind::Ulid, || FreshIds::ulid_bits(now))).to_string()
+        let generate = || FreshIds::ulid_bits(latest(now));
+        ulid::Ulid(self.draw(IdKind::Ulid, generate)).to_string()
     }
+}
+
+/// Returns the time of a new id. `now` stands still during a transaction, whose ids would not sort in the order of its statements.
+fn latest(now: Timestamp) -> Timestamp {
+    Timestamp::now().max(now)
 }
