@@ -41,10 +41,13 @@ _READERS: dict[str, Callable[[Any], object]] = {
 
 
 ElementType = Literal[
-    "BIGINT", "FLOAT", "DOUBLE", "DECIMAL", "TIMESTAMP", "TIMESTAMPTZ", "DATE", "TIME", "UUID", "BYTES"
+    "BIGINT", "REAL", "FLOAT", "DOUBLE", "DECIMAL", "TIMESTAMP", "TIMESTAMPTZ", "DATE", "TIME", "UUID", "BYTES"
 ]
 
-_ELEMENT_READERS = {name.upper(): read for name, read in _READERS.items()} | {"TIMESTAMPTZ": _READERS["DateTime"]}
+_ELEMENT_READERS = {name.upper(): read for name, read in _READERS.items()} | {
+    "REAL": float,
+    "TIMESTAMPTZ": _READERS["DateTime"],
+}
 
 
 def typed_array(array: Sequence[object] | None, element_type: ElementType) -> list[Any] | None:
