@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 use crate::harness::ServerProcess;
 use crate::text_generator::{SeededRng, message};
 
-const GROWTH_MAX_KIB: u64 = 64 * 1_024;
+/// Excludes code, of which these inputs make up to 64 MB resident, depending on the page cache.
+const GROWTH_MAX_KIB: u64 = 32 * 1_024;
 
 /// The words from which random statements are built: SQL keywords, and tokens that tend to break parsers.
 const WORDS: &[&str] = &[
@@ -131,7 +132,7 @@ async fn malformed_input_gets_typed_errors_and_does_not_harm_the_server() {
     server.sql_ok("CREATE NAMESPACE app").await;
     server.sql_ok("CREATE TABLE app.t (id BIGINT PRIMARY KEY, body TEXT, n INT, j JSON, b BYTES, d DECIMAL(10,2))").await;
     server.sql_ok("SELECT count(*) FROM app.t").await;
-    let before = server.memory_kib();
+    let allocated = server.memory_kib() - server.code_kib();
     let inputs = by_form(1_000, 10_000, 100_000);
     let mut rng = SeededRng::seeded(42);
     for n in 0..inputs {
@@ -151,6 +152,7 @@ async fn malformed_input_gets_typed_errors_and_does_not_harm_the_server() {
         server.sql_ok("SELECT 1").await["results"][0]["rows"],
         json!([["1"]])
     );
+    let before = allocated + server.code_kib();
     let after = server.settled_memory_kib(before + GROWTH_MAX_KIB).await;
     assert!(
         after <= before + GROWTH_MAX_KIB,

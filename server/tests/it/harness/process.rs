@@ -162,10 +162,19 @@ impl ServerProcess {
 
     /// Returns the resident set size.
     pub fn memory_kib(&self) -> u64 {
+        self.status_kib("VmRSS:")
+    }
+
+    /// Returns the part of the resident set that is mapped from files, which is mostly the server's code.
+    pub fn code_kib(&self) -> u64 {
+        self.status_kib("RssFile:")
+    }
+
+    fn status_kib(&self, field: &str) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
         let line = status
             .lines()
-            .find_map(|line| line.strip_prefix("VmRSS:"))
+            .find_map(|line| line.strip_prefix(field))
             .unwrap();
         line.trim().trim_end_matches(" kB").parse().unwrap()
     }
