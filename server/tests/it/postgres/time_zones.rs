@@ -275,3 +275,48 @@ async fn forms_that_would_ignore_the_zone_are_rejected() {
     }
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_readers_zone_does_not_change_the_literals_of_a_view() {
+    for direct_rows_max in ["1000", "0"] {
+        let (node, mut client) = start(direct_rows_max).await;
+        let views = [
+            "CREATE VIEW recent AS SELECT id, at FROM t WHERE at >= '2024-03-10' AND day = '2024-03-10'",
+            "CREATE VIEW early AS SELECT id FROM t WHERE at < TIMESTAMPTZ '2024-03-10 01:00'",
+            "CREATE VIEW nested AS SELECT id FROM recent",
+        ];
+        run(&mut client, &views).await;
+        for zone in [UTC, NEW_YORK] {
+            for (view, count) in [("recent", "1"), ("early", "0"), ("nested", "1")] {
+                let sql = format!("SELECT count(*) FROM {view}");
+                let rows = run(&mut client, &[zone, &sql]).await;
+                assert_eq!(rows, [count], "{zone}: {sql}");
+            }
+        }
+        // The query's own literals are read in its zone.
+        let own = "SELECT id FROM recent WHERE at = '2024-03-09 22:30'";
+        assert_eq!(run(&mut client, &[own]).await, ["1"]);
+        let both = "SELECT id FROM recent WHERE at < TIMESTAMPTZ '2024-03-10'";
+        let error = client.query(both).await.unwrap_err();
+        assert!(error.contains("both in a query and in its view"), "{error}");
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn definitions_outside_utc_need_an_offset() {
+    let (node, mut client) = start("1000").await;
+    run(&mut client, &[NEW_YORK]).await;
+    for definition in [
+        "CREATE VIEW v AS SELECT id FROM t WHERE (?)",
+        "ALTER TABLE t ADD CONSTRAINT c CHECK (?)",
+        "CREATE POLICY p ON t FOR SELECT USING (?)",
+    ] {
+        let sql = definition.replace('?', "at < '2026-01-02'");
+        let error = client.query(&sql).await.unwrap_err();
+        assert!(error.contains("has no offset"), "{sql}: {error}");
+        let condition = "at < '2026-01-02 00:00:00-05:00' AND day < DATE '2026-01-02'";
+        run(&mut client, &[&definition.replace('?', condition)]).await;
+    }
+    node.stop().await;
+}

@@ -17,6 +17,7 @@ mod operand;
 pub(super) mod session_zone;
 mod union_and_values;
 mod untyped_operands;
+pub(crate) mod view_literals;
 
 use std::collections::HashMap;
 use std::sync::Arc;

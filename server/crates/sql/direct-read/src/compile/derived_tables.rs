@@ -78,6 +78,12 @@ impl<'t> Compiler<'_, 't> {
     fn view(&mut self, view: &'t ViewDef, mut inner: PendingBlock<'t>) -> Option<PendingBlock<'t>> {
         let query = kalam_sql::parse_query(&view.query).ok()?;
         kalam_sql::parse::assertions::check_source(&query).ok()?;
+        // Only the planner reads a view's literals in another zone than the session's.
+        if kalam_sql::Zone::of_session().is_some()
+            && !kalam_sql::times_without_offset(&query).is_empty()
+        {
+            return None;
+        }
         inner.has_written_names = true;
         let outer = (take(&mut self.ctes), self.view.replace(view));
         let compile = |this: &mut Self| this.query(&query);

@@ -15,6 +15,7 @@ use kalam_sql::functions::session_zone::{self, CallChange, TO_INSTANT, WITH_OFFS
 use kalam_sql::functions::{Function, Interval, Type};
 
 use super::operand::{Operand, TypeInfo};
+use super::view_literals;
 use crate::error::Error;
 use crate::semantics::functions::array_call::ArrayCall;
 use crate::semantics::functions::generate_series::SeriesInZone;
@@ -60,6 +61,19 @@ pub(super) fn resolve(
                 return array_arguments(zone, &result, &mut args).map(|()| None);
             }
             let types = Vec::from_iter(args.iter().map(type_of));
+            // These functions read their string arguments themselves.
+            if matches!(name, "age" | "series_values" | "generate_series")
+                && types.contains(&INSTANT)
+            {
+                for argument in &mut args {
+                    if let Some(text) = argument.text()
+                        && view_literals::is_in_utc(text)?
+                    {
+                        let text = Zone::UTC.with_offsets(text).map_err(sql_error)?;
+                        argument.replace(ScalarValue::Utf8(Some(text)));
+                    }
+                }
+            }
             if matches!(name, "series_values" | "generate_series") && is_series_in_zone(&types) {
                 let args = args.iter_mut().map(|own| take(own.expr)).collect();
                 return Ok(Some(series(zone, args)));
@@ -99,6 +113,11 @@ pub(in crate::semantics) fn is_series_in_zone(types: &[Type]) -> bool {
 /// Returns the list of the instants from the first argument to the second.
 pub(in crate::semantics) fn series(zone: Zone, mut args: Vec<Expr>) -> Expr {
     for bound in &mut args[..2] {
+        let text = bound
+            .as_literal()
+            .and_then(|own| own.try_as_str().flatten());
+        let is_in_view = text.is_some_and(view_literals::contains);
+        let zone = if is_in_view { Zone::UTC } else { zone };
         *bound = call(zone, &TO_INSTANT, vec![take(bound)]);
     }
     SeriesInZone(zone).call(args)
@@ -136,6 +155,9 @@ fn before_cast(zone: Zone, operand: &mut Operand<'_>, target: DataType) -> Resul
 fn convert(zone: Zone, operand: &mut Operand<'_>, function: &'static Function) -> Result<()> {
     // The rules for untyped strings need a literal.
     if let Some(text) = operand.text().filter(|_| *function == WITH_OFFSET) {
+        if view_literals::is_in_utc(text)? {
+            return Ok(());
+        }
         let text = zone.with_offsets(text).map_err(sql_error)?;
         operand.replace(ScalarValue::Utf8(Some(text)));
         return Ok(());

@@ -15,7 +15,7 @@ use kalam_sql::parse::index::{CreateIndex, IndexedName};
 use kalam_sql::statement::{IfExists, TableRef};
 
 use super::names::Names;
-use crate::statements::ddl::indexes;
+use crate::statements::ddl::{indexes, require_offsets};
 
 /// Returns the stored form of a CHECK constraint or a foreign key.
 pub(super) fn rule(
@@ -25,7 +25,10 @@ pub(super) fn rule(
     new: &NewRule,
 ) -> Result<ConstraintRule, Error> {
     match new {
-        NewRule::Check(condition) => Ok(CheckCondition::define(condition, &table.def)?),
+        NewRule::Check(condition) => {
+            require_offsets(env, &table.def.id, &**condition)?;
+            Ok(CheckCondition::define(condition, &table.def)?)
+        }
         NewRule::ForeignKey(key) => {
             let id = table_lookup::table_id(&env.namespace, &key.parent);
             if id.as_ref() == Some(&table.def.id) {

@@ -152,6 +152,7 @@ fn compiled(
 ) -> Result<Policy, Error> {
     for clause in clauses.into_iter().flatten() {
         role_comparisons::check(&kalam_sql::canonical(&clause.condition))?;
+        crate::statements::ddl::require_offsets(env, &policy.name, &clause.condition)?;
     }
     let has_default_mode = policy.expansion.is_empty();
     if has_default_mode {
