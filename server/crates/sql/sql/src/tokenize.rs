@@ -221,6 +221,11 @@ impl ComplexityCheck<'_> {
         self.tokens.get(index).map(|token| &token.token)
     }
 
+    /// Returns whether a period is `distance` tokens before `index`.
+    fn has_period(&self, index: usize, distance: usize) -> bool {
+        index >= distance && self.token(index - distance) == Some(&Token::Period)
+    }
+
     fn top(&mut self) -> &mut Level {
         self.levels
             .last_mut()
@@ -243,6 +248,15 @@ impl ComplexityCheck<'_> {
                 }
             }
             Token::Comma => self.top().end_element(),
+            // A name has at most three parts. Any further part selects a field, which is an operator.
+            Token::Period if self.has_period(index, 2) && self.has_period(index, 4) => {
+                self.top().operators += 1
+            }
+            Token::Period if index > 0 && self.token(index - 1) == Some(&Token::RParen) => {
+                self.top().operators += 1
+            }
+            // A keyword after a period is a name, so `t.or` does not end a chain.
+            Token::Word(_) if self.has_period(index, 1) => {}
             token if null_test(token).is_some() => self.top().operators += 1,
             Token::Word(word) => self.visit_word(index, word.keyword)?,
             token if is_operator(token) => self.top().operators += 1,

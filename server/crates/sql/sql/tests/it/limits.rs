@@ -157,6 +157,16 @@ fn chains_of_other_operators_are_bounded() {
     assert_eq!(outcome(format!("SELECT {words}")), "too deep");
 }
 
+#[test]
+fn chains_of_qualified_names_are_bounded() {
+    for suffix in [".a", ".or", ".f()", " + t.or", " + t.select"] {
+        let text = format!("SELECT a{}", suffix.repeat(EXPRESSION_DEPTH_MAX + 10));
+        assert_eq!(outcome(text), "too deep", "{suffix}");
+    }
+    let sum = " + app.t.a".repeat(EXPRESSION_DEPTH_MAX - 10);
+    assert_eq!(outcome(format!("SELECT a{sum}")), "ok");
+}
+
 /// Asserts that a construct is parsed when shallow, is rejected when deep, and never crashes.
 #[track_caller]
 fn check_nesting(open: &str, core: &str, close: &str) {
