@@ -557,15 +557,16 @@ test.each(["jest", "vitest"])(
         ? ["--json", "--runInBand"]
         : ["run", "--reporter=json", "--hookTimeout=60000"];
     const PATH = dirname(binary) + delimiter + process.env.PATH;
-    const report = execFileSync(
+    execFileSync(
       join(directory, "node_modules/.bin", runner),
-      [...args, "--testTimeout=60000"],
+      [...args, "--testTimeout=60000", "--outputFile=report.json"],
       {
         cwd: app,
         encoding: "utf8",
         env: { ...process.env, PATH },
       },
     );
+    const report = readFileSync(join(app, "report.json"), "utf8");
     expect(JSON.parse(report)).toMatchObject({
       numPassedTests: 4,
       success: true,

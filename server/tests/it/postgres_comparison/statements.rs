@@ -90,7 +90,7 @@ async fn check(flush: Option<&str>) {
         mismatches.len(),
         rejections.len()
     );
-    println!("{summary}");
+    eprintln!("{summary}");
     assert!(mismatches.is_empty(), "{summary}: {mismatches:?}");
     assert!(
         (rejections.len() as u64) * 100 < count,
@@ -202,7 +202,7 @@ impl Run {
             };
             is_wrong |= verdict == "mismatch";
             is_rejected |= verdict == "rejection";
-            println!(
+            eprintln!(
                 "{verdict} in statement {number} of seed {} ({server}): {sql}\n  PostgreSQL: {theirs}\n  KalamDB:    {ours}",
                 self.seed
             );
