@@ -275,11 +275,24 @@ export function toCells(params: readonly unknown[]): unknown[] {
 /**
  * An integer beyond 2^53 may be a rounded id. With an exponent, it is still a DOUBLE, but the server rejects it as a BIGINT.
  * It must be a string, because `id = $1` would compare a number as a DOUBLE, and match the neighbouring ids too.
+ * An array with such an integer becomes JSON text, so that a JSON column still stores a number.
  */
 function toParam(value: unknown): unknown {
-  return isRounded(value) && Math.abs(value as number) <= 2 ** 63
-    ? (value as number).toExponential()
-    : toCell(value);
+  const cell = toCell(value);
+  return hasRoundedId(cell) ? withExponents(cell) : cell;
+}
+
+function hasRoundedId(cell: unknown): boolean {
+  return Array.isArray(cell)
+    ? cell.some(hasRoundedId)
+    : isRounded(cell) && Math.abs(cell as number) <= 2 ** 63;
+}
+
+function withExponents(cell: unknown): string {
+  if (Array.isArray(cell)) return `[${Array.from(cell, withExponents)}]`;
+  return hasRoundedId(cell)
+    ? (cell as number).toExponential()
+    : JSON.stringify(cell ?? null);
 }
 
 /** Encodes an array element. Objects stay objects, because a serialized one would be stored as a JSON string. */

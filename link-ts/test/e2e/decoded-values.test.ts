@@ -354,6 +354,28 @@ test("a number beyond 2^53 is a DOUBLE, but no BIGINT", async () => {
   expect(await client.delete("rounded", { x })).toBe(1);
 });
 
+test("a number beyond 2^53 in an array is a DOUBLE or JSON, but no BIGINT", async () => {
+  const client = decoding();
+  await client.query(
+    "CREATE TABLE lists (id BIGINT PRIMARY KEY, x DOUBLE, ids BIGINT[], xs DOUBLE[], doc JSON)",
+  );
+  const remove = (column: string, list: number[]) =>
+    client.query(`DELETE FROM lists WHERE ${column} = ANY($1)`, [list]);
+  const invalid = { code: "INVALID_PARAMETER" };
+  for (const x of [2 ** 53, 2 ** 53 + 2, 2 ** 60]) {
+    const row = { id: BigInt(String(x)), x, xs: [x], doc: [x] };
+    await expect(
+      client.insert("lists", { ...row, ids: [x] }),
+    ).rejects.toMatchObject(invalid);
+    expect(await client.insert("lists", row)).toMatchObject([row]);
+    await expect(remove("id", [1, x])).rejects.toMatchObject(invalid);
+    await remove("x", [1, x]);
+    expect(await client.queryOne("SELECT count(*) AS n FROM lists")).toEqual({
+      n: 0n,
+    });
+  }
+});
+
 test("a date beyond four-digit years has an expanded year, which the server rejects", async () => {
   const client = decoding();
   await client.query("CREATE TABLE far (day DATE PRIMARY KEY)");

@@ -61,6 +61,15 @@ test("values are encoded without loss", () => {
   expect(toParams([1n, "x"])).toBe('["1","x"]');
 });
 
+test("an array with a number beyond 2^53 is JSON text with an exponent", () => {
+  const sent = (value: unknown) => JSON.parse(toParams([value]) as string)[0];
+  expect(sent([2 ** 60, 1, 2n, null, [-(2 ** 53)]])).toBe(
+    '[1.152921504606847e+18,1,"2",null,[-9.007199254740992e+15]]',
+  );
+  expect(sent(new Set([2 ** 60]))).toBe("[1.152921504606847e+18]");
+  expect(sent([2 ** 53 - 1, 1e300])).toEqual([2 ** 53 - 1, 1e300]);
+});
+
 test("objects in arrays stay objects, without loss", () => {
   const at = new Date(5);
   const text = "1970-01-01T00:00:00.005Z";

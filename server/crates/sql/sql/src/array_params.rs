@@ -9,6 +9,7 @@ use std::ops::Range;
 use kalam_functions::PARAMETERS_MAX;
 use kalam_link_core::statements::{Piece, parameter_number, pieces};
 use serde_json::Value as Json;
+use serde_json::value::RawValue;
 
 use crate::error::Error;
 use crate::parse::CODE_BYTES_MAX;
@@ -36,7 +37,10 @@ struct ArrayComparison<'a> {
 /// Expands the array parameters of `sql`. Returns `None` if there is nothing to expand, or if the number of parameters
 /// is wrong, which the caller reports.
 pub fn expand_array_params(sql: &str, params: &[Json]) -> Result<Option<ExpandedSql>, Error> {
-    if !params.iter().any(Json::is_array) {
+    if !params
+        .iter()
+        .any(|param| param.is_array() || exponent_array_text(param).is_some())
+    {
         return Ok(None);
     }
     let (starts, code) = code_pieces(sql);
@@ -51,12 +55,16 @@ pub fn expand_array_params(sql: &str, params: &[Json]) -> Result<Option<Expanded
         elements: BTreeMap::new(),
     };
     let (mut at, mut copied, mut used_whole) = (0, 0, BTreeSet::new());
+    let mut parsed: BTreeMap<usize, Option<Vec<Json>>> = BTreeMap::new();
     while at < code.len() {
         // The `=` may be the second character of `<=`, `>=` or `!=`.
         let comparison = ArrayComparison::read(&code[at..])
             .filter(|_| at > 0 && !matches!(code[at - 1], "<" | ">" | "!"));
         if let Some(comparison) = comparison
-            && let Some(array) = params[comparison.number - 1].as_array()
+            && let Some(array) = params[comparison.number - 1].as_array().or(parsed
+                .entry(comparison.number)
+                .or_insert_with(|| parse_exponent_array(&params[comparison.number - 1]))
+                .as_ref())
         {
             expanded.sql.push_str(&sql[copied..starts[at]]);
             expanded.write(&comparison, array, sql.len() + CODE_BYTES_MAX)?;
@@ -94,6 +102,28 @@ pub fn code_pieces(sql: &str) -> (Vec<usize>, Vec<&str>) {
         start += piece.len();
     }
     (starts, code)
+}
+
+/// Returns the text of an array that JavaScript sends as a string, because an element may be a rounded id.
+fn exponent_array_text(param: &Json) -> Option<&str> {
+    param
+        .as_str()
+        .filter(|text| text.starts_with('[') && text.contains("e+"))
+}
+
+/// Parses such an array. A number with an exponent becomes a string, which is a valid DOUBLE but not a valid BIGINT.
+fn parse_exponent_array(param: &Json) -> Option<Vec<Json>> {
+    let text =
+        exponent_array_text(param).filter(|text| text.matches(',').count() < PARAMETERS_MAX)?;
+    let items: Vec<&RawValue> = serde_json::from_str(text).ok()?;
+    items
+        .into_iter()
+        .map(|item| match item.get() {
+            nested if nested.starts_with(['[', '{']) => None,
+            number if !number.starts_with('"') && number.contains("e+") => Some(Json::from(number)),
+            other => serde_json::from_str(other).ok(),
+        })
+        .collect()
 }
 
 fn is_any(word: &str) -> bool {
