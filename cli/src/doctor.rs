@@ -309,7 +309,7 @@ async fn policies(client: &Client) -> Option<Finding> {
     }
 }
 
-/// Lists the definitions that do not compile, which are the warnings of a dump.
+/// Lists the definitions that do not compile or whose results have changed, which are the warnings of a dump.
 async fn definitions(client: &Client) -> Option<Finding> {
     match crate::dump::show_create(client, Vec::new()).await {
         Ok(response) => checks::definitions(response.results.first()?),

@@ -166,7 +166,7 @@ pub enum Error {
     )]
     ClosedPolicy { policy: String, table: TableId },
     #[error(
-        "the WHERE clause of a source of topic `{0}` no longer compiles: drop the source and add it again"
+        "the WHERE clause of a source of topic `{0}` has another meaning since an upgrade: an administrator must check it and replace it with ALTER TOPIC … ADD SOURCE"
     )]
     BrokenSource(TableId),
     #[error("trigger '{trigger}' on `{table}` depends on an object that this statement would drop")]

@@ -156,7 +156,9 @@ async fn i11_full_text_indexes_of_analyzer_version_1_are_rebuilt() {
             (states == json!([["ready"]])).then_some(())
         })
         .await;
-        // The source of a topic has the current analyzer too.
+        // The source of a topic must be replaced, because it gets the current analyzer too.
+        node.sql_ok("ALTER TOPIC news ADD SOURCE posts ON INSERT WHERE text_match(body, 'notificaciones', 'spanish')")
+            .await;
         node.sql_ok("INSERT INTO posts VALUES (4, 'notificación'), (5, 'notificaciones')")
             .await;
         let consumed = node.sql_ok("CONSUME FROM news FROM 0").await;

@@ -7,6 +7,14 @@ use super::*;
 const INSERT: &str = "INSERT INTO docs (id, code) VALUES (1, 'YQ'), (2, 'YQ==')";
 pub(super) const READ: &str = "EXECUTE AS USER 'ann' (SELECT code FROM docs)";
 
+/// Replaces the source of format 22, which blocks the inserts until then.
+pub(super) async fn replace_source(node: &TestNode) {
+    let rejected = node.sql("root", INSERT).await["error"].to_string();
+    assert!(rejected.contains("topic `default.news`"), "{rejected}");
+    let add = "ALTER TOPIC news ADD SOURCE docs ON INSERT WHERE code = encode('a', 'base64')";
+    run(node, &[add]).await;
+}
+
 /// Waits until the index `padded` is the only one, and makes only the padded string unique.
 pub(super) async fn check_index(node: &TestNode) {
     run(node, &[INSERT]).await;
@@ -32,6 +40,9 @@ async fn i11_conditions_have_the_current_results_and_a_changed_policy_is_closed(
         let node = TestNode::start().await;
         let mut node = node.restart_after(|data| unpack(fixture, data)).await;
         node.create_user("ann", "user").await;
+        if is_closed {
+            replace_source(&node).await;
+        }
         check_index(&node).await;
         let messages = run(&node, &["CONSUME FROM news FROM EARLIEST"]).await;
         assert_eq!(messages.as_array().unwrap().len(), 1);
@@ -76,6 +87,7 @@ async fn i11_the_replacement_of_an_index_continues_after_a_crash_at_each_step() 
             batch.commit(Sync::Yes).unwrap();
         };
         node = node.restart_after(interrupt).await;
+        replace_source(&node).await;
         check_index(&node).await;
     }
     node.stop().await;

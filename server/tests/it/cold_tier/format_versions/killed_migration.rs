@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use kalam_model::{IndexDef, SqlVersion};
 
-use super::changed_results::{READ, check_index};
+use super::changed_results::{READ, check_index, replace_source};
 use super::*;
 use crate::harness::{compile_library, server_command};
 use crate::text_generator::SeededRng;
@@ -97,6 +97,7 @@ async fn i11_a_kill_during_the_migration_loses_no_row() {
 async fn i11_a_kill_during_the_migration_loses_no_definition() {
     let check = async |node: &TestNode| {
         node.create_user("ann", "user").await;
+        replace_source(node).await;
         check_index(node).await;
         let messages = run(node, &["CONSUME FROM news FROM EARLIEST"]).await;
         assert_eq!(messages.as_array().unwrap().len(), 1);

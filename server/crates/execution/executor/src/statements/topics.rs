@@ -170,7 +170,13 @@ async fn try_to_alter(
                 normalizes_key: options.ordering_key.is_some() && def.normalizes_keys(),
                 sql_version: SqlVersion::CURRENT,
             };
-            check_new_source(def, table, &source)?;
+            // An outdated source is replaced atomically, because the writes after a DROP SOURCE would have no messages.
+            if let Some(index) = find_source(def, table, *operation)
+                && (env.catalog().change_in_source(&def.sources[index])).is_some()
+            {
+                next.sources.remove(index);
+            }
+            check_new_source(&next, table, &source)?;
             next.sources.push(source);
         }
         AlterTopic::DropSource { table, operation } => {

@@ -15,7 +15,7 @@ use kalam_sql::parse::topic::bind_condition;
 use super::{Catalog, Table};
 use crate::error::Error;
 
-/// The table, the operation and the topic of a source whose condition no longer compiles.
+/// The table, the operation and the topic of a source whose condition has another result or no longer compiles.
 pub(super) type BrokenSource = (TableNumber, Operation, TableId);
 
 impl Catalog {
@@ -58,8 +58,8 @@ impl Catalog {
         messages
     }
 
-    /// Fails if a write needs a topic source that no longer compiles. `apply` must not reject it, because an earlier
-    /// release may have acknowledged a write that is still in the log.
+    /// Fails if a write needs a topic source whose condition has changed, because a missed message cannot be recovered.
+    /// `apply` must not reject the write, because an earlier release may have acknowledged one that is still in the log.
     pub fn check_sources(&self, command: &WriteCommand) -> Result<(), Error> {
         for (table, operation, topic) in self.broken_sources.get_or_init(|| self.find_broken()) {
             let writes = command.writes.iter().filter(|own| own.table == *table);
@@ -71,37 +71,56 @@ impl Catalog {
         Ok(())
     }
 
+    /// Returns why the condition of a source may not select the rows that it used to select.
+    #[must_use]
+    pub fn change_in_source(&self, source: &TopicSource) -> Option<String> {
+        if self.is_broken(source) {
+            return Some("it no longer compiles".to_owned());
+        }
+        let table = &self.table_by_number(source.table)?.def;
+        in_condition(source.condition.as_ref()?, table, source.sql_version)
+    }
+
+    /// Returns a message for administrators about each column, constraint and topic source of a table whose meaning has changed.
+    #[must_use]
+    pub fn outdated_definitions(&self, def: &TableDef) -> Vec<String> {
+        let (table, mut messages) = (&def.id, Vec::new());
+        let mut add = |subject: String, reason: Option<String>| {
+            messages.extend(reason.map(|reason| {
+                format!("check {subject} on `{table}` and create it again, because {reason}")
+            }));
+        };
+        for column in &def.columns {
+            let subject = format!("the expression of column '{}'", column.name);
+            add(subject, in_column(column, def));
+        }
+        for constraint in &def.constraints {
+            if let ConstraintRule::Check {
+                sql, sql_version, ..
+            } = &constraint.rule
+            {
+                let subject = format!("constraint '{}'", constraint.name);
+                add(subject, in_condition(sql, def, *sql_version));
+            }
+        }
+        for topic in self.topics.of_table(def.number) {
+            for source in topic.sources.iter().filter(|own| own.table == def.number) {
+                let operation = source.operation.as_str().to_ascii_uppercase();
+                let subject = format!("the {operation} source of topic `{}`", topic.id);
+                add(subject, self.change_in_source(source));
+            }
+        }
+        messages
+    }
+
     /// Logs each definition whose meaning has changed since it was created.
     pub fn log_outdated_definitions(&self) {
         for table in self.tables() {
-            let def = &*table.def;
-            for message in self.closed_policies(def) {
+            for message in self.closed_policies(&table.def) {
                 tracing::error!("{message}");
             }
-            let warn = |subject: String, reason: Option<String>| {
-                if let Some(reason) = reason {
-                    tracing::warn!(table = %def.id, "check {subject} and create it again, because {reason}");
-                }
-            };
-            for column in &def.columns {
-                let subject = format!("the expression of column '{}'", column.name);
-                warn(subject, in_column(column, def));
-            }
-            for constraint in &def.constraints {
-                if let ConstraintRule::Check {
-                    sql, sql_version, ..
-                } = &constraint.rule
-                {
-                    let subject = format!("constraint '{}'", constraint.name);
-                    warn(subject, in_condition(sql, def, *sql_version));
-                }
-            }
-            for topic in self.topics.of_table(def.number) {
-                for source in topic.sources.iter().filter(|own| own.table == def.number) {
-                    let reason = (source.condition.as_ref())
-                        .and_then(|sql| in_condition(sql, def, source.sql_version));
-                    warn(format!("the source of topic `{}`", topic.id), reason);
-                }
+            for message in self.outdated_definitions(&table.def) {
+                tracing::warn!("{message}");
             }
         }
     }
@@ -109,7 +128,7 @@ impl Catalog {
     fn find_broken(&self) -> Vec<BrokenSource> {
         let mut broken = Vec::new();
         for topic in self.topics.all() {
-            let sources = topic.sources.iter().filter(|own| self.is_broken(own));
+            let sources = (topic.sources.iter()).filter(|own| self.change_in_source(own).is_some());
             broken.extend(sources.map(|own| (own.table, own.operation, topic.id.clone())));
         }
         broken

@@ -118,6 +118,11 @@ impl Script {
         tables.retain(|table| is_chosen(&table.def.id));
         tables.sort_by(|a, b| a.def.id.cmp(&b.def.id));
         self.add_tables(env, catalog, &tables);
+        for table in &tables {
+            for message in catalog.outdated_definitions(&table.def) {
+                self.warn(message);
+            }
+        }
         for def in catalog.routines().filter(|def| is_chosen(&def.id)) {
             let subject = format!("routine `{}`", def.id);
             self.add_checked(
@@ -323,14 +328,19 @@ impl Script {
     }
 
     fn add_broken(&mut self, message: String, statement: &str) {
-        let warning = Notice {
-            severity: Severity::Warning,
-            message,
-        };
+        let warning = self.warn(message);
         self.statements
             .push(commented_out(&format!("{warning}\n{statement}")));
-        self.notes.push(warning.to_string());
+    }
+
+    /// Adds a warning to the result, and returns its text.
+    fn warn(&mut self, message: String) -> String {
+        let severity = Severity::Warning;
+        let warning = Notice { severity, message };
+        let text = warning.to_string();
+        self.notes.push(text.clone());
         self.warnings.push(warning);
+        text
     }
 
     fn add(&mut self, statements: Vec<String>) {

@@ -173,6 +173,63 @@ async fn i11_a_source_of_version_1_keeps_its_operator_precedence() {
     }
 }
 
+/// Returns the response whose warnings `kalam doctor` lists.
+async fn shown_namespace(db: &Db) -> String {
+    let request = SqlRequest {
+        sql: "SHOW CREATE NAMESPACE default".to_owned(),
+        ..SqlRequest::default()
+    };
+    send(db, &root(), &request).await.unwrap()
+}
+
+#[tokio::test]
+async fn i11_a_dump_warns_of_each_column_and_check_with_a_changed_result() {
+    let db = with_docs(&format!(
+        "ALTER TABLE docs ALTER code SET DEFAULT encode('a', 'base64');
+        ALTER TABLE docs ADD CONSTRAINT c CHECK (id < 3 OR {IS_A})"
+    ))
+    .await;
+    let shown = shown_namespace(&db).await;
+    assert!(!shown.contains("create it again"), "{shown}");
+    alter_docs(&db, |def| {
+        def.columns[1].sql_version = SqlVersion::V4;
+        for constraint in &mut def.constraints {
+            if let ConstraintRule::Check { sql_version, .. } = &mut constraint.rule {
+                *sql_version = SqlVersion::V4;
+            }
+        }
+    })
+    .await;
+    let shown = shown_namespace(&db).await;
+    for subject in ["the expression of column 'code'", "constraint 'c'"] {
+        let warning = format!("check {subject} on `default.docs` and create it again");
+        assert!(shown.contains(&warning), "{shown}");
+    }
+}
+
+#[tokio::test]
+async fn i11_a_source_with_a_changed_result_is_named_and_misses_no_row() {
+    let db = with_source(IS_A).await;
+    let shown = shown_namespace(&db).await;
+    let warning = "check the INSERT source of topic `default.news` on `default.docs`";
+    assert!(shown.contains(warning), "{shown}");
+    let insert = "INSERT INTO docs (id, code) VALUES (3, 'YQ')";
+    let error = db.error(&root(), insert).await.message;
+    assert!(error.contains("topic `default.news`"), "{error}");
+    db.run(&root(), "UPDATE docs SET n = 1").await;
+
+    let add = "ALTER TOPIC news ADD SOURCE docs ON INSERT WHERE code = 'YQ'";
+    db.run(&root(), add).await;
+    let error = db.error(&root(), add).await.message;
+    assert!(error.contains("already exists"), "{error}");
+    db.run(&root(), insert).await;
+    let consume = "CONSUME FROM news FROM EARLIEST";
+    let messages = db.rows(&caller("ada", Role::Dba), consume).await;
+    assert!(messages.contains("YQ"), "{messages}");
+    let shown = shown_namespace(&db).await;
+    assert!(!shown.contains(warning), "{shown}");
+}
+
 #[tokio::test]
 async fn i11_a_source_that_no_longer_compiles_fails_only_the_writes_that_it_captures() {
     let db = with_source(INVALID).await;
