@@ -1,7 +1,5 @@
 //! `kalam dump --schema`: prints the statements that recreate the schema. The server generates and orders them.
 
-pub mod unversioned;
-
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -21,13 +21,13 @@ use kalam_link::core::statements::{Piece, line_and_column, pieces};
 use kalam_link::{Client, Json, SqlRequest, SqlResponse, Transport};
 
 use crate::connection::{Target, UserDirectories};
-use crate::dump::unversioned;
 use crate::error::{Error, is_connection_error};
 use crate::format_error::{Origin, render};
 use crate::output::{self, ColorMode, Format, Rows, Style};
 use crate::script_parser::{self, Destructive, Step};
 use crate::shell::meta_command::MetaCommand;
 use crate::shell::spinner::Spinner;
+use crate::sql_file::unversioned_dump;
 
 pub use ctrl_c::Interrupts;
 pub use output_sink::{OutputSink, terminal_size};
@@ -436,8 +436,8 @@ impl Shell {
         }
         self.includes += 1;
         let name = path.display().to_string();
-        let upgraded = unversioned::is_dump(&text)
-            .then(|| unversioned::upgraded(&text))
+        let upgraded = unversioned_dump::is_dump(&text)
+            .then(|| unversioned_dump::upgraded(&text))
             .filter(|own| own.as_bytes() != text.as_bytes());
         if upgraded.is_some() {
             let _ = writeln!(

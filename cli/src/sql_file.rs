@@ -1,5 +1,7 @@
 //! Decodes SQL files in the encodings that editors and shells save: UTF-8 or UTF-16, with or without a byte order mark.
 
+pub mod unversioned_dump;
+
 use std::path::Path;
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};

@@ -4,10 +4,10 @@ use kalam_link::core::statements::{Ending, Open, Statement, split};
 use sha2::{Digest as _, Sha256};
 
 use super::MigrateError;
-use crate::dump::unversioned;
 use crate::script_parser::{
     TransactionEnd, chosen_namespace, code_pieces, is_begin, starts_with, transaction_end,
 };
+use crate::sql_file::unversioned_dump;
 
 /// The first words of the statements that can run in a transaction, apart from USE.
 const TRANSACTIONAL: [&str; 9] = [
@@ -43,7 +43,7 @@ pub enum StepKind {
 pub fn split_file(text: &str, path: &str) -> Result<Vec<Step>, MigrateError> {
     let mut steps = Vec::new();
     let (mut namespace, mut line, mut counted) = (None::<String>, 1_u64, 0);
-    let is_old_dump = unversioned::is_dump(text);
+    let is_old_dump = unversioned_dump::is_dump(text);
     let mut statements = split(text);
     while let Some(first) = statements.next() {
         line += text[counted..first.start].matches('\n').count() as u64;
@@ -56,7 +56,7 @@ pub fn split_file(text: &str, path: &str) -> Result<Vec<Step>, MigrateError> {
         let sql = &text[first.start..last.start + last.text.len()];
         steps.push(Step {
             sql: if is_old_dump {
-                unversioned::with_policy_version(sql)
+                unversioned_dump::with_policy_version(sql)
             } else {
                 sql.to_owned()
             },
