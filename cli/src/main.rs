@@ -24,7 +24,7 @@
 //! | `catalog` | Reads the names and signatures of database objects. |
 //! | `connection` | Chooses the server and the credentials. |
 //! | `script_parser` | Splits a script into statements and meta-commands. |
-//! | `sql_file` | Decodes SQL files. |
+//! | `sql_file` | Decodes SQL files, and reads old dumps. |
 //! | `format_error` | Formats errors. |
 //! | `output` | Formats query results. |
 //! | `terminal` | Reads the terminal's settings. |
