@@ -9,6 +9,7 @@ CREATE SHARED TABLE shop.products (region TEXT, sku INT, title TEXT, PRIMARY KEY
 CREATE SHARED TABLE shop.orders (
   id INT PRIMARY KEY, area TEXT, item INT, quantity INT CHECK (quantity > 0), replaces INT REFERENCES shop.orders,
   CONSTRAINT ordered FOREIGN KEY (area, item) REFERENCES shop.products ON DELETE CASCADE);
+CREATE SHARED TABLE shop.receipts (id INT PRIMARY KEY, order_id INT REFERENCES shop.orders ON DELETE CASCADE);
 INSERT INTO shop.products VALUES ('north', 7, 'Sledge'), ('o''ahu', 7, 'Surfboard'), ('o''ahu', 8, 'Wax');
 INSERT INTO shop.orders VALUES (1, 'o''ahu', 7, 1, NULL), (2, 'north', NULL, 3, 1)`);
 
@@ -24,7 +25,9 @@ test("shows constraints and follows foreign keys", async () => {
   await root.seesRows([["o'ahu", "7", "Surfboard"]]);
 
   await root.inGrid("Delete");
-  await root.sees("This also deletes the referencing rows in shop.orders.");
+  await root.sees(
+    "This also deletes the referencing rows in shop.orders, shop.receipts.",
+  );
   await root.press("Cancel");
 
   await root.press("Structure");

@@ -10,6 +10,7 @@ import {
   parentOf,
   type TableName,
   useConstraints,
+  useReachedReferences,
   useReferences,
 } from "./constraints";
 
@@ -61,7 +62,7 @@ export function ConstraintLists({ table }: { table: Table }): ReactNode {
 
 /** Warns that deleting rows of a table also changes the rows that reference them. */
 export function CascadeWarning({ table }: { table: Table }): ReactNode {
-  const references = useReferences(table).data ?? [];
+  const references = useReachedReferences(table);
   const warning = (action: string, effect: string) => {
     const children = references
       .filter(({ on_delete }) => on_delete === action)

@@ -46,6 +46,25 @@ export function useReferences(table: Table): UseQueryResult<Constraint[]> {
   );
 }
 
+/** Returns the foreign keys that a delete from a table reaches, also through cascades. */
+export function useReachedReferences(table: Table): Constraint[] {
+  const all = useRows<Constraint>(
+    "SELECT * FROM system.constraints WHERE referenced_table_name IS NOT NULL ORDER BY namespace_id, table_name, constraint_name",
+  ).data;
+  const to = (namespace: string, name: string) =>
+    (all ?? []).filter(
+      (key) =>
+        key.referenced_namespace_id === namespace &&
+        key.referenced_table_name === name,
+    );
+  const reached = new Set(to(table.namespace, table.name));
+  // The loop also visits the keys that it adds.
+  for (const { on_delete, namespace_id, table_name } of reached)
+    if (on_delete === "CASCADE")
+      for (const key of to(namespace_id, table_name)) reached.add(key);
+  return [...reached];
+}
+
 export function parentOf(constraint: Constraint): TableName | undefined {
   const { referenced_namespace_id: namespace, referenced_table_name: name } =
     constraint;
