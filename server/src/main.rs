@@ -59,6 +59,10 @@ static BEFORE_ALL: extern "C" fn() = use_small_pages;
 /// connections is spread over twice as many pages.
 const FREE_MEMORY_KEPT_MS: std::ffi::c_long = 10;
 
+/// Free blocks of this size are returned without the delay. Otherwise, concurrent large results leave so many behind that
+/// the server exceeds a memory limit of 256 MB.
+const RETURNED_IMMEDIATELY_KIB: std::ffi::c_long = 1_024;
+
 /// How often free memory is returned to the OS. The allocator only does this while it is active, so after a burst it
 /// would keep the memory until the next one.
 const MEMORY_RETURNED_EVERY: Duration = Duration::from_secs(2);
@@ -82,6 +86,10 @@ async fn keep_returning_memory() {
         sys::mi_option_set_default(sys::mi_option_arena_purge_mult, 1);
         // By default, the allocator returns only whole huge pages of 2 MiB, even though this process has disabled them.
         sys::mi_option_set_default(sys::mi_option_allow_thp, 0);
+        sys::mi_option_set_default(
+            sys::mi_option_arena_purge_immediate_size,
+            RETURNED_IMMEDIATELY_KIB,
+        );
     }
     let mut ticks = tokio::time::interval(MEMORY_RETURNED_EVERY);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
