@@ -12,7 +12,8 @@ async fn run_and_undo(stress: &Stress) -> Checked {
     let (user, database, run) = (stress.user().await, &stress.database, stress.next_id());
     let reset = "INSERT INTO chores VALUES (1, 0), (2, 0) ON CONFLICT (id) DO UPDATE SET n = 0";
     database.write(&user.token, reset).await?;
-    let grant = json!({"user": user.name, "run": run.to_string(), "tables": {"chores": ["insert", "update"]}, "seconds": 3_600});
+    // The token must outlast a step of the clock.
+    let grant = json!({"user": user.name, "run": run.to_string(), "tables": {"chores": ["insert", "update"]}, "seconds": 86_400});
     let request = || {
         database
             .post("/v1/api/agent/token")
