@@ -82,10 +82,9 @@ def delta_channel(saver):
     graph = one_step(DeltaLog, lambda state: {"log": [len(state["log"])]}, saver)
     for letter in "abcd":
         print("delta", graph.invoke({"log": [letter]}, thread("delta")))
-    try:
-        saver.prune(["delta"])
-    except NotImplementedError as error:
-        print(error)
+    before = graph.get_state(thread("delta")).values
+    saver.prune(["delta"])
+    assert graph.get_state(thread("delta")).values == before
 
 
 async def concurrent_threads():
