@@ -344,7 +344,9 @@ fn write(findings: &[Finding], format: Format) -> io::Result<()> {
                 hint,
             } in findings
             {
-                writeln!(out, "{:4}  {check}: {message}", status.as_str())?;
+                for line in message.split('\n') {
+                    writeln!(out, "{:4}  {check}: {line}", status.as_str())?;
+                }
                 if let Some(hint) = hint.as_ref().filter(|hint| !hint.is_empty()) {
                     writeln!(out, "      hint: {hint}")?;
                 }

@@ -318,6 +318,7 @@ pub fn topics(rows: &[Vec<Json>]) -> Option<Finding> {
     list_problems("topics", rows.iter().filter_map(describe), hint)
 }
 
+/// Returns one finding with a line per problem, so that their hint is printed once.
 fn list_problems(
     check: &'static str,
     mut problems: impl Iterator<Item = String>,
@@ -329,7 +330,7 @@ fn list_problems(
     if others > 0 {
         listed.push(format!("and {others} more"));
     }
-    (!listed.is_empty()).then(|| Finding::warn(check, listed.join(", "), hint))
+    (!listed.is_empty()).then(|| Finding::warn(check, listed.join("\n"), hint))
 }
 
 /// Checks that the database is backed up. `last` has the status and the error of the last recent backup, if there is one.

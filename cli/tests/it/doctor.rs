@@ -64,6 +64,8 @@ async fn accounts_that_need_a_review_are_named() {
     node.rows("CREATE SHARED TABLE t (n INT PRIMARY KEY)").await;
     node.rows("CREATE POLICY p ON t USING (to_hex(n) = 'a') EDITION 2")
         .await;
+    node.rows("CREATE POLICY q ON t USING (to_hex(n) = 'b') EDITION 2")
+        .await;
     node.rows(
         "CREATE POLICY closed_by_restore ON t AS RESTRICTIVE USING (false);
         CREATE SHARED TABLE dropped (n INT PRIMARY KEY); CREATE VIEW v AS SELECT n FROM dropped; DROP TABLE dropped",
@@ -83,6 +85,7 @@ async fn accounts_that_need_a_review_are_named() {
         "warn  definitions: view `default.v` is broken: ",
         "warn  restore: `default.t` is closed to users\n",
         "warn  upgrade: policy 'p' on `default.t` allows nothing until ALTER POLICY",
+        "\nwarn  upgrade: policy 'q' on `default.t` allows nothing until ALTER POLICY",
     ] {
         assert!(ran.stdout.contains(line), "{ran:?}");
     }
