@@ -10,7 +10,8 @@ const VERSION_TAG: u8 = 0xa0;
 /// The serial number, the signature algorithm, the issuer, the validity and the subject (RFC 5280).
 const FIELDS_BEFORE_KEY: usize = 5;
 
-/// The verifier of `sslmode=prefer` and `require`, which encrypt without authenticating the server.
+/// The verifier of `sslmode=prefer` and `require`, which encrypt without authenticating the server. It checks
+/// signatures itself, unlike the verifier of `kalam_tls`, because the functions of rustls reject a version 1 certificate.
 #[derive(Debug)]
 pub struct AnyCertificate(pub WebPkiSupportedAlgorithms);
 
@@ -60,7 +61,7 @@ impl ServerCertVerifier for AnyCertificate {
     }
 }
 
-/// Returns the algorithm and the bytes of a certificate's key. The parser of rustls rejects version 1, which `openssl x509 -req` creates.
+/// Returns the algorithm and the bytes of a certificate's key, also in version 1, which `openssl x509 -req` creates.
 fn public_key(certificate: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut fields = split_value(split_value(certificate)?.0)?.0;
     for _ in 0..FIELDS_BEFORE_KEY + usize::from(*fields.first()? == VERSION_TAG) {
