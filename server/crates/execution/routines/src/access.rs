@@ -126,7 +126,7 @@ fn effects(catalog: &Catalog, table: &TableDef, event: TriggerEvent) -> Uses {
     let triggers = table
         .triggers
         .iter()
-        .filter(|trigger| trigger.events.contains(&event));
+        .filter(|trigger| trigger.fires_on(event));
     let cascades = catalog
         .foreign_keys()
         .referencing(table.number)

@@ -116,7 +116,7 @@ impl RoutineCache {
                 let defs = table
                     .triggers
                     .iter()
-                    .filter(|trigger| trigger.events.contains(&event));
+                    .filter(|trigger| trigger.fires_on(event));
                 let writes = [(table.id.clone(), event)].into();
                 Ok(Arc::new(TableTriggers {
                     table: Arc::clone(table),

@@ -70,6 +70,12 @@ impl TableDef {
         })
     }
 
+    /// Returns the form of a column's `GENERATED … AS IDENTITY`, if it has that clause.
+    #[must_use]
+    pub fn identity(&self, column: &ColumnDef) -> Option<Identity> {
+        self.options.sequences.get(&column.id)?.identity
+    }
+
     /// Returns the position at which a column's counter was last started or restarted.
     #[must_use]
     pub fn serial_start(&self, column: ColumnId) -> SerialCounter {

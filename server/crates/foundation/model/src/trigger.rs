@@ -19,10 +19,17 @@ pub struct TriggerDef {
     /// The SQL text of WHEN, which reads `new.column` and `old.column`.
     pub condition: Option<String>,
     pub function: TableId,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_disabled: bool,
 }
 
 impl TriggerDef {
     pub const PER_TABLE_MAX: usize = 16;
+
+    #[must_use]
+    pub fn fires_on(&self, event: TriggerEvent) -> bool {
+        !self.is_disabled && self.events.contains(&event)
+    }
 }
 
 /// The point in a statement at which a trigger runs.
@@ -43,6 +50,6 @@ pub enum TriggerEvent {
 impl TableDef {
     #[must_use]
     pub fn has_trigger(&self, event: TriggerEvent) -> bool {
-        self.triggers.iter().any(|one| one.events.contains(&event))
+        self.triggers.iter().any(|one| one.fires_on(event))
     }
 }

@@ -427,6 +427,7 @@ pub fn with_trigger(table: &TableDef, function: &RoutineDef) -> TableDef {
         columns: Vec::new(),
         condition: None,
         function: function.id.clone(),
+        is_disabled: false,
     };
     TableDef {
         schema_version: table.schema_version + 1,

@@ -50,6 +50,7 @@ pub(super) fn create(
         columns,
         condition: new.condition.clone(),
         function,
+        is_disabled: false,
     };
     let def = builder.table(&table);
     match def.triggers.binary_search_by(|other| other.name.cmp(name)) {
