@@ -92,6 +92,42 @@ async fn i17_an_ack_up_to_an_offset_from_before_a_restart_skips_no_message() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i17_a_late_http_ack_after_a_restart_covers_no_message_of_another_consumer() {
+    async fn poll(node: &TestNode, limit: u32) -> Vec<u64> {
+        let request =
+            json!({"topic_id": "ai.news", "group_id": "g", "limit": limit, "timeout_seconds": 0});
+        let (_, response) = post(node, "bot", "consume", &request).await;
+        let messages = response["messages"].as_array().unwrap().iter();
+        Vec::from_iter(messages.map(|message| message["offset"].as_u64().unwrap()))
+    }
+    let node = start().await;
+    write(&node, 0, &["ann", "ann", "bob", "bob"]).await;
+    assert_eq!(poll(&node, 2).await, [0, 1]);
+    assert_eq!(poll(&node, 2).await, [2, 3]);
+    let node = node.restart().await;
+    assert_eq!(poll(&node, 9).await, [0, 1, 2, 3]);
+    post(&node, "bot", "ack", &ack(3)).await;
+    assert_eq!(group_columns(&node, "lag").await, json!(["3"]));
+
+    // The other messages are redelivered in responses that can be acknowledged.
+    node.sql_ok("bot", "NACK ai.news GROUP 'g' OFFSETS (0, 2)")
+        .await;
+    for offset in 0..3 {
+        assert_eq!(poll(&node, 9).await, [offset]);
+        post(&node, "bot", "ack", &ack(offset)).await;
+    }
+
+    // A single consumer acknowledges a whole response, also after a restart.
+    write(&node, 4, &["ann", "bob", "ann"]).await;
+    assert_eq!(poll(&node, 9).await, [4, 5, 6]);
+    let node = node.restart().await;
+    assert_eq!(poll(&node, 9).await, [4, 5, 6]);
+    post(&node, "bot", "ack", &ack(6)).await;
+    assert_eq!(group_columns(&node, "lag").await, json!(["0"]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i17_a_late_ack_neither_restores_nor_advances_a_dropped_group() {
     let node = start().await;
     write(&node, 0, &["ann", "bob", "ann"]).await;

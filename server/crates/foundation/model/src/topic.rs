@@ -422,6 +422,13 @@ pub enum TopicCommand {
         resolution: Resolution,
         at: Timestamp,
     },
+    /// Records that an HTTP response has messages below `end` without all earlier unacknowledged ones. Idempotent.
+    RecordGap {
+        group: GroupName,
+        partition: u16,
+        incarnation: Incarnation,
+        end: u64,
+    },
 }
 
 /// The action that an administrator takes on a failed message.

@@ -146,7 +146,9 @@ impl Engine {
             other => other?,
         }
         consumers.update_assignment(&target, |assignment| {
-            assignment.acknowledged(holder, &ack.messages)
+            assignment.has_http_up_to |=
+                worker.is_none() && matches!(messages, AckedOffsets::UpTo(_));
+            assignment.acknowledged(holder, &ack.messages);
         });
         Ok(ack.outcome)
     }

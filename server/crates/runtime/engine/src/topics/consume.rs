@@ -80,6 +80,8 @@ struct PollAttempt<'a> {
     /// The partitions that the consumer group has not joined yet.
     unjoined: Vec<u16>,
     skips: Vec<SkippedMessages>,
+    /// The commands that record the gaps of an HTTP response, so that they outlast a restart or a failover.
+    gaps: Vec<TopicCommand>,
     /// The attempt limit of the consumer group.
     attempts_max: Option<u32>,
     /// The messages that have reached that limit.
@@ -170,6 +172,9 @@ impl Engine {
             for skips in poll.skips {
                 self.store_skips(def, &consumers, skips).await?;
             }
+            for gap in poll.gaps {
+                self.record_for_group(def, gap).await?;
+            }
             let has_unblocked_queues = !poll.exhausted.is_empty();
             for (target, offsets) in poll.exhausted {
                 let error = NO_ATTEMPTS_LEFT.to_owned();
@@ -219,6 +224,7 @@ impl Engine {
             due_at: None,
             unjoined: Vec::new(),
             skips: Vec::new(),
+            gaps: Vec::new(),
             attempts_max: (consume.group.as_ref())
                 .and_then(|group| current.attempts_max.get(group).copied()),
             exhausted: Vec::new(),
@@ -240,10 +246,7 @@ impl Engine {
             offsets: skips.offsets.clone(),
             failed_at: Some(Timestamp::now()),
         };
-        match self.topic_command(def, command).await {
-            Ok(()) | Err(Error::Topic(TopicRejection::GroupDropped)) => {}
-            Err(error) => return Err(error),
-        }
+        self.record_for_group(def, command).await?;
         let target = ReportTarget {
             group: skips.group,
             partition: skips.partition,
@@ -255,6 +258,14 @@ impl Engine {
             }
         });
         Ok(())
+    }
+
+    /// Commits a command that is unnecessary if its consumer group has been dropped.
+    async fn record_for_group(&self, def: &TopicDef, command: TopicCommand) -> Result<(), Error> {
+        match self.topic_command(def, command).await {
+            Err(Error::Topic(TopicRejection::GroupDropped)) => Ok(()),
+            other => other,
+        }
     }
 
     async fn join(
@@ -355,7 +366,7 @@ impl PollAttempt<'_> {
         }
         let key = |position: &GroupPosition| (group.clone(), position.partition.index);
         for position in &positions {
-            let new = || Assignment::new(position.incarnation());
+            let new = || Assignment::new(position.incarnation(), position.gaps_end);
             let assignment = assignments.entry(key(position)).or_insert_with(new);
             if assignment.incarnation != position.incarnation() {
                 *assignment = new();
@@ -377,7 +388,11 @@ impl PollAttempt<'_> {
         for position in &positions {
             let assignment =
                 (assignments.get_mut(&key(position))).expect("each position has an assignment");
+            let before = self.consumed.deliveries.len();
             self.lease_from(position, assignment, holder)?;
+            if holder == LeaseHolder::Http {
+                self.add_gap(position, assignment, before);
+            }
             if !assignment.skipped.is_empty() {
                 self.skips.push(SkippedMessages {
                     group: group.clone(),
@@ -404,7 +419,7 @@ impl PollAttempt<'_> {
         let end = topic::extent(&self.snapshot, partition)?.end;
         let allowed_holder = (!self.consume.is_one_per_user).then_some(holder);
         let until = self.now + Duration::from_secs(u64::from(KEEP_SECONDS_DEFAULT));
-        let (mut from, mut exhausted) = (0, Vec::new());
+        let (mut from, mut exhausted, mut is_first) = (0, Vec::new(), true);
         loop {
             let next = assignment.next(from, allowed_holder);
             if next.is_none() && (assignment.unread >= end || assignment.remaining_capacity() == 0)
@@ -413,7 +428,10 @@ impl PollAttempt<'_> {
             }
             let is_last = next.is_some_and(|offset| assignment.has_one_retry_left(offset));
             self.is_closed |= is_last && !self.consumed.deliveries.is_empty();
-            if self.is_closed || self.is_full() || self.steps >= POLL_STEPS_MAX {
+            let must_wait = holder == LeaseHolder::Http
+                && !is_first
+                && next.is_some_and(|offset| assignment.must_be_first(offset));
+            if must_wait || self.is_closed || self.is_full() || self.steps >= POLL_STEPS_MAX {
                 self.consumed.has_more = true;
                 break;
             }
@@ -450,7 +468,7 @@ impl PollAttempt<'_> {
             } else if let Some(message) = self.open_message(position, offset)? {
                 let attempt = assignment.lease(offset, holder, until);
                 self.deliver(partition, message, attempt, Some(assignment.incarnation));
-                self.is_closed = is_last;
+                (self.is_closed, is_first) = (is_last, false);
             } else {
                 assignment.close(offset);
                 self.steps += 1;
@@ -460,6 +478,22 @@ impl PollAttempt<'_> {
         let last = self.consumed.deliveries.last();
         self.consumed.next_offset = last.map_or(assignment.unread, |last| last.message.offset + 1);
         Ok(())
+    }
+
+    /// Looks for a gap in the partition's part of an HTTP response, which starts at the delivery with the index `start`.
+    fn add_gap(&mut self, position: &GroupPosition, assignment: &mut Assignment, start: usize) {
+        let deliveries = self.consumed.deliveries[start..].iter();
+        let offsets = Vec::from_iter(deliveries.map(|delivery| delivery.message.offset));
+        if let Some(end) = assignment.mark_gap(&offsets)
+            && end > position.gaps_end
+        {
+            self.gaps.push(TopicCommand::RecordGap {
+                group: position.group.clone(),
+                partition: position.partition.index,
+                incarnation: position.incarnation(),
+                end,
+            });
+        }
     }
 
     fn add_exhausted(&mut self, position: &GroupPosition, offsets: Vec<u64>) {

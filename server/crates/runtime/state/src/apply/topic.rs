@@ -241,6 +241,17 @@ impl Applier {
                 let position = position.ok_or_else(|| missing(&group))?;
                 resolve_failed(batch, position, &offsets, (resolution, at))?;
             }
+            TopicCommand::RecordGap {
+                group,
+                partition,
+                incarnation,
+                end,
+            } => {
+                let partition = partition_of(&*def?, partition)?;
+                let mut position = position_of(batch, partition, &group, incarnation)?;
+                position.gaps_end = position.gaps_end.max(end);
+                position.settle(batch)?;
+            }
         }
         self.effects.topics.insert(number);
         self.durable = true;

@@ -51,6 +51,9 @@ pub struct GroupPosition {
     /// The number of the group's [failed messages](failed_messages).
     #[serde(default, skip_serializing_if = "is_zero")]
     pub failed: u64,
+    /// An HTTP response with a message at or above this offset also had all earlier unacknowledged messages.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub gaps_end: u64,
 }
 
 const fn is_zero(count: &u64) -> bool {
@@ -90,6 +93,7 @@ impl GroupPosition {
             acknowledged_at: None,
             has_only_acks: true,
             failed: 0,
+            gaps_end: 0,
         };
         position.settle(batch)?;
         Ok(position)

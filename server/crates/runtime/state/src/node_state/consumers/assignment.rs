@@ -7,9 +7,11 @@
 //! Only the front of a queue is in memory. Those messages are *open*. The rest of the queue is *deferred*: the group
 //! reads past those messages, remembers the offset of the first, and opens them one by one when they can be delivered.
 //! A backlog of any length therefore takes constant memory, and does not hide the messages of other queues behind it.
+//!
+//! Nothing tells HTTP consumers apart, so their `UPTO OFFSET` can refer to any response that had the offset. That is harmless
+//! unless one of those responses had a *gap*: it lacked an earlier unacknowledged message.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use kalam_model::UserId;
 use kalam_model::topic::{AckedOffsets, Incarnation, QueueId};
@@ -60,26 +62,10 @@ pub struct Assignment {
     /// The open messages whose last attempt needs a worker to itself, because the previous worker never reported. Any of
     /// them may have crashed that worker.
     isolated: BTreeSet<u64>,
-    /// The last messages of the latest HTTP response that share their previous response: both responses, and the first offset.
-    http_run: Option<(Instant, Option<Instant>, u64)>,
-}
-
-/// The HTTP responses that have had a message, in constant space. A late acknowledgement can refer to any of them.
-#[derive(Clone, Copy)]
-struct HttpResponses {
-    /// The first expiry of the latest response's leases, which identifies that response.
-    latest: Instant,
-    /// The hash of all the responses.
-    hash: u64,
-    /// From this offset on, the earlier messages of the latest response were in all the responses.
-    common_from: u64,
-}
-
-impl HttpResponses {
-    /// Returns whether each of these responses has also had the earlier message `offset`, whose responses are `other`.
-    fn all_have(&self, offset: u64, other: &Self) -> bool {
-        other.hash == self.hash || (other.latest == self.latest && offset >= self.common_from)
-    }
+    /// The messages below this offset may have followed a gap before the last restart or failover.
+    inherited_gaps_end: u64,
+    /// Whether an HTTP consumer has sent `UPTO OFFSET`.
+    pub has_http_up_to: bool,
 }
 
 /// A message that was read from the topic and is not yet acknowledged.
@@ -91,7 +77,10 @@ struct OpenMessage {
     is_counted: bool,
     /// The worker to which the message was last delivered, and the first expiry of that lease, which identifies the response.
     receiver: Option<(LeaseHolder, Instant)>,
-    http: Option<HttpResponses>,
+    /// Whether the message has followed a gap in an HTTP response.
+    has_followed_gap: bool,
+    /// Whether that happened before the last delivery.
+    is_ambiguous: bool,
     /// The lease expiry, if the message is leased.
     until: Option<Instant>,
 }
@@ -116,7 +105,7 @@ impl Queue {
 }
 
 impl Assignment {
-    pub fn new(incarnation: Incarnation) -> Self {
+    pub fn new(incarnation: Incarnation, inherited_gaps_end: u64) -> Self {
         Self {
             incarnation,
             unread: 0,
@@ -127,7 +116,8 @@ impl Assignment {
             expiries: BTreeSet::new(),
             attempts_max: None,
             isolated: BTreeSet::new(),
-            http_run: None,
+            inherited_gaps_end,
+            has_http_up_to: false,
         }
     }
 
@@ -169,7 +159,8 @@ impl Assignment {
             attempts: 0,
             is_counted: false,
             receiver: None,
-            http: None,
+            has_followed_gap: offset < self.inherited_gaps_end,
+            is_ambiguous: false,
             until: None,
         };
         self.open.insert(offset, open);
@@ -212,34 +203,35 @@ impl Assignment {
     /// Leases an open message that [`next`](Self::next) returned, and returns its delivery count.
     pub fn lease(&mut self, offset: u64, holder: LeaseHolder, until: Instant) -> u32 {
         self.hold(offset, holder, until);
-        if holder == LeaseHolder::Http {
-            self.add_http_response(offset, until);
-        }
         self.open.get_mut(&offset).map_or(0, |open| {
             open.attempts = open.attempts.saturating_add(1);
             open.is_counted = true;
             open.receiver = Some((holder, until));
+            open.is_ambiguous = open.has_followed_gap;
             open.attempts
         })
     }
 
-    /// Records that a response has the message. The messages of a response must arrive in offset order.
-    fn add_http_response(&mut self, offset: u64, latest: Instant) {
-        let Some(open) = self.open.get_mut(&offset) else {
-            return;
-        };
-        let previous = open.http.map(|own| own.latest);
-        let start = match self.http_run {
-            Some((response, before, start)) if (response, before) == (latest, previous) => start,
-            _ => offset,
-        };
-        self.http_run = Some((latest, previous, start));
-        let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        open.http = Some(HttpResponses {
-            latest,
-            hash: hasher.hash_one((open.http.map(|own| own.hash), latest)),
-            common_from: open.http.map_or(0, |own| own.common_from.max(start)),
-        });
+    /// Marks the messages of an HTTP response that follow a gap. If there are any, returns the offset after them. `offsets` are
+    /// in ascending order.
+    pub fn mark_gap(&mut self, offsets: &[u64]) -> Option<u64> {
+        let end = offsets.last()? + 1;
+        let is_missing = |offset: &u64| offsets.binary_search(offset).is_err();
+        let open = self.open_below(end).find(is_missing);
+        let head = self.heads.range(..end).next().map(|(offset, _)| *offset);
+        let gap = open.into_iter().chain(head).min()?;
+        for offset in offsets.iter().filter(|offset| **offset > gap) {
+            if let Some(open) = self.open.get_mut(offset) {
+                open.has_followed_gap = true;
+            }
+        }
+        Some(end)
+    }
+
+    /// Returns whether a message must be the first of an HTTP response, because its `UPTO OFFSET` would cover no other message.
+    pub fn must_be_first(&self, offset: u64) -> bool {
+        let open = self.open.get(&offset);
+        self.has_http_up_to && open.is_some_and(|open| open.has_followed_gap)
     }
 
     /// Returns the delivery count of an open message.
@@ -288,24 +280,15 @@ impl Assignment {
         Some(self.open.get(&offset)?.receiver?.0)
     }
 
-    /// Returns `last`, and the open messages before it that `holder` has received. Nothing tells HTTP consumers apart, so for
-    /// them these are the messages that were in every response that had `last`.
+    /// Returns `last`, and the open messages before it that `holder` has received. For HTTP consumers, these are the messages
+    /// of the latest response that had `last`, unless an earlier response may have lacked them.
     pub fn received_up_to(&self, last: u64, holder: LeaseHolder) -> Vec<u64> {
-        let named = self.open.get(&last);
-        let (response, http) = (
-            named.and_then(|open| open.receiver),
-            named.and_then(|open| open.http),
-        );
-        let own = self
-            .open
-            .range(..last)
-            .filter(|(offset, open)| match (holder, http) {
-                (LeaseHolder::Http, Some(http)) => open
-                    .http
-                    .is_some_and(|other| http.all_have(**offset, &other)),
-                (LeaseHolder::Http, None) => response.is_some() && open.receiver == response,
-                _ => open.receiver.is_some_and(|receiver| receiver.0 == holder),
-            });
+        let named = self.open.get(&last).filter(|open| !open.is_ambiguous);
+        let response = named.and_then(|open| open.receiver);
+        let own = self.open.range(..last).filter(|(_, open)| {
+            open.receiver.is_some_and(|receiver| receiver.0 == holder)
+                && (holder != LeaseHolder::Http || open.receiver == response)
+        });
         own.map(|(offset, _)| *offset).chain([last]).collect()
     }
 

@@ -13,7 +13,7 @@ fn user(number: u64) -> QueueId {
 
 /// Reads `messages` messages, whose users take turns.
 fn read(messages: u64, users: u64) -> Assignment {
-    let mut assignment = Assignment::new(Incarnation(Timestamp::default()));
+    let mut assignment = Assignment::new(Incarnation(Timestamp::default()), 0);
     for offset in 0..messages {
         let user = user(offset % users);
         if !assignment.is_deferring(&user) {
@@ -79,6 +79,7 @@ fn i17_an_http_acknowledgement_covers_only_what_every_receiver_of_its_offset_had
             for &offset in *response {
                 assignment.lease(offset, LeaseHolder::Http, until);
             }
+            assignment.mark_gap(response);
         }
         let acknowledged = assignment.received_up_to(3, LeaseHolder::Http);
         assert_eq!(acknowledged, expected, "{responses:?}");
@@ -87,6 +88,7 @@ fn i17_an_http_acknowledgement_covers_only_what_every_receiver_of_its_offset_had
     check(&[all, all], all);
     check(&[&[0], &[0, 1], all], all);
     check(&[&[0], &[0, 1, 2], all, all], all);
-    check(&[&[0, 2], &[1, 3], all], &[1, 3]);
-    check(&[&[2, 3], all, all], &[2, 3]);
+    check(&[&[0, 2], &[1, 3]], &[1, 3]);
+    check(&[&[0, 2], &[1, 3], all], &[3]);
+    check(&[&[2, 3], all, all], &[3]);
 }
