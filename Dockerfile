@@ -1,5 +1,6 @@
 # Builds the KalamDB image. See docs/getting-started/install.md for how to run it.
 
+# Debian 12, because the released binaries need the build system's glibc or a later one.
 ARG RUST_IMAGE=docker.io/library/rust:1.100.1-slim-bookworm
 ARG DEBIAN_IMAGE=docker.io/library/debian:bookworm-slim
 # An image whose root directory has the output of packaging/build.sh. By default, the binaries are built here.

@@ -129,7 +129,7 @@ jobs:
       - run: mkdir -p dist/files && npm pack --workspace link-ts --pack-destination dist/files
       - run: packaging/npm/pack.mjs main dist/files
       - run: cargo publish --workspace --locked --allow-dirty --dry-run
-      - uses: anchore/sbom-action@v0.24.0
+      - uses: anchore/sbom-action@v0.24.4
         with:
           file: Cargo.lock
           format: cyclonedx-json
