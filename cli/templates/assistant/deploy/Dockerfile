@@ -22,7 +22,7 @@ COPY worker worker
 RUN ln -s /key/worker.env .env
 CMD ["node", "worker.ts"]
 
-FROM docker.io/library/python:3.13-slim AS python-worker
+FROM docker.io/library/python:3.15-slim AS python-worker
 WORKDIR /app
 COPY requirements.txt ./
 COPY vendor vendor
