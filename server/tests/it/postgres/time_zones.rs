@@ -297,26 +297,43 @@ async fn a_readers_zone_does_not_change_the_literals_of_a_view() {
         let own = "SELECT id FROM recent WHERE at = '2024-03-09 22:30'";
         assert_eq!(run(&mut client, &[own]).await, ["1"]);
         let both = "SELECT id FROM recent WHERE at < TIMESTAMPTZ '2024-03-10'";
-        let error = client.query(both).await.unwrap_err();
-        assert!(error.contains("both in a query and in its view"), "{error}");
+        assert_eq!(run(&mut client, &[both]).await, ["1"]);
         node.stop().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn definitions_outside_utc_need_an_offset() {
+async fn definitions_read_their_times_in_the_zone_of_their_creator() {
     let (node, mut client) = start("1000").await;
-    run(&mut client, &[NEW_YORK]).await;
-    for definition in [
-        "CREATE VIEW v AS SELECT id FROM t WHERE (?)",
-        "ALTER TABLE t ADD CONSTRAINT c CHECK (?)",
-        "CREATE POLICY p ON t FOR SELECT USING (?)",
-    ] {
-        let sql = definition.replace('?', "at < '2026-01-02'");
-        let error = client.query(&sql).await.unwrap_err();
-        assert!(error.contains("has no offset"), "{sql}: {error}");
-        let condition = "at < '2026-01-02 00:00:00-05:00' AND day < DATE '2026-01-02'";
-        run(&mut client, &[&definition.replace('?', condition)]).await;
+    // The row satisfies the condition only if `at` is compared with times in New York.
+    let condition = "at < '2024-03-10' AND day = '2024-03-10' AND ts BETWEEN '2024-03-09' AND '2024-03-09 23:00'
+        AND at IN ('2024-03-09 22:30') AND at = '2024-03-09 22:30'::timestamptz AND at > TIMESTAMPTZ '2024-03-09'";
+    let definitions = [
+        NEW_YORK,
+        &format!("CREATE VIEW v AS SELECT id FROM t WHERE {condition}"),
+        &format!("ALTER TABLE t ADD CONSTRAINT c CHECK ({condition})"),
+        &format!("CREATE POLICY p ON t FOR SELECT USING ({condition})"),
+        "CREATE VIEW instants AS SELECT id FROM t WHERE to_timestamp(id) = '1969-12-31 19:00:01'",
+        "CREATE VIEW dates AS SELECT id FROM t WHERE day BETWEEN '2024-03-10' AND now()",
+    ];
+    run(&mut client, &definitions).await;
+    for zone in [UTC, NEW_YORK, "SET TIME ZONE 'Asia/Tokyo'"] {
+        for view in ["v", "instants", "dates"] {
+            let sql = format!("SELECT id FROM {view}");
+            assert_eq!(
+                run(&mut client, &[zone, &sql]).await,
+                ["1"],
+                "{zone}: {sql}"
+            );
+        }
     }
+    let policy = run(&mut client, &["SHOW POLICIES FOR TABLE t"])
+        .await
+        .concat();
+    let stored = "at < '2024-03-10 05:00:00Z' AND day = '2024-03-10'";
+    assert!(policy.contains(stored), "{policy}");
+    let untyped = "CREATE VIEW w AS SELECT coalesce(at, '2024-03-10') AS at FROM t";
+    let error = client.query(untyped).await.unwrap_err();
+    assert!(error.contains("has no offset"), "{error}");
     node.stop().await;
 }

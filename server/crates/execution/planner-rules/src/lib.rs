@@ -61,7 +61,7 @@ pub use semantics::syntax::{RelationLookup, SeqColumn, parameter_count, rewrite_
 pub use semantics::table_functions::table_function;
 pub use semantics::type_resolution::json_values::sorts_json;
 pub use semantics::type_resolution::resolve_types;
-pub use semantics::type_resolution::view_literals::ViewLiterals;
+pub use semantics::type_resolution::view_literals::{mark_view_expr, mark_view_plan};
 pub use semantics::untyped_casts::without_untyped_cast;
 pub use semantics::uuid_embedding_literals::{CHOICE_FUNCTIONS, normalize_literals};
 pub use workarounds::align_recursive_cte_metadata::align_recursive_cte_metadata;

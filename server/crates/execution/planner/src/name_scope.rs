@@ -32,13 +32,13 @@ use kalam_model::{
     Caller, HiddenType, MemberId, Namespace, TableBinding, TableId, TableKind, Timestamp, ViewDef,
 };
 use kalam_planner_rules::{
-    CastTypePlanner, DependencyPlanner, FunctionKind, RelationLookup, SeqColumn, ViewLiterals,
+    CastTypePlanner, DependencyPlanner, FunctionKind, RelationLookup, SeqColumn,
     align_recursive_cte_metadata, bound_plan, check_clauses, check_nodes, check_operands,
     check_plan, check_syntax, enum_cast, flatten_lateral_unnests, has_recursion,
-    inherit_subquery_order, is_recursive_type_error, memory, normalize_literals, number_duplicates,
-    order_enums, overload_for_tsvector, remove_repeated_sort_keys, resolve_types,
-    rewrite_enum_casts, rewrite_names, rewrite_operators, table_function, unwrap_recursive_terms,
-    with_distinct_casts, wrap_recursive_terms,
+    inherit_subquery_order, is_recursive_type_error, mark_view_expr, mark_view_plan, memory,
+    normalize_literals, number_duplicates, order_enums, overload_for_tsvector,
+    remove_repeated_sort_keys, resolve_types, rewrite_enum_casts, rewrite_names, rewrite_operators,
+    table_function, unwrap_recursive_terms, with_distinct_casts, wrap_recursive_terms,
 };
 use kalam_query_runtime::Error;
 use kalam_query_runtime::PlanningTask;
@@ -166,7 +166,6 @@ impl<'a> NameScope<'a> {
 
     /// Binds `CURRENT_USER()` and `NOW()`, and resolves the types of the whole plan, including its views.
     pub fn finish(&self, plan: LogicalPlan) -> Result<LogicalPlan, Error> {
-        let literals = self.view_literals()?;
         self.functions
             .bind_plan(plan)
             .and_then(|plan| {
@@ -179,7 +178,7 @@ impl<'a> NameScope<'a> {
             .and_then(overload_for_tsvector)
             .and_then(|plan| {
                 let zone = self.task.context.time_zone;
-                let (plan, hidden) = zone.scope(|| literals.scope(|| resolve_types(plan)))?;
+                let (plan, hidden) = zone.scope(|| resolve_types(plan))?;
                 self.hidden_types.replace(hidden);
                 Ok(plan)
             })
@@ -188,30 +187,6 @@ impl<'a> NameScope<'a> {
             .and_then(align_recursive_cte_metadata)
             .and_then(bound_plan)
             .map_err(|error| self.convert_error(error))
-    }
-
-    /// Collects the time literals from the statement's text, because its plan may come from the cache.
-    fn view_literals(&self) -> Result<ViewLiterals, Error> {
-        let (context, mut literals) = (&self.task.context, ViewLiterals::default());
-        if context.time_zone == kalam_sql::Zone::UTC {
-            return Ok(literals);
-        }
-        let query: &ast::Query = &self.task.query;
-        let sources = visibility::sources(&self.catalog, query, &context.namespace);
-        for id in sources.iter().flatten() {
-            if let Some(view) = self.catalog.view(id) {
-                literals.of_views.extend(times_of_view(view)?);
-            }
-        }
-        if !literals.of_views.is_empty() {
-            literals.of_statement = kalam_sql::times_without_offset(query);
-            for value in &context.params {
-                literals
-                    .of_statement
-                    .extend(value.as_str().map(str::to_owned));
-            }
-        }
-        Ok(literals)
     }
 
     fn plan_within(
@@ -384,8 +359,11 @@ impl<'a> NameScope<'a> {
         // A view of storage format 23 or older can have an assertion.
         kalam_sql::parse::assertions::check_source(&query)?;
         let plan = || {
-            let plan = self.plan_within(&query, &view.id.namespace, Some(view), depth - 1)?;
+            let mut plan = self.plan_within(&query, &view.id.namespace, Some(view), depth - 1)?;
             view_binding::check_meaning(&self.catalog, view, &query, &plan)?;
+            if kalam_sql::time_literals::first_without_offset(&query).is_some() {
+                plan = mark_view_plan(plan).map_err(|error| self.convert_error(error))?;
+            }
             if view.columns.is_empty() {
                 return Ok(plan);
             }
@@ -393,11 +371,6 @@ impl<'a> NameScope<'a> {
         };
         plan().map_err(|error| view_binding::broken_view(&self.catalog, view, error))
     }
-}
-
-fn times_of_view(view: &ViewDef) -> Result<BTreeSet<String>, Error> {
-    let query = kalam_sql::parse_query(&view.query)?;
-    Ok(kalam_sql::times_without_offset(&query))
 }
 
 /// The maximum nesting depth of subqueries in expressions. Planning time doubles with each level.
@@ -655,15 +628,16 @@ impl ContextProvider for NameResolver<'_> {
         self.scope.sources.borrow_mut().has_rows = true;
         let args = args
             .into_iter()
-            .map(|arg| Ok(self.scope.functions.bind(arg)?.data))
+            .map(|arg| {
+                let bound = self.scope.functions.bind(arg)?.data;
+                match self.view {
+                    Some(_) => Ok(mark_view_expr(bound)?.data),
+                    None => Ok(bound),
+                }
+            })
             .collect::<Result<_>>()?;
         let zone = self.scope.task.context.time_zone;
-        let mut literals = ViewLiterals::default();
-        if let Some(view) = self.view.filter(|_| zone != kalam_sql::Zone::UTC) {
-            // The view's text has already been parsed without an error.
-            literals.of_views = times_of_view(view).unwrap_or_default();
-        }
-        zone.scope(|| literals.scope(|| table_function(name, args, self.scope.state)))
+        zone.scope(|| table_function(name, args, self.scope.state))
             .map(provider_as_source)
     }
 

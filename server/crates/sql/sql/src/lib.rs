@@ -38,6 +38,7 @@ mod subscribe;
 #[cfg(test)]
 mod testing;
 pub mod text_search_call;
+pub mod time_literals;
 mod token_reader;
 mod tokenize;
 mod type_names;
@@ -52,7 +53,7 @@ pub use error::{Error, local_time_hint};
 pub use expr::conversion::compile_conversion;
 pub use expr::inputs::{InputType, compile_with_inputs, row_to_json};
 pub use expr::literal::{DecimalRecovery, recover_decimal};
-pub use expr::session_zone::{assign_in_zone, times_without_offset};
+pub use expr::session_zone::assign_in_zone;
 pub use expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
 pub use kalam_functions::library::time_zones::Zone;
 

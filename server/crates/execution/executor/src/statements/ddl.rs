@@ -42,23 +42,6 @@ pub(crate) fn no_effect(
     Ok(env.message("Nothing was changed".to_owned()))
 }
 
-/// Rejects a time without an offset in a session outside UTC, because the stored definition would read it in UTC.
-fn require_offsets(
-    env: &StatementEnv<'_>,
-    name: impl ToString,
-    definition: &impl kalam_sql::ast::Visit,
-) -> Result<(), Error> {
-    if env.time_zone() != kalam_sql::Zone::UTC
-        && let Some(time) = kalam_sql::times_without_offset(definition).first()
-    {
-        let reason = format!(
-            "'{time}' has no offset, and a stored definition does not keep the session's time zone: add an offset, write it as a DATE or TIMESTAMP literal, or run SET TIME ZONE 'UTC' first"
-        );
-        return Err(Error::definition(name, reason));
-    }
-    Ok(())
-}
-
 fn require_permission(env: &StatementEnv<'_>, action: Action) -> Result<(), Error> {
     if env.caller.may(action) {
         return Ok(());

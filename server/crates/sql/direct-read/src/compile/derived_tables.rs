@@ -80,7 +80,7 @@ impl<'t> Compiler<'_, 't> {
         kalam_sql::parse::assertions::check_source(&query).ok()?;
         // Only the planner reads a view's literals in another zone than the session's.
         if kalam_sql::Zone::of_session().is_some()
-            && !kalam_sql::times_without_offset(&query).is_empty()
+            && kalam_sql::time_literals::first_without_offset(&query).is_some()
         {
             return None;
         }

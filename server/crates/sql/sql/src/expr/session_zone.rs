@@ -1,8 +1,5 @@
 //! Applies the session's time zone to row expressions. [`session_zone`] selects the operations, as it does for the planner.
 
-use std::collections::BTreeSet;
-use std::ops::ControlFlow;
-
 use kalam_link_core::{DataType, Value};
 use kalam_model::ColumnDef;
 use sqlparser::ast;
@@ -14,33 +11,6 @@ use crate::error::Error;
 use crate::functions::session_zone::{self, CallChange, TO_INSTANT};
 use crate::functions::time_zones::Zone;
 use crate::functions::{Function, Type};
-
-/// Returns the string literals that depend on a time zone if they are read as a `timestamptz`.
-#[must_use]
-pub fn times_without_offset(tree: &impl ast::Visit) -> BTreeSet<String> {
-    use ast::TimezoneInfo as Info;
-    let is_local = |data_type: &ast::DataType| {
-        matches!(
-            data_type,
-            ast::DataType::Date | ast::DataType::Timestamp(_, Info::None | Info::WithoutTimeZone)
-        )
-    };
-    let (mut times, mut is_cast_to_local) = (BTreeSet::new(), false);
-    let _ = crate::walk::expressions(tree, |part| {
-        let text = match part {
-            ast::Expr::Value(own) if !is_cast_to_local => own.value.clone().into_string(),
-            ast::Expr::TypedString(own) if !is_local(&own.data_type) => {
-                own.value.value.clone().into_string()
-            }
-            _ => None,
-        };
-        // The operand of a cast is visited next.
-        is_cast_to_local = matches!(part, ast::Expr::Cast { data_type, .. } if is_local(data_type));
-        times.extend(text.filter(|text| Zone::UTC.with_offsets(text).ok().as_ref() != Some(text)));
-        ControlFlow::<()>::Continue(())
-    });
-    times
-}
 
 /// Converts a value for assignment to `column` in a session with this zone.
 #[inline]

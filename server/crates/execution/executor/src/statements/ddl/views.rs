@@ -2,6 +2,7 @@
 
 pub(crate) mod dependents;
 pub(crate) mod table_rename;
+mod time_offsets;
 mod wildcard_expansion;
 
 use std::collections::BTreeSet;
@@ -16,7 +17,7 @@ use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::ast::Query;
 use kalam_sql::statement::CreateView;
 
-use super::{require_offsets, require_permission};
+use super::require_permission;
 
 /// Creates a view, after validating its query with the caller's permissions.
 pub(crate) async fn create(
@@ -54,8 +55,8 @@ pub(crate) async fn create(
     if !env.params.is_empty() {
         return Err(Error::definition(&id, "a view cannot have parameters"));
     }
-    require_offsets(env, &id, &*statement.query)?;
     let mut bound = statement.query.clone();
+    time_offsets::add(&inside, &mut bound).await?;
     let written = kalam_routines::compile::bind_view_calls(&catalog, &id.namespace, &mut bound)?;
     let mut query = kalam_sql::parse_query(&kalam_sql::canonical_query(&bound))?;
     let needs_expansion = |query: &Query| {

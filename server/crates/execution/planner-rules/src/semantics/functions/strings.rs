@@ -6,8 +6,7 @@ use arrow::array::{ArrayRef, StringArray};
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::Result;
 
-use super::date_time::as_timestamps;
-use super::scalar_function::{Kernel, as_strings, collect_strings, sql_error};
+use super::scalar_function::{Kernel, as_strings};
 
 /// `upper`, which maps one character at a time. DataFusion's version turns `ß` into `SS`.
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -30,27 +29,5 @@ impl Kernel for Upper {
                 .map(|text| text.map(kalam_sql::upper))
                 .collect::<StringArray>(),
         ))
-    }
-}
-
-/// The function that formats a TIMESTAMP for concatenation with a string.
-#[derive(Debug, PartialEq, Eq, Hash)]
-pub(crate) struct TimestampInText;
-
-impl Kernel for TimestampInText {
-    fn name(&self) -> &'static str {
-        "timestamp_in_text"
-    }
-
-    fn result_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
-        Ok(ArrowType::Utf8)
-    }
-
-    fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {
-        let times = as_timestamps(&columns[0])?;
-        let strings = times
-            .iter()
-            .map(|time| Some(kalam_sql::timestamp_in_text(time?).map_err(sql_error)));
-        collect_strings(strings, self.name())
     }
 }

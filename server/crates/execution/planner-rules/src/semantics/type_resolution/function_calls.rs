@@ -34,7 +34,7 @@ use crate::semantics::functions::list_conversions::SplitJson;
 use crate::semantics::functions::round_to_even::RoundToEven;
 use crate::semantics::functions::scalar_function::Kernel;
 use crate::semantics::functions::shared;
-use crate::semantics::functions::strings::{TimestampInText, Upper};
+use crate::semantics::functions::strings::Upper;
 use crate::semantics::functions::vector_distance::VectorDistance;
 use crate::semantics::functions::window_offsets::with_row_arguments;
 use crate::semantics::uuid_embedding_literals::CHOICE_FUNCTIONS;
@@ -413,7 +413,7 @@ pub(super) fn prepare_for_concat(parts: &mut [Operand<'_>]) {
         .iter_mut()
         .filter(|part| matches!(part.data_type(), ArrowType::Timestamp(_, None)))
     {
-        part.wrap(ArrowType::Utf8, |time| TimestampInText.call(vec![time]));
+        part.cast(&ArrowType::Utf8);
     }
 }
 

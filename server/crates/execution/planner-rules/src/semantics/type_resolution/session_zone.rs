@@ -15,7 +15,7 @@ use kalam_sql::functions::session_zone::{self, CallChange, TO_INSTANT, WITH_OFFS
 use kalam_sql::functions::{Function, Interval, Type};
 
 use super::operand::{Operand, TypeInfo};
-use super::view_literals;
+use super::view_literals::marked_text;
 use crate::error::Error;
 use crate::semantics::functions::array_call::ArrayCall;
 use crate::semantics::functions::generate_series::SeriesInZone;
@@ -66,9 +66,7 @@ pub(super) fn resolve(
                 && types.contains(&INSTANT)
             {
                 for argument in &mut args {
-                    if let Some(text) = argument.text()
-                        && view_literals::is_in_utc(text)?
-                    {
+                    if let Some(text) = marked_text(argument.expr) {
                         let text = Zone::UTC.with_offsets(text).map_err(sql_error)?;
                         argument.replace(ScalarValue::Utf8(Some(text)));
                     }
@@ -87,6 +85,20 @@ pub(super) fn resolve(
             let typed = &mut parts[0];
             let target = wire_type_of(field.data_type());
             before_cast(zone, &mut Operand { expr, typed }, target).map(|()| None)
+        }
+        // In `day BETWEEN '2026-01-01' AND now()` the string is a date, so it must be converted in the same zone as `day`.
+        Expr::Between(test)
+            if matches!(
+                parts[0].data_type,
+                ArrowType::Date32 | ArrowType::Timestamp(_, None)
+            ) =>
+        {
+            for bound in [&mut *test.low, &mut *test.high] {
+                if let Some(text) = marked_text(bound).map(str::to_owned) {
+                    *bound = lit(text);
+                }
+            }
+            Ok(None)
         }
         Expr::WindowFunction(call) => check_frame(&call.params, schema).map(|()| None),
         _ => Ok(None),
@@ -113,10 +125,7 @@ pub(in crate::semantics) fn is_series_in_zone(types: &[Type]) -> bool {
 /// Returns the list of the instants from the first argument to the second.
 pub(in crate::semantics) fn series(zone: Zone, mut args: Vec<Expr>) -> Expr {
     for bound in &mut args[..2] {
-        let text = bound
-            .as_literal()
-            .and_then(|own| own.try_as_str().flatten());
-        let is_in_view = text.is_some_and(view_literals::contains);
+        let is_in_view = marked_text(bound).is_some();
         let zone = if is_in_view { Zone::UTC } else { zone };
         *bound = call(zone, &TO_INSTANT, vec![take(bound)]);
     }
@@ -155,7 +164,7 @@ fn before_cast(zone: Zone, operand: &mut Operand<'_>, target: DataType) -> Resul
 fn convert(zone: Zone, operand: &mut Operand<'_>, function: &'static Function) -> Result<()> {
     // The rules for untyped strings need a literal.
     if let Some(text) = operand.text().filter(|_| *function == WITH_OFFSET) {
-        if view_literals::is_in_utc(text)? {
+        if marked_text(operand.expr).is_some() {
             return Ok(());
         }
         let text = zone.with_offsets(text).map_err(sql_error)?;

@@ -1,51 +1,39 @@
-//! Identifies the time literals of views, which are read in UTC so that a reader's time zone cannot change a view's filter.
-
-use std::cell::RefCell;
-use std::collections::BTreeSet;
+//! Marks the times without an offset in a view. They are read in UTC, so that a reader's time zone cannot change a view's filter.
+//!
+//! The mark is empty metadata, which changes neither the name nor the field of a literal.
 
 use datafusion::common::Result;
+use datafusion::common::metadata::FieldMetadata;
+use datafusion::common::tree_node::{Transformed, TreeNode as _};
+use datafusion::logical_expr::{Expr, LogicalPlan};
+use kalam_sql::time_literals;
 
-use crate::error::Error;
+use crate::common::preserve_column_names::map_expressions;
 
-thread_local! {
-    static CURRENT: RefCell<ViewLiterals> = RefCell::default();
+/// Marks the literals in the plan of a view.
+pub fn mark_view_plan(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let marked = plan.transform_up_with_subqueries(|node| map_expressions(node, mark_view_expr))?;
+    Ok(marked.data)
 }
 
-/// The times without an offset in a statement. A plan does not record the origin of a literal, so its text identifies it.
-#[derive(Debug, Default)]
-pub struct ViewLiterals {
-    /// The literals of the views that the statement reads.
-    pub of_views: BTreeSet<String>,
-    /// The statement's own literals and parameters.
-    pub of_statement: BTreeSet<String>,
-}
-
-impl ViewLiterals {
-    /// Runs `resolve`, which resolves the types of a plan with these literals.
-    pub fn scope<T>(self, resolve: impl FnOnce() -> T) -> T {
-        struct Restore(ViewLiterals);
-        impl Drop for Restore {
-            fn drop(&mut self) {
-                CURRENT.set(std::mem::take(&mut self.0));
+/// Marks the literals in an expression of a view.
+pub fn mark_view_expr(expr: Expr) -> Result<Transformed<Expr>> {
+    expr.transform_up(|part| {
+        Ok(match part {
+            Expr::Literal(value, None)
+                if (value.try_as_str().flatten()).is_some_and(time_literals::lacks_offset) =>
+            {
+                Transformed::yes(Expr::Literal(value, Some(FieldMetadata::new_empty())))
             }
-        }
-        let _outer = Restore(CURRENT.replace(self));
-        resolve()
-    }
+            other => Transformed::no(other),
+        })
+    })
 }
 
-/// Returns whether a view has this literal.
-pub(super) fn contains(text: &str) -> bool {
-    CURRENT.with_borrow(|literals| literals.of_views.contains(text))
-}
-
-/// Returns whether a literal is read in UTC. Fails if both a view and the statement have it.
-pub(super) fn is_in_utc(text: &str) -> Result<bool> {
-    let is_in_view = contains(text);
-    if is_in_view && CURRENT.with_borrow(|literals| literals.of_statement.contains(text)) {
-        let what = format!("using '{text}' both in a query and in its view in this time zone");
-        let hint = "add an offset to the query's value, or write it as a DATE or TIMESTAMP literal";
-        return Err(Error::unsupported_with_hint(what, hint).external());
+/// Returns the text of a marked literal.
+pub(super) fn marked_text(expr: &Expr) -> Option<&str> {
+    match expr {
+        Expr::Literal(value, Some(metadata)) if metadata.is_empty() => value.try_as_str().flatten(),
+        _ => None,
     }
-    Ok(is_in_view)
 }

@@ -13,9 +13,10 @@ use kalam_sql::CheckCondition;
 use kalam_sql::parse::constraint::{NewAction, NewForeignKey, NewRule};
 use kalam_sql::parse::index::{CreateIndex, IndexedName};
 use kalam_sql::statement::{IfExists, TableRef};
+use kalam_sql::time_literals::condition_with_offsets;
 
 use super::names::Names;
-use crate::statements::ddl::{indexes, require_offsets};
+use crate::statements::ddl::indexes;
 
 /// Returns the stored form of a CHECK constraint or a foreign key.
 pub(super) fn rule(
@@ -26,8 +27,8 @@ pub(super) fn rule(
 ) -> Result<ConstraintRule, Error> {
     match new {
         NewRule::Check(condition) => {
-            require_offsets(env, &table.def.id, &**condition)?;
-            Ok(CheckCondition::define(condition, &table.def)?)
+            let condition = condition_with_offsets(condition, &table.def, env.time_zone())?;
+            Ok(CheckCondition::define(&condition, &table.def)?)
         }
         NewRule::ForeignKey(key) => {
             let id = table_lookup::table_id(&env.namespace, &key.parent);

@@ -17,6 +17,7 @@ use kalam_sql::parse::call::possible_routine_name;
 use kalam_sql::parse::policy::{
     AlterPolicy, CreatePolicy, PolicyClause, SubqueryMode, check_clauses,
 };
+use kalam_sql::time_literals::condition_with_offsets;
 use kalam_sql::walk;
 
 use super::negated_subqueries;
@@ -150,10 +151,12 @@ fn compiled(
     mut policy: Policy,
     clauses: Clauses<'_>,
 ) -> Result<Policy, Error> {
-    for clause in clauses.into_iter().flatten() {
-        role_comparisons::check(&kalam_sql::canonical(&clause.condition))?;
-        crate::statements::ddl::require_offsets(env, &policy.name, &clause.condition)?;
+    let mut clauses = clauses.map(Option::<&PolicyClause>::cloned);
+    for PolicyClause { condition, .. } in clauses.iter_mut().flatten() {
+        role_comparisons::check(&kalam_sql::canonical(condition))?;
+        *condition = condition_with_offsets(condition, table, env.time_zone())?;
     }
+    let clauses = clauses.each_ref().map(Option::as_ref);
     let has_default_mode = policy.expansion.is_empty();
     if has_default_mode {
         let has_subquery = |policy: &Policy| policy.member_queries().next().is_some();
