@@ -123,7 +123,9 @@ impl LiveRows {
             // Rows that were never complete are not a consistent snapshot, so they are still loading.
             SubscriptionEvent::Offline if !self.was_live => self.status = LiveStatus::Loading,
             SubscriptionEvent::Offline => self.status = LiveStatus::Offline,
-            SubscriptionEvent::Ended(_) => self.status = LiveStatus::Failed,
+            SubscriptionEvent::Suspended(_) | SubscriptionEvent::Ended(_) => {
+                self.status = LiveStatus::Failed
+            }
             SubscriptionEvent::RowsChanged => {}
         }
         self.expire(now);

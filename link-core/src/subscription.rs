@@ -28,6 +28,7 @@ const ELEMENT_TYPES: &str = "element_types";
 pub(crate) struct Subscription {
     pub(crate) request: Subscribe,
     state: State,
+    validity: Validity,
     /// The resume point. `None` means that a full snapshot is needed.
     resume: Option<SeqId>,
     /// The history to which the resume point belongs. `None` until it is known.
@@ -52,6 +53,15 @@ enum State {
     },
     /// Failed. Its rows can still be read.
     Closed,
+}
+
+/// Whether the query fits the server's schema. It tells a migration in progress from a mistake in the query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Validity {
+    Unknown,
+    Accepted,
+    /// The query was accepted earlier, and waits for a schema change that repairs it.
+    Suspended,
 }
 
 /// The progress of a subscription on its connection.
@@ -103,6 +113,7 @@ impl Subscription {
         Self {
             request,
             state: State::Pending,
+            validity: Validity::Unknown,
             resume: None,
             history: None,
             order: LoadOrder::Seq,
@@ -159,7 +170,10 @@ impl Subscription {
     /// Discards the resume point and the rows, because the query returns other rows for the new user.
     pub(crate) fn change_user(&mut self) {
         self.forget_resume_point();
-        if let Some(kept) = &mut self.rows {
+        // A suspended query has no rows, and keeps its status.
+        if self.validity != Validity::Suspended
+            && let Some(kept) = &mut self.rows
+        {
             kept.clear();
         }
     }
@@ -226,6 +240,7 @@ impl Subscription {
         ClientMessage::Subscribe {
             subscription,
             seq_sum: self.seq_sum(),
+            waits_for_schema: self.validity == Validity::Suspended,
         }
     }
 
@@ -235,7 +250,7 @@ impl Subscription {
             return;
         };
         self.state = State::Pending;
-        if stage == Stage::Pipelined {
+        if stage == Stage::Pipelined || self.validity == Validity::Suspended {
             return;
         }
         // Drop any deferred batch request, because the next connection starts its own load.
@@ -255,6 +270,7 @@ impl Subscription {
             Stage::Pipelined | Stage::Loading(_) | Stage::Live => Load::Fresh,
         };
         *stage = Stage::Loading(load);
+        self.validity = Validity::Accepted;
         self.element_types = ack
             .element_types
             .as_ref()
@@ -362,7 +378,17 @@ impl Subscription {
         self.deliver(SubscriptionEvent::Resync { reason }, now);
     }
 
+    /// Ends the subscription. If a schema change may have broken it, it becomes pending instead.
     pub(crate) fn on_failed(&mut self, error: SubscriptionError, now: Millis) {
+        if self.validity == Validity::Accepted
+            && matches!(&error, SubscriptionError::Server { code, .. } if code.depends_on_schema())
+            && let Some(kept) = &mut self.rows
+        {
+            kept.clear();
+            self.forget_resume_point();
+            (self.state, self.validity) = (State::Pending, Validity::Suspended);
+            return self.deliver(SubscriptionEvent::Suspended(error), now);
+        }
         self.state = State::Closed;
         self.deliver(SubscriptionEvent::Ended(error), now);
     }

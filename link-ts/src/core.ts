@@ -144,7 +144,7 @@ export type SubscriptionCoreEvent = { id: string } & (
   | { type: "live" }
   | { type: "offline" }
   | { type: "resync"; reason: string }
-  | ({ type: "ended"; retryable: boolean } & Pick<
+  | ({ type: "suspended" | "ended"; retryable: boolean } & Pick<
       KalamErrorInit,
       "code" | "message" | "hint" | "position"
     >)

@@ -92,6 +92,8 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
   /** The status that the core reported last. */
   #status: LiveStatus = "loading";
   #error: KalamError | undefined;
+  /** The error of a query that waits for a schema change. Unlike `#error`, it outlasts a reconnect. */
+  #suspension: KalamError | undefined;
   #isClosed = false;
   /** A counter that increases with every change, so that iterators can detect new rows. */
   #version = 0;
@@ -118,7 +120,7 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
 
   /** The current status. While it is `catching_up` or `offline`, the rows are complete but may be out of date. */
   get status(): LiveStatus {
-    return this.#error ? "failed" : this.#status;
+    return this.error ? "failed" : this.#status;
   }
 
   /** The selected columns. Empty until the server has accepted the query. */
@@ -128,7 +130,7 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
 
   /** The error, if the status is `failed`. */
   get error(): KalamError | undefined {
-    return this.#error;
+    return this.#error ?? this.#suspension;
   }
 
   /** Whether the query was closed by `close()`, by its abort signal or by the client. */
@@ -179,7 +181,7 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
   /** Resolves to the rows once the status is `live`. Rejects if the query fails or is closed first. */
   async ready(signal?: AbortSignal): Promise<readonly T[]> {
     while (this.status !== "live") {
-      if (this.#error) throw this.#error;
+      if (this.error) throw this.error;
       if (this.#isClosed) throw closed();
       await this.#changed(signal);
     }
@@ -210,7 +212,7 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
     let seen = 0;
     try {
       while (!this.#isClosed) {
-        if (this.#error) throw this.#error;
+        if (this.error) throw this.error;
         if (seen === this.#version || this.#status === "loading") {
           await this.#changed();
           continue;
@@ -236,7 +238,12 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
         if (event.reset) this.#reset(event.reset);
         for (const edit of event.edits ?? []) this.#edit(edit);
         this.#status = event.status;
+        if (event.status !== "failed") this.#suspension = undefined;
         break;
+      case "suspended":
+        // A `rows` event follows, which removes the rows.
+        this.#suspension = new KalamError(event);
+        return;
       case "ended":
         this.#error = new KalamError(event);
         // The rows would look current although they never change again.

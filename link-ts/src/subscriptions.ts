@@ -337,6 +337,7 @@ class EventReader<T> {
       case "ended":
         return errorEvent(subscription_id, new KalamError(event));
       case "rows":
+      case "suspended":
         return undefined;
       default:
         event satisfies never;

@@ -86,6 +86,10 @@ fn subscription(
             object.text("type", "resync");
             object.text("reason", resync_reason(*reason));
         }
+        SubscriptionEvent::Suspended(error) => {
+            object.text("type", "suspended");
+            ended(error, session, object);
+        }
         SubscriptionEvent::Ended(error) => {
             object.text("type", "ended");
             ended(error, session, object);

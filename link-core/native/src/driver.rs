@@ -660,6 +660,9 @@ impl Driver {
                 // The session retains the rows until the subscription is removed.
                 self.inputs.push_back(Input::Unsubscribe { id });
             }
+            (SubscriptionEvent::Suspended(error), Reader::Rows(board)) => {
+                board.suspend(Error::from(error))
+            }
             (event, Reader::Events(feed)) => self.inputs.extend(feed.deliver(event)),
             (_, Reader::Rows(_)) => {}
         }

@@ -265,6 +265,13 @@ impl RowCache {
         }
     }
 
+    /// Reports the error of a query that waits for a schema change. Its status arrives with the rows.
+    pub fn suspend(&self, error: Error) {
+        let mut contents = self.lock();
+        contents.interruption = Some(error);
+        wake(contents);
+    }
+
     /// Ends the stream with `error`, keeping the rows. Later calls are ignored.
     pub fn fail(&self, error: Error) {
         let mut contents = self.lock();

@@ -16,10 +16,14 @@ pub fn encode_client(message: &ClientMessage<Params>) -> Frame {
         ClientMessage::Subscribe {
             subscription,
             seq_sum,
+            waits_for_schema,
         } => {
             object.text("type", "subscribe");
             object.raw("subscription", &subscription_object(subscription));
             object.number("seq_sum", *seq_sum);
+            if *waits_for_schema {
+                object.raw("waits_for_schema", "true");
+            }
         }
         ClientMessage::NextBatch {
             subscription_id,

@@ -33,9 +33,10 @@ fn client_messages() -> Vec<(&'static str, ClientMessage)> {
             }),
         ),
         (
-            r#"{"type":"subscribe","subscription":{"id":"s1","sql":"SELECT * FROM t","params":[1,"x"],"options":{"batch_size":10,"last_rows":5,"from":7}},"seq_sum":18446744073709551615}"#,
+            r#"{"type":"subscribe","subscription":{"id":"s1","sql":"SELECT * FROM t","params":[1,"x"],"options":{"batch_size":10,"last_rows":5,"from":7}},"seq_sum":18446744073709551615,"waits_for_schema":true}"#,
             ClientMessage::Subscribe {
                 seq_sum: Some(u64::MAX),
+                waits_for_schema: true,
                 subscription: SubscriptionRequest {
                     id: id("s1"),
                     sql: "SELECT * FROM t".into(),

@@ -19,6 +19,9 @@ pub enum ClientMessage<P = Vec<Json>> {
         /// The sum of the `_seq` values of the rows that a resuming client has, modulo 2⁶⁴.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         seq_sum: Option<u64>,
+        /// Whether the server retries the query after each schema change, instead of reporting that it does not fit the schema.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        waits_for_schema: bool,
     },
     /// Requests the next batch of a snapshot.
     NextBatch {

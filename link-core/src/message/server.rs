@@ -338,6 +338,14 @@ macro_rules! live_error_codes {
     };
 }
 
+impl LiveErrorCode {
+    /// Returns whether a schema change can cause the error, and a later one can remove its cause.
+    #[must_use]
+    pub const fn depends_on_schema(self) -> bool {
+        matches!(self, Self::NotFound | Self::InvalidSql | Self::Unauthorized)
+    }
+}
+
 // The error reference is generated from these comments.
 live_error_codes! {
     /// The subscription was ended by `KILL LIVE QUERY`. Do not subscribe again automatically.

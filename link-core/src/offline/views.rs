@@ -161,6 +161,7 @@ impl Views {
     pub fn observe(&mut self, id: &SubscriptionId, event: &SubscriptionEvent, cache: &mut Cache) {
         use LiveErrorCode::{NotFound, Unauthorized};
         if let SubscriptionEvent::Resync { .. }
+        | SubscriptionEvent::Suspended(_)
         | SubscriptionEvent::Ended(SubscriptionError::Server {
             code: Unauthorized | NotFound,
             ..

@@ -147,6 +147,8 @@ impl Session {
         if self.rows(&name).is_none() {
             self.subscriptions.remove(&name);
         }
+        // Only a suspended subscription is pending.
+        self.attach(&name);
     }
 
     pub(super) fn pause(&mut self, id: &SubscriptionId) {

@@ -145,6 +145,7 @@ impl Harness {
                 SubscriptionEvent::Resync { .. } => "resync".into(),
                 SubscriptionEvent::Offline => "offline".into(),
                 SubscriptionEvent::RowsChanged => "rows".into(),
+                SubscriptionEvent::Suspended(_) => "suspended".into(),
                 SubscriptionEvent::Ended(error) => format!("ended: {error}"),
             })
             .collect()

@@ -203,6 +203,14 @@ impl Task {
             }
             SessionEvent::Subscription {
                 id,
+                event: SubscriptionEvent::Suspended(error),
+            } => {
+                if let Some(listener) = self.listeners.get_mut(&id) {
+                    listener(Err(error.into()));
+                }
+            }
+            SessionEvent::Subscription {
+                id,
                 event: SubscriptionEvent::RowsChanged,
             } => {
                 if let Some((listener, rows)) =

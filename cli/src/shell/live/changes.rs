@@ -114,7 +114,9 @@ impl Printer {
                 self.is_offline = true;
                 note(shell, "connection lost; reconnecting");
             }
-            SubscriptionEvent::RowsChanged | SubscriptionEvent::Ended(_) => {}
+            SubscriptionEvent::RowsChanged
+            | SubscriptionEvent::Suspended(_)
+            | SubscriptionEvent::Ended(_) => {}
         }
         Ok(())
     }

@@ -33,6 +33,33 @@ fn the_application_is_notified_when_rows_change() {
 }
 
 #[test]
+fn a_query_that_a_schema_change_breaks_waits_for_its_repair() {
+    let mut harness = live(&[1, 2]);
+    harness.receive(&error("s", "INVALID_SQL"));
+    let request = harness.sent().pop().unwrap();
+    assert_eq!(request["waits_for_schema"], true);
+    assert_eq!(request["subscription"]["options"].get("from"), None);
+    assert!(harness.ids().is_empty());
+    harness.reconnect();
+    assert_eq!(harness.sent().pop().unwrap()["waits_for_schema"], true);
+    assert_eq!(harness.status(), LiveStatus::Failed);
+    harness.receive(&ack("s"));
+    harness.receive(&batch("s", &[3], false, Some(20)));
+    assert_eq!(harness.ids(), ["3"]);
+    assert_eq!(harness.status(), LiveStatus::Live);
+}
+
+#[test]
+fn an_error_ends_a_suspended_query() {
+    let mut harness = live(&[1]);
+    harness.receive(&error("s", "NOT_FOUND"));
+    assert_eq!(harness.event_summaries(), ["suspended", "rows"]);
+    harness.take();
+    harness.receive(&error("s~1", "NOT_FOUND"));
+    assert!(harness.sent().is_empty());
+}
+
+#[test]
 fn a_resume_has_the_checksum_of_complete_rows() {
     let mut harness = live(&[1, 2]);
     harness.reconnect();

@@ -109,6 +109,7 @@ async fn obsolete_loads_are_removed_from_the_queue() {
             ClientMessage::Subscribe {
                 subscription,
                 seq_sum: None,
+                waits_for_schema: false,
             },
             now,
         );

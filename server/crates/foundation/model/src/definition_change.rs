@@ -9,6 +9,8 @@ use crate::enum_type::EnumType;
 use crate::object_name::{Namespace, TableId};
 use crate::routine::RoutineDef;
 use crate::table::{TableDef, TableNumber};
+use crate::topic::TopicDef;
+use crate::view::ViewDef;
 
 /// New definitions, and the stored ones from which they were derived. The change is stale if a stored definition differs,
 /// or if a table that it does not list depends on a changed definition.
@@ -28,6 +30,19 @@ pub struct DefinitionChange {
     /// The namespace of each created extension, or `None` for a dropped one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub extensions: BTreeMap<String, Option<Namespace>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rename: Option<Rename>,
+}
+
+/// The part of a change that renames one of its tables, or a column of that table. The change has all definitions that follow
+/// the new name.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Rename {
+    pub table: TableNumber,
+    /// The stored and the new definition of each view that reads a table with a new name.
+    pub views: Vec<(ViewDef, ViewDef)>,
+    /// The next revision of each topic with a condition that has the name.
+    pub topics: Vec<TopicDef>,
 }
 
 /// The stored and the new definition of an enum type. `None` means that the type does not exist.

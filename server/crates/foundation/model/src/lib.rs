@@ -75,7 +75,7 @@ pub use constraint::{
 };
 pub use declared_index::{DeclaredIndex, DeclaredKey, IndexCondition};
 pub use declared_type::{ClientField, ColumnType, DeclaredType, Field, HiddenType, TypeSynonym};
-pub use definition_change::{DefinitionChange, EnumChange};
+pub use definition_change::{DefinitionChange, EnumChange, Rename};
 pub use encoded_rows::{EncodedRows, EncodedRowsBuilder};
 pub use enum_type::EnumType;
 pub use index::{

@@ -272,7 +272,8 @@ impl Conn {
             ClientMessage::Subscribe {
                 subscription,
                 seq_sum,
-            } => self.subscribe(subscription, seq_sum, now),
+                waits_for_schema,
+            } => self.subscribe(subscription, seq_sum, waits_for_schema, now),
             ClientMessage::NextBatch {
                 subscription_id, ..
             } => {
@@ -385,6 +386,7 @@ impl Conn {
                     return self.close(close::POLICY, "terminated by KILL SESSION");
                 }
                 Event::Reconnect { reason } => return self.close(close::TRY_AGAIN_LATER, reason),
+                Event::CatalogChanged => self.retry_suspended(now),
                 Event::Change { slot, change } => self.changed(slot, change, now),
                 Event::Overflow { slot } => self.overflowed(slot, now),
                 Event::TableChanged { slot } => self.table_changed(slot, now),

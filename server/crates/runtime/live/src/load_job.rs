@@ -64,6 +64,8 @@ pub(crate) struct SubscribeRequest {
     pub(crate) options: Option<SubscribeOptions>,
     /// The sum of the seqs of the rows that a resuming client has.
     pub(crate) seq_sum: Option<u64>,
+    /// Whether the subscription is suspended if it cannot start with the current schema.
+    pub(crate) waits_for_schema: bool,
 }
 
 /// The restart of a subscription whose client already has rows.
@@ -196,7 +198,7 @@ impl NextAction {
 
 /// The error that is sent to the client when a load job fails.
 pub(crate) struct SubscriptionFailure {
-    code: LiveErrorCode,
+    pub(crate) code: LiveErrorCode,
     message: String,
     hint: Option<String>,
     position: Option<Position>,

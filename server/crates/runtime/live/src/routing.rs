@@ -135,6 +135,8 @@ pub(crate) struct SubscriptionRegistry {
     /// The feeds whose queries are re-executed.
     pub(crate) derived: DerivedFeeds,
     connections: Mutex<BTreeMap<u64, ConnectionEntry>>,
+    /// The connections that are notified of the next catalog change.
+    awaiting_catalog: Mutex<BTreeSet<u64>>,
     next_connection: AtomicU64,
     /// The size of the rows in the router's queue.
     waiting_bytes: AtomicUsize,
@@ -171,6 +173,7 @@ impl SubscriptionRegistry {
             subscriptions: AtomicUsize::new(0),
             derived: DerivedFeeds::default(),
             connections: Mutex::default(),
+            awaiting_catalog: Mutex::default(),
             next_connection: AtomicU64::new(1),
             waiting_bytes: AtomicUsize::new(0),
             unrouted_commits: AtomicUsize::new(0),
@@ -214,7 +217,20 @@ impl SubscriptionRegistry {
         }
     }
 
+    pub(crate) fn await_catalog(&self, connection: u64) {
+        self.awaiting_catalog.lock().insert(connection);
+    }
+
+    fn notify_catalog_changed(&self) {
+        let awaiting = std::mem::take(&mut *self.awaiting_catalog.lock());
+        let connections = self.connections.lock();
+        for connected in awaiting.iter().filter_map(|number| connections.get(number)) {
+            connected.queue.push(Event::CatalogChanged);
+        }
+    }
+
     pub(crate) fn disconnect(&self, connection: u64) {
+        self.awaiting_catalog.lock().remove(&connection);
         let connected = self.connections.lock().remove(&connection);
         if let Some(connected) = connected {
             self.record_last_seen(&connected);
@@ -358,6 +374,7 @@ impl SubscriptionRegistry {
         self.catch_panic(&tables, || self.route_changes(&changes));
         if dropped.altered || committed.altered {
             self.close_outdated_feeds();
+            self.notify_catalog_changed();
             self.derived.close_outdated(|| self.state.catalog());
         }
         self.derived.route(&Commit {

@@ -11,6 +11,7 @@
 mod change_buffer;
 mod derived;
 mod progress;
+mod suspension;
 
 use std::sync::{Arc, Weak};
 
@@ -36,6 +37,7 @@ use crate::load_job::{
 use crate::routing::FeedRegistration;
 use change_buffer::ChangeBuffer;
 use derived::DerivedSubscription;
+use suspension::Attempt;
 
 /// The memory that a subscription counts, without its query and its rows.
 const SUBSCRIPTION_BYTES: usize = 2 << 10;
@@ -53,6 +55,8 @@ struct ActiveSubscription {
     /// The driver's reservation for the memory of a large query.
     memory: Option<Box<dyn Send + Sync>>,
     charge: MemoryCharge,
+    /// Set for a subscription that waits for the schema, until its first rows are sent.
+    attempt: Option<Box<Attempt>>,
     state: State,
 }
 
@@ -92,6 +96,8 @@ enum State {
     },
     /// The query is re-executed by a derived feed. The subscription has no `registration`.
     Derived(Box<DerivedSubscription>),
+    /// The query does not fit the schema, and is tried again after the next schema change.
+    Suspended,
 }
 
 impl ActiveSubscription {
@@ -141,6 +147,7 @@ impl Subscriptions {
             owes_commit: false,
             memory: None,
             charge,
+            attempt: None,
             state: State::Starting {
                 buffered: ChangeBuffer::default(),
                 resync,
@@ -166,7 +173,7 @@ impl Subscriptions {
     pub(super) fn is_behind(&self, id: &SubscriptionId, work: &mut AwaitedWork) -> bool {
         let sub = self.subs.iter().find(|sub| sub.id == *id);
         sub.is_some_and(|sub| match &sub.state {
-            State::Live { .. } | State::Window { .. } => false,
+            State::Live { .. } | State::Window { .. } | State::Suspended => false,
             State::Derived(derived) => derived.is_behind(sub.slot, work),
             _ => true,
         })
@@ -199,6 +206,7 @@ impl Conn {
         &mut self,
         request: SubscriptionRequest,
         seq_sum: Option<u64>,
+        waits_for_schema: bool,
         now: Timestamp,
     ) {
         let SubscriptionRequest {
@@ -236,6 +244,7 @@ impl Conn {
             params: params.unwrap_or_default(),
             options,
             seq_sum,
+            waits_for_schema,
         };
         self.begin(request, None, now);
     }
@@ -247,6 +256,9 @@ impl Conn {
             return self.error(request.id.as_str(), code, &limit.to_string());
         }
         let slot = self.subscriptions.begin(request.id.clone(), resync, charge);
+        if request.waits_for_schema && resync.is_none() {
+            self.record_attempt(slot, &request);
+        }
         let work = LoadTask::Subscribe {
             request: Box::new(request),
             resync,
@@ -329,8 +341,10 @@ impl Conn {
             .live
             .access_error(&registration.feed, self.auth.caller())
         {
-            Some((code, message)) => self.error(request.id.as_str(), code, &message),
-            None => self.begin(request, resync, now),
+            Some((code, message)) if !request.waits_for_schema => {
+                self.error(request.id.as_str(), code, &message)
+            }
+            _ => self.begin(request, resync, now),
         }
     }
 
@@ -349,6 +363,7 @@ impl Conn {
             params,
             options: Some(registration.subscriber.options),
             seq_sum: None,
+            waits_for_schema: sub.attempt.is_some(),
         };
         Some((request, registration))
     }
@@ -375,6 +390,9 @@ impl Conn {
     }
 
     fn fail_with(&mut self, slot: Slot, failure: &SubscriptionFailure) {
+        if failure.code.depends_on_schema() && self.suspend(slot) {
+            return;
+        }
         if let Some(sub) = self.subscriptions.remove(slot) {
             self.message(&failure.to_message(sub.id));
         }
@@ -435,6 +453,7 @@ impl Conn {
             sub.state = state;
             return;
         };
+        sub.attempt = None;
         // An initial snapshot ends with its last batch. A `commit` without changes would reveal writes to hidden rows
         // (I16).
         let is_loaded = |joined: &FeedRegistration| joined.subscriber.status() != Status::Loading;
@@ -533,7 +552,7 @@ impl Conn {
                 buffered.push(change, &self.queue);
             }
             // The change is read from storage when the client continues.
-            State::Stalled { .. } | State::Derived(_) => {}
+            State::Stalled { .. } | State::Derived(_) | State::Suspended => {}
             State::Live { after } => {
                 if change.seq() <= *after {
                     return;
@@ -658,7 +677,7 @@ impl Conn {
             | State::Waiting { buffered, .. } => {
                 buffered.overflow();
             }
-            State::Stalled { .. } | State::Derived(_) => {}
+            State::Stalled { .. } | State::Derived(_) | State::Suspended => {}
             State::Window { .. } => self.refresh(slot, now),
             State::Live { after } => {
                 let after = *after;

@@ -131,6 +131,8 @@ pub(crate) enum Event {
         slot: Slot,
     },
     SessionKilled,
+    /// A suspended subscription may fit the schema again.
+    CatalogChanged,
     /// The router has routed every commit from before the `sync` with this id.
     Marker {
         id: u64,

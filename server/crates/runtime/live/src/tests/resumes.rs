@@ -82,6 +82,7 @@ fn i6_a_resume_omits_its_deletes_only_if_no_row_of_the_client_has_changed() {
         let message = ClientMessage::Subscribe {
             subscription,
             seq_sum: Some(seq_sum),
+            waits_for_schema: false,
         };
         client.conn.handle_message(message, START);
         client.drain();

@@ -42,6 +42,7 @@ impl TestConnection {
         let message = ClientMessage::Subscribe {
             subscription: request,
             seq_sum: None,
+            waits_for_schema: false,
         };
         self.conn.handle_message(message, Timestamp::now());
         self.run_pending_loads();

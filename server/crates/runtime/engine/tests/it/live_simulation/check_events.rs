@@ -62,7 +62,9 @@ impl Observer {
             SubscriptionEvent::Change(_) if query.is_window() => {}
             SubscriptionEvent::Change(change) => self.change(change)?,
             SubscriptionEvent::Resync { reason } => self.resyncs.push(*reason),
-            SubscriptionEvent::Ended(error) => return Err(format!("{}: ended: {error}", self.id)),
+            SubscriptionEvent::Suspended(error) | SubscriptionEvent::Ended(error) => {
+                return Err(format!("{}: ended: {error}", self.id));
+            }
             SubscriptionEvent::Offline | SubscriptionEvent::RowsChanged => {}
         }
         self.rows.apply(event, now);

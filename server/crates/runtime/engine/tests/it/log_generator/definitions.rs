@@ -73,6 +73,7 @@ impl LogGenerator {
                 dropped_routines: drops.then_some(id).into_iter().collect(),
                 enums: Vec::new(),
                 extensions: std::collections::BTreeMap::new(),
+                rename: None,
             },
         ))))
     }

@@ -117,8 +117,11 @@ impl Conn {
     }
 
     fn send_first_result(&mut self, slot: Slot, result: &DerivedResult, now: Timestamp) {
-        let sub = self.subscriptions.get(slot);
-        let Some(derived) = sub.and_then(|sub| sub.state.derived()) else {
+        let Some(sub) = self.subscriptions.get(slot) else {
+            return;
+        };
+        sub.attempt = None;
+        let Some(derived) = sub.state.derived() else {
             return;
         };
         let (subscriber, resync) = (

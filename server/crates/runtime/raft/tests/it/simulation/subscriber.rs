@@ -116,6 +116,7 @@ fn subscribe(node: &Node, from: Option<SeqId>) -> Conn {
         ClientMessage::Subscribe {
             subscription,
             seq_sum: None,
+            waits_for_schema: false,
         },
         START,
     );
