@@ -210,7 +210,10 @@ export function toCell(given: unknown): unknown {
     return String(value);
   if (value instanceof Date) return toCell(timeCell(value));
   if (ArrayBuffer.isView(value))
-    return Array.from(bytesOf(value) ?? (value as Float32Array));
+    return Array.from<unknown, unknown>(
+      bytesOf(value) ?? (value as Float32Array),
+      (item) => (typeof item === "bigint" ? toCell(item) : item),
+    );
   if (typeof value !== "object" || value === null) return value;
   const source = sourceOf(value, toJson);
   if (source) return source;
@@ -263,7 +266,7 @@ function bytesOf(value: unknown): Uint8Array | undefined {
 /** Up to this total, bytes are sent as arrays of numbers, which JSON and EMBEDDING columns accept too. */
 const ARRAY_BYTES_MAX = 65_536;
 
-/** The parameters of a request. Large binary data is sent as base64, which is a third of the size of an array. */
+/** Copies the parameters of a request, for {@link toParams}. Large binary data is sent as base64, which is a third of the size of an array. */
 export function toCells(params: readonly unknown[]): unknown[] {
   const binary = params.map(bytesOf);
   const total = binary.reduce((sum, bytes) => sum + (bytes?.length ?? 0), 0);
@@ -273,11 +276,15 @@ export function toCells(params: readonly unknown[]): unknown[] {
 }
 
 /**
- * An integer beyond 2^53 may be a rounded id. With an exponent, it is still a DOUBLE, but the server rejects it as a BIGINT.
+ * A `bigint` stays one, so that the server receives an integer. Beyond 64 bits, only a string keeps its digits.
+ *
+ * A `number` beyond 2^53 may be a rounded id. With an exponent, it is still a DOUBLE, but the server rejects it as a BIGINT.
  * It must be a string, because `id = $1` would compare a number as a DOUBLE, and match the neighbouring ids too.
  * An array with such an integer becomes JSON text, so that a JSON column still stores a number.
  */
 function toParam(value: unknown): unknown {
+  if (typeof value === "bigint" && BigInt.asIntN(64, value) === value)
+    return value;
   const cell = toCell(value);
   return hasRoundedId(cell) ? withExponents(cell) : cell;
 }
@@ -324,7 +331,12 @@ function jsonReplacer(this: Row, name: string, value: unknown): unknown {
 export function toParams(
   params: readonly unknown[] | undefined,
 ): string | undefined {
-  return params?.length ? JSON.stringify(toCells(params)) : undefined;
+  if (!params?.length) return undefined;
+  // React Native and older browsers lack `JSON.rawJSON`.
+  const cells = Array.from(toCells(params), (cell) =>
+    typeof cell === "bigint" ? cell : JSON.stringify(cell ?? null),
+  );
+  return `[${cells}]`;
 }
 
 /** Like {@link toParams}, but rejects a string that is not valid Unicode. The server would reject its whole batch. */

@@ -106,8 +106,7 @@ export function listStore<T>(
   options: LiveListOptions<T> | null,
 ): HydratedStore<LiveListPages<T>> {
   if (!options) return constantStore({ ...LOADING, isSkipped: true });
-  // Parsing the key copies the parameters, which the caller may change later.
-  const spec: ListSpec = JSON.parse(listKey(options));
+  const spec = specOf(options);
   const { store } = new LiveList(client, spec, options.initialRows ?? []);
   const initial = store.get();
   const { get, subscribe } = store;
@@ -116,7 +115,14 @@ export function listStore<T>(
 
 /** Returns the definition of a list as JSON, which is equal for equal lists. */
 export function listKey<T>(options: LiveListOptions<T> | null): string {
-  const spec: ListSpec | null = options && {
+  if (!options) return "null";
+  const { params, startAt, ...rest } = specOf(options);
+  return JSON.stringify([rest, toParams([startAt, ...params])]);
+}
+
+/** Copies the definition of a list, because the caller may change its parameters later. */
+function specOf<T>(options: LiveListOptions<T>): ListSpec {
+  return {
     table: options.table,
     by: options.by,
     descending: !!options.descending,
@@ -125,7 +131,6 @@ export function listKey<T>(options: LiveListOptions<T> | null): string {
     pageSize: options.pageSize ?? PAGE_SIZE,
     startAt: toCells([options.startAt])[0] ?? undefined,
   };
-  return JSON.stringify(spec);
 }
 
 class LiveList<T> {

@@ -9,11 +9,12 @@ import { userChangesOf } from "../user-changes.js";
 import { LazyStore, logFailure, type Store } from "./lazy-store.js";
 import type { LiveQueryState } from "./query-store.js";
 
-/** The arguments of a live query. `params` is JSON text, so the caller cannot change it later. */
+/** The arguments of a live query. `params` is a copy, so the caller cannot change it later, and `text` is its JSON. */
 export interface QuerySpec<T> {
   client: KalamClient;
   sql: string;
-  params: string | undefined;
+  params: readonly unknown[];
+  text: string | undefined;
   options: Pick<LiveOptions<T>, "optimistic" | "persist">;
 }
 
@@ -51,7 +52,7 @@ export function joinQuery<T>(spec: QuerySpec<T>): Store<LiveQueryState<T>> {
 }
 
 function addQuery<T>(spec: QuerySpec<T>): Store<LiveQueryState<T>> {
-  const { client, sql, params = "[]", options } = spec;
+  const { client, sql, params, options } = spec;
   const [queries, key] = [queriesOf<T>(client), keyOf(spec)];
   let query: LiveQuery<T> | undefined;
   const fail = (error: KalamError) =>
@@ -59,7 +60,7 @@ function addQuery<T>(spec: QuerySpec<T>): Store<LiveQueryState<T>> {
   const owned = { ...options, onClosed: fail };
   const open = () => {
     try {
-      query = client.live<T>(sql, JSON.parse(params), owned);
+      query = client.live<T>(sql, params, owned);
     } catch (error) {
       logFailure(sql, error);
       fail(error as KalamError);
@@ -101,7 +102,7 @@ function keyOf<T>(spec: QuerySpec<T>): unknown {
   const { optimistic, persist = true } = spec.options;
   return optimistic?.map
     ? spec
-    : JSON.stringify([spec.sql, spec.params, persist, optimistic?.table]);
+    : JSON.stringify([spec.sql, spec.text, persist, optimistic?.table]);
 }
 
 /** Returns the queries of a client. Each entry point has its own copy of this module, and they must share one map. */

@@ -95,6 +95,27 @@ test("rows with BIGINT as a string survive JSON serialization", async () => {
   expect(JSON.stringify(row)).toBe('{"id":"9007199254740993"}');
 });
 
+test("a bigint parameter is an exact integer, which other column types accept", async () => {
+  const client = connect();
+  const id = 2n ** 53n + 1n;
+  await client.query(
+    "CREATE TABLE wide (id BIGINT PRIMARY KEY, name TEXT, total DECIMAL(38,0), doc JSON)",
+  );
+  const live = client.live("SELECT id FROM wide WHERE name = $1", [id]);
+  await live.ready();
+  const row = { id, name: id, total: id * id, doc: id };
+  expect(await client.insert("wide", row)).toMatchObject([
+    { id, name: `${id}`, total: `${id * id}`, doc: `${id}` },
+  ]);
+  await until(() => live.rows.length === 1, "the row");
+  expect(
+    await client.queryOne(
+      "SELECT $1 > $2 AS is_greater, least($1, $2) AS low, greatest($1, $2) AS high FROM wide WHERE total > $1 AND id = ANY($3)",
+      [id, 99n, BigInt64Array.of(id)],
+    ),
+  ).toEqual({ is_greater: true, low: 99n, high: id });
+});
+
 test("live queries support the client's namespace and array parameters", async () => {
   const client = connect();
   await client.query(

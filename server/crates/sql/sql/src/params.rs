@@ -274,6 +274,10 @@ pub fn typed_param(json: &Json, data_type: DataType) -> Result<Value, Error> {
     {
         return time_from_text(text, data_type);
     }
+    // A client does not know the column's type, and ids are often stored as TEXT.
+    if data_type == DataType::Text && (json.is_i64() || json.is_u64()) {
+        return Ok(Value::Text(json.to_string()));
+    }
     if let Some(days) = time_units::day_of_timestamp(json, data_type)? {
         return Ok(Value::Date(days));
     }

@@ -28,6 +28,7 @@ fn assigned_parameters_accept_every_wire_format() {
         (json!(-0.0), D::Double, V::Double(0.0)),
         (json!(0.5), D::Float, V::Float(0.5)),
         (json!("x"), D::Text, V::Text("x".into())),
+        (json!(-5), D::Text, V::Text("-5".into())),
         (json!(7), D::Timestamp, V::Timestamp(7)),
         (
             json!("1970-01-01T00:00:00.000007"),
@@ -83,7 +84,7 @@ fn values_of_the_wrong_type_are_rejected() {
                 scale: 2,
             },
         ),
-        (json!(5), D::Text),
+        (json!(5.5), D::Text),
         (json!("soon"), D::Timestamp),
         (json!("{"), D::Json),
         (json!("not base64!"), D::Bytes),

@@ -115,7 +115,7 @@ fn a_parameter_that_is_missing_or_does_not_fit_is_named() {
     let error = bound("int = $2", &[json!(1)]).expect_err("missing");
     assert_eq!(error.code(), ErrorCode::InvalidParameter, "{error}");
     assert!(error.to_string().contains("$2"), "{error}");
-    let error = bound("name = $1", &[json!(5)]).expect_err("a number for a TEXT column");
+    let error = bound("name = $1", &[json!(5.5)]).expect_err("a fraction for a TEXT column");
     assert_eq!(error.code(), ErrorCode::InvalidParameter, "{error}");
 }
 
