@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::cold_tier::{files, run};
-use super::topics::{open_socket, query_ok};
+use super::topics::{deliveries, open_socket, query_ok};
 use crate::backup::restored;
 use crate::cold_tier::mock_bucket::MockBucket;
 use crate::files::{FileClient, USER_TABLE};
@@ -264,5 +264,51 @@ async fn i21_a_backup_under_load_has_one_topic_message_for_each_row() {
             "SELECT count(*)::INT FROM notes; SELECT sum(messages)::INT FROM system.topics";
         let results = copy.sql_ok(counts).await["results"].take();
         assert_eq!(results[0]["rows"], results[1]["rows"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn i17_a_backup_under_load_has_the_rows_of_each_acknowledged_message() {
+    let cluster = TestCluster::with_gateway(&[]).await;
+    let topic = "CREATE SHARED TABLE tasks (id INT PRIMARY KEY); CREATE TOPIC todo; ALTER TOPIC todo ADD SOURCE tasks ON INSERT;
+        INSERT INTO tasks SELECT value FROM generate_series(1, 5000)";
+    run(&cluster[3], &[NOTES, topic]).await;
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let work = async {
+        loop {
+            // A failover may reject a statement, and the message is then redelivered.
+            let consumed = cluster[0]
+                .sql("CONSUME FROM todo GROUP 'g' LIMIT 1 WAIT 1")
+                .await;
+            if consumed["status"] == "success"
+                && let Some((offset, _)) = deliveries(&consumed).pop()
+            {
+                let handle = format!(
+                    "INSERT INTO notes VALUES ({offset}, 'x') ON CONFLICT DO NOTHING; ACK todo GROUP 'g' OFFSETS ({offset})"
+                );
+                cluster[0].sql(&handle).await;
+            }
+        }
+    };
+    let back_up = async {
+        wait_for_rows(&cluster[0], "SELECT id FROM notes LIMIT 5", 5).await;
+        for dir in &dirs {
+            let sql = format!("BACKUP DATABASE TO '{}'", dir.path().display());
+            cluster[3].sql_ok(&sql).await;
+        }
+    };
+    tokio::select! {
+        () = work => {}
+        () = back_up => {}
+    }
+    drop(cluster);
+    for dir in &dirs {
+        let copy = restored(&[dir.path().to_str().unwrap()], &Vec::new()).await;
+        let counts =
+            "SELECT count(*)::INT FROM notes; SELECT (messages - lag)::INT FROM system.topics";
+        let results = copy.sql_ok(counts).await["results"].take();
+        let [rows, acknowledged] = [0, 1].map(|at| results[at]["rows"][0][0].as_u64().unwrap());
+        assert!(rows >= acknowledged, "{results}");
     }
 }

@@ -1,8 +1,9 @@
 //! Takes the checkpoint of a backup. In a split cluster, every user group must agree with the main group on its relayed records.
 //!
 //! The groups are captured at different moments. If the main group has applied a record that a group's copy has not written yet,
-//! a topic has a message without its row. If the copy has dropped a record that the main group lacks, a row has no message. Such
-//! a checkpoint is discarded, and the next one is taken while the groups pause their relays. Writes continue during the pause.
+//! a topic has a message without its row. If the copy has dropped a record that the main group lacks, a row has no message. If a
+//! worker has acknowledged a message since the capture began, a copy may lack the worker's rows. Such a checkpoint is discarded,
+//! and the next one is taken while relays and acknowledgements pause. Writes continue during the pause.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use kalam_engine::Engine;
 use kalam_engine::cluster::{Call, Cluster, Target, UserRows};
 use kalam_model::RaftGroup;
 use kalam_segment::block_on;
+use kalam_store::topic::consumer_progress;
 use kalam_store::{Checkpoint, Outbox, Snapshot, raft_groups};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -24,7 +26,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// The number of checkpoints after which a backup fails. A pause can expire, or miss a group's new leader.
 const ATTEMPTS_MAX: usize = 8;
 
-/// A request to a user group's leader to call [`Cluster::pause_relays`].
+/// A request to a group's leader to call [`Cluster::pause_relays`] and [`Engine::pause_acks`].
 #[derive(Serialize, Deserialize)]
 struct PauseRelays {
     duration: Duration,
@@ -43,10 +45,11 @@ pub(crate) fn serve(engine: &Arc<Engine>) {
     };
     let engine = Arc::clone(engine);
     cluster.serve(Handle::current(), move |_, request: PauseRelays| {
+        let (engine, duration) = (Arc::clone(&engine), request.duration.min(PAUSE_MAX));
         if let Some(cluster) = engine.cluster() {
-            cluster.pause_relays(request.duration.min(PAUSE_MAX));
+            cluster.pause_relays(duration);
         }
-        std::future::ready(())
+        async move { engine.pause_acks(duration).await }
     });
 }
 
@@ -56,11 +59,12 @@ pub(crate) fn take(engine: &Engine) -> Result<Checkpoint, Error> {
         return Ok(engine.store().checkpoint_after(&engine.snapshot())?);
     };
     for attempt in 0..ATTEMPTS_MAX {
-        let checkpoint = if attempt == 0 {
+        let (earlier, checkpoint) = if attempt == 0 {
             let earlier = engine.snapshot();
             earlier.pin_remote_groups(|_| true)?;
             block_on(engine.catch_up_with(UserRows::All, Duration::ZERO))?;
-            engine.store().checkpoint_after(&earlier)?
+            let checkpoint = engine.store().checkpoint_after(&earlier)?;
+            (earlier, checkpoint)
         } else {
             let taken =
                 pause_relays(cluster, PAUSE_MAX).and_then(|()| take_paused(engine, cluster));
@@ -68,7 +72,9 @@ pub(crate) fn take(engine: &Engine) -> Result<Checkpoint, Error> {
             drop(pause_relays(cluster, Duration::ZERO));
             taken?
         };
-        if agrees_on_relays(&checkpoint.snapshot)? {
+        if agrees_on_relays(&checkpoint.snapshot)?
+            && !has_later_acks(&checkpoint.snapshot, &earlier)?
+        {
             return Ok(checkpoint);
         }
     }
@@ -77,21 +83,37 @@ pub(crate) fn take(engine: &Engine) -> Result<Checkpoint, Error> {
 
 fn pause_relays(cluster: &dyn Cluster, duration: Duration) -> Result<(), Error> {
     let request = PauseRelays { duration };
-    let groups = cluster.layout().user_groups();
-    let calls = groups.map(|group| cluster.call(Target::LeaderOf(group), &request));
+    let leaders = cluster.layout().user_groups().map(Target::LeaderOf);
+    let calls = (leaders.chain([Target::Leader])).map(|target| cluster.call(target, &request));
     let mut results = block_on(join_all(calls)).into_iter();
     results.try_for_each(|result| result.map_err(Error::from))
 }
 
-/// Catches up group by group, because catching up with [`UserRows::All`] would wait for the paused relays.
-fn take_paused(engine: &Engine, cluster: &dyn Cluster) -> Result<Checkpoint, Error> {
+/// Catches up group by group, because catching up with [`UserRows::All`] would wait for the paused relays. Also returns a
+/// snapshot from before the capture.
+fn take_paused(engine: &Engine, cluster: &dyn Cluster) -> Result<(Snapshot, Checkpoint), Error> {
+    block_on(cluster.catch_up(Duration::ZERO))?;
     let earlier = engine.snapshot();
     earlier.pin_remote_groups(|_| true)?;
     let groups = cluster.layout().user_groups();
     let local = groups.filter(|group| earlier.remote_groups().all(|remote| remote != *group));
     block_on(try_join_all(local.map(|group| cluster.catch_up_in(group))))?;
     block_on(cluster.catch_up(Duration::ZERO))?;
-    Ok(engine.store().checkpoint_after(&earlier)?)
+    let checkpoint = engine.store().checkpoint_after(&earlier)?;
+    Ok((earlier, checkpoint))
+}
+
+/// Returns whether `snapshot` has a worker's acknowledgement that `earlier` lacks. Sinks write no rows.
+fn has_later_acks(snapshot: &Snapshot, earlier: &Snapshot) -> Result<bool, Error> {
+    for position in consumer_progress::all_positions(snapshot)? {
+        let before = consumer_progress::position(earlier, position.partition, &position.group)?;
+        if !position.group.is_sink()
+            && position.acknowledged_at != before.and_then(|before| before.acknowledged_at)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns whether each user group has written every record that the main group has applied, and still stores all others.

@@ -21,6 +21,7 @@ mod sink_consumer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kalam_model::topic::{GroupName, TopicCommand, TopicDef};
 use kalam_model::{ApplyResult, Command, GroupId, MetaCommand, Rejection, TableId, Timestamp};
@@ -95,6 +96,12 @@ impl Engine {
             ApplyResult::Rejected(Rejection::Missing { .. }) => Err(not_found(&def.id)),
             other => expect_done(other),
         }
+    }
+
+    /// Delays the acknowledgements of this node's workers for a backup, and waits for those in flight.
+    pub async fn pause_acks(&self, duration: Duration) {
+        let until = tokio::time::Instant::now() + duration;
+        self.state.consumers.pause_acks(until).await;
     }
 
     pub async fn clear_topic(&self, def: &TopicDef) -> Result<(), Error> {

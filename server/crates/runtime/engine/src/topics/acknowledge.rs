@@ -108,6 +108,7 @@ impl Engine {
         messages: &AckedOffsets,
         error: Option<&str>,
     ) -> Result<ReportOutcome, Error> {
+        let _in_flight = self.state.consumers.begin_ack().await;
         let Some(ack) = self.current_part(def, target, worker, messages)? else {
             return Ok(ReportOutcome::Stale);
         };

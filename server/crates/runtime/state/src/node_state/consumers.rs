@@ -13,8 +13,8 @@ use kalam_store::Snapshot;
 use kalam_store::topic::consumer_progress;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, Semaphore, SemaphorePermit};
-use tokio::time::Instant;
+use tokio::sync::{Notify, RwLock, RwLockReadGuard, Semaphore, SemaphorePermit, watch};
+use tokio::time::{Instant, timeout_at};
 
 pub use assignment::{Assignment, LeaseHolder};
 
@@ -61,6 +61,9 @@ pub struct ConsumerRegistry {
     next_worker: AtomicU64,
     deliveries: AtomicU64,
     redeliveries: AtomicU64,
+    acks_paused_until: watch::Sender<Option<Instant>>,
+    /// Each acknowledgement holds it for reading until its commit, so that a pause can wait for those in flight.
+    acks_in_flight: RwLock<()>,
 }
 
 /// The state that all consumers of one topic share.
@@ -103,6 +106,24 @@ impl ConsumerRegistry {
             for (_, consumers) in by_topic.extract_if(.., |topic, _| !topics.contains(topic)) {
                 consumers.changed.notify_waiters();
             }
+        }
+    }
+
+    /// Delays new acknowledgements, and waits for those in flight. It replaces an earlier pause.
+    pub async fn pause_acks(&self, until: Instant) {
+        self.acks_paused_until.send_replace(Some(until));
+        drop(timeout_at(until, self.acks_in_flight.write()).await);
+    }
+
+    /// Waits for the end of a pause. The caller holds the result until its acknowledgement is committed.
+    pub async fn begin_ack(&self) -> RwLockReadGuard<'_, ()> {
+        let mut pause = self.acks_paused_until.subscribe();
+        loop {
+            let until = *pause.borrow_and_update();
+            let Some(until) = until.filter(|until| *until > Instant::now()) else {
+                return self.acks_in_flight.read().await;
+            };
+            let _ = timeout_at(until, pause.changed()).await;
         }
     }
 

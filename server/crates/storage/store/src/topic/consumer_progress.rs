@@ -74,6 +74,11 @@ pub fn positions(reader: &impl Reader, partition: Partition) -> Result<Vec<Group
     POSITIONS.under(reader, &partition)
 }
 
+/// Returns the positions of all groups in all topics.
+pub fn all_positions(reader: &impl Reader) -> Result<Vec<GroupPosition>, Error> {
+    POSITIONS.all(reader)
+}
+
 impl GroupPosition {
     /// Starts a group at `offset`, or at the oldest message after it.
     pub fn begin(
