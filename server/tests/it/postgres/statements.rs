@@ -206,7 +206,11 @@ async fn errors_have_postgresql_codes() {
             "",
         ),
         ("SELECT name::INT FROM t", "22P02", ""),
-        ("SELECT (name || chr(0))::INT FROM t", "22P02", ""),
+        (
+            r"SELECT (name || convert_from('\x00', 'UTF8'))::INT FROM t",
+            "22P02",
+            "",
+        ),
         ("SELECT 1 / (id - 1) FROM t", "22012", ""),
         ("SELECT id FROM t LIMIT 1 / 0", "22012", ""),
         ("SELECT id FROM t OFFSET 1 / 0", "22012", ""),

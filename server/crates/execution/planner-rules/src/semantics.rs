@@ -10,6 +10,7 @@ pub(crate) mod cast_types;
 pub(crate) mod checked_arithmetic;
 mod declared_arrays;
 pub(crate) mod enum_order;
+mod float_casts;
 pub(crate) mod function_names;
 pub(crate) mod functions;
 mod implicit_casts;

@@ -8,6 +8,7 @@ use datafusion::sql::sqlparser::ast::{
     SelectItem, SetExpr,
 };
 use kalam_planner_rules::{FunctionKind, contains_expr, unqualified_name};
+use kalam_sql::column_names::sorted_item;
 use kalam_sql::fold;
 use kalam_sql::from_items::{self, NamedItem};
 use kalam_sql::query_shape::QueryShape;
@@ -74,6 +75,7 @@ fn has_aggregate(expressions: &impl ast::Visit, kind_of: &impl Fn(&str) -> Funct
 /// Returns the table column that an ORDER BY term refers to, if it is one.
 fn column_of(term: &Expr, select: &Select, qualifier: &[Ident]) -> Option<String> {
     match term {
+        _ if sorted_item(&select.projection, term).is_some() => None,
         Expr::Identifier(name) if select.from[0].joins.is_empty() => {
             Some(fold(name)).filter(|name| !is_renamed(select, name))
         }

@@ -129,6 +129,9 @@ pub fn cast(
 
 fn convert(value: &Value, target: DataType) -> Result<Value, Error> {
     match target {
+        DataType::Float | DataType::Double if crate::float_range::exceeds(value, target) => {
+            Err(Error::out_of_range(target))
+        }
         DataType::Boolean => to_boolean(value).map(Value::Boolean),
         DataType::SmallInt => narrow(value, target).map(Value::SmallInt),
         DataType::Int => narrow(value, target).map(Value::Int),

@@ -265,6 +265,9 @@ fn to_double(value: &Value, target: DataType) -> Result<f64, Error> {
         Value::Text(text) => {
             let cell = serde_json::Value::String(text.clone());
             match value_from_cell(&cell, DataType::Double) {
+                Ok(_) if crate::float_range::text_exceeds(text, target) => {
+                    Err(Error::out_of_range(target))
+                }
                 Ok(Value::Double(number)) => Ok(number),
                 _ => Err(invalid(text, target)),
             }
@@ -283,7 +286,7 @@ fn to_float(value: &Value) -> Result<f32, Error> {
     let narrowed = wide as f32;
     let integer = matches!(value, Value::SmallInt(_) | Value::Int(_) | Value::BigInt(_));
     let lost = integer && f64::from(narrowed) != wide;
-    if lost || (narrowed.is_infinite() && wide.is_finite()) {
+    if lost || crate::float_range::exceeds_real(wide) {
         return Err(out_of_range);
     }
     Ok(normalize_f32(narrowed))

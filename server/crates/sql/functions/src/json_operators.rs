@@ -25,11 +25,20 @@ pub enum JsonKey<'a> {
     Index(i64),
 }
 
-/// Returns the JSON at `key` in `document`, if it exists. Fails if the document is not valid JSON.
+/// Returns the JSON at `key` in `document`, if it exists. Fails if the document is not valid JSON, and for the first
+/// or last element of a scalar, which PostgreSQL defines differently for `json` and `jsonb`.
 pub fn json_value<'a>(document: &'a str, key: JsonKey<'_>) -> Result<Option<&'a str>, Error> {
     let found = match (key, document.trim_start().as_bytes().first()) {
         (JsonKey::Name(name), Some(b'{')) => member(document, name),
         (JsonKey::Index(index), Some(b'[')) => item(document, index),
+        (JsonKey::Index(0 | -1), Some(b'"' | b't' | b'f' | b'-' | b'0'..=b'9')) => {
+            return Err(Error::UnsupportedValue {
+                what: "the index 0 or -1 of a JSON scalar".to_owned(),
+                hint: Some(
+                    "to get NULL for a value that is not an array, write j #> '{0}' or j #>> '{0}'",
+                ),
+            });
+        }
         _ => return Ok(None),
     };
     let found = found.map_err(|_| invalid(document, DataType::Json))?;

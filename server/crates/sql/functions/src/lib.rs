@@ -13,6 +13,7 @@ pub mod coerce;
 pub mod compare;
 pub mod decimal_arithmetic;
 pub mod error;
+pub mod float_range;
 pub mod json_operators;
 pub mod library;
 pub mod like;

@@ -61,6 +61,22 @@ const CONSTRUCTS: &[Construct] = &[
         (part.calls("timezone") && is_rejected(usize::from(is_infix)))
             || (part.calls("date_trunc date_trunc_in_zone") && is_rejected(2))
     }),
+    (V6, "chr(0)", |part| {
+        part.calls("chr") && part.has(|own| own.ast.to_string() == "0")
+    }),
+    (V6, "a word boundary in a regular expression", |part| {
+        let differs =
+            |text: &str| text.contains(r"\Y") || functions::translate_anchors(text).is_err();
+        let is_match = part.function.starts_with("regexp_")
+            || part.calls("~ ~* !~ !~* substring_match")
+            || matches!(part.value.ast, ast::Expr::SimilarTo { .. });
+        let is_differing =
+            |it: &ast::Expr| functions::syntax::string_literal(it).is_some_and(differs);
+        is_match
+            && part.operands.get(1).is_some_and(|own| {
+                own.literal().is_some_and(differs) || walk::any_expression(&own.ast, is_differing)
+            })
+    }),
     (V6, "BYTES as a string", |part| part.prints(DataType::Bytes)),
     (V6, "a time as a string", |part| {
         (part.casts_to(DataType::Text) && part.prints(DataType::Timestamp))

@@ -3,8 +3,9 @@
 use std::fmt::{self, Write};
 use std::ops::ControlFlow;
 
-use sqlparser::ast::{self, Expr, SelectItem, SetExpr, Visit, Visitor};
+use sqlparser::ast::{self, AccessExpr, Expr, SelectItem, SetExpr, Visit, Visitor};
 
+use crate::functions::syntax::without_parentheses;
 use crate::{fold, walk};
 
 /// The maximum length of an expression's text that is used as its column name.
@@ -41,6 +42,30 @@ pub fn postgres_name(item: &SelectItem, type_name: TypeName) -> Option<String> {
     }
 }
 
+/// Returns the computed item without an alias, and its index, that a term of ORDER BY or DISTINCT ON refers to by its name in
+/// PostgreSQL: `count(*)` for `count`, and `id::text` for `id`. Returns `None` if another result column may have that name.
+#[must_use]
+pub fn sorted_item<'a>(items: &'a [SelectItem], term: &Expr) -> Option<(usize, &'a Expr)> {
+    let Expr::Identifier(name) = without_parentheses(term) else {
+        return None;
+    };
+    let name = Some(fold(name));
+    let mut named = (0..items.len()).filter(|at| postgres_name(&items[*at], |_| None) == name);
+    let at = named.next()?;
+    let SelectItem::UnnamedExpr(expr) = &items[at] else {
+        return None;
+    };
+    let is_only = match without_parentheses(expr) {
+        Expr::Identifier(_) | Expr::CompoundIdentifier(_) => false,
+        Expr::Function(_) => true,
+        // `*` includes the column after which a cast is named.
+        _ => !items
+            .iter()
+            .any(|own| matches!(own, SelectItem::Wildcard(_))),
+    };
+    (is_only && named.all(|other| items[other] == items[at])).then_some((at, expr))
+}
+
 /// Returns the select list that names the columns of a query.
 #[must_use]
 pub fn select_list(body: &SetExpr) -> &[SelectItem] {
@@ -68,7 +93,20 @@ fn implied_name(expr: &Expr, type_name: TypeName) -> Option<String> {
         Expr::Identifier(name) => return Some(fold(name)),
         Expr::CompoundIdentifier(parts) => return parts.last().map(fold),
         Expr::Function(call) => return call.name.0.last()?.as_ident().map(fold),
-        Expr::Nested(inner) => return implied_name(inner, type_name),
+        Expr::Nested(inner) | Expr::Collate { expr: inner, .. } => {
+            return implied_name(inner, type_name);
+        }
+        Expr::CompoundFieldAccess { root, access_chain } => {
+            let field = access_chain.iter().rev().find_map(|access| match access {
+                AccessExpr::Dot(field) => Some(field),
+                AccessExpr::Subscript(_) => None,
+            });
+            return implied_name(field.unwrap_or(root), type_name);
+        }
+        Expr::Case {
+            else_result: Some(result),
+            ..
+        } if let Some(name) = implied_name(result, |_| None) => return Some(name),
         Expr::Subquery(query) => {
             return postgres_name(select_list(&query.body).first()?, type_name);
         }

@@ -75,7 +75,7 @@ pub use kalam_functions::json_operators::{
 pub use kalam_functions::scan_budget::ScanBudget;
 pub use kalam_functions::{
     PARAMETERS_MAX, TEXT_BYTES_MAX, arithmetic, array, array_operation, bytea, decimal_arithmetic,
-    error, routine_results,
+    error, float_range, routine_results,
 };
 pub use limit_clause::Limit;
 pub use namespace_alias::{PUBLIC_SCHEMA, PublicSchema};

@@ -9,6 +9,7 @@ use sqlparser::ast::{
     SelectItemQualifiedWildcardKind, SetExpr, TableFactor, Visitor,
 };
 
+use crate::column_names::sorted_item;
 use crate::error::Error;
 use crate::expr::compile::shorten;
 use crate::limit_clause::Limit;
@@ -147,6 +148,15 @@ fn row_by_row(query: ast::Query) -> Result<Subscription, Error> {
         _ => return Err(unsupported_clause("VALUES")),
     };
     check_select(&select)?;
+    if let Some(OrderByKind::Expressions(terms)) = order_by.as_ref().map(|by| &by.kind) {
+        let mut items = terms
+            .iter()
+            .map(|term| sorted_item(&select.projection, &term.expr));
+        reject_if(
+            items.any(|item| item.is_some()),
+            "ORDER BY a computed column",
+        )?;
+    }
     let (table, alias) = table(select.from)?;
     let in_columns = highest_parameter(&select.projection);
     let columns = select

@@ -2,7 +2,7 @@
 //!
 //! DataFusion's integer operators wrap around silently. After type coercion, this rule replaces:
 //! - `+`, `-`, `*` and unary minus on integers, so that an overflow is an error;
-//! - all float arithmetic, so that an overflow or a division by zero is an error, and results have only one NaN and one zero;
+//! - all float arithmetic, so that an overflow, an underflow or a division by zero is an error, and results have only one NaN and one zero;
 //! - `||` on strings, so that it fails before memory runs out.
 //!
 //! The same traversal applies the other rewrites that need final types: rounding casts, normalized float results, size
@@ -23,7 +23,8 @@ use datafusion::logical_expr::{
     ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use datafusion::optimizer::AnalyzerRule;
-use kalam_sql::arithmetic::check_float_operands;
+use kalam_sql::arithmetic::{check_float_operands, may_be_out_of_range};
+use kalam_sql::decimal_arithmetic::Arithmetic;
 
 use super::canonical_floats::canonical_call;
 use super::functions::date_time::ArrowText;
@@ -31,7 +32,7 @@ use super::functions::scalar_function::{Kernel as _, sql_error};
 use super::functions::vector_distance::VectorDistance;
 use super::interval_comparison::{choose_by_length, compare_intervals_by_length, is_interval};
 use super::numeric_casts::cast_as_call;
-use super::text_casts;
+use super::{float_casts, text_casts};
 use crate::common::plan_inspection::any_expr;
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::common::udf::{all_scalars, shaped_like};
@@ -164,7 +165,8 @@ fn rewrite_expr(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
                     data,
                     transformed: false,
                     ..
-                } => Ok(canonical_call(data, schema)),
+                } => float_casts::check_range(data, schema)
+                    .transform_data(|checked| Ok(canonical_call(checked, schema))),
                 call => Ok(call),
             }
         }),
@@ -261,22 +263,32 @@ impl CheckedFunction {
         let doubles = |column: &ArrayRef| -> Result<Float64Array> {
             Ok(cast(column, &ArrowType::Float64)?.as_primitive().clone())
         };
+        let operator = match self.operation {
+            CheckedOperator::Add => Arithmetic::Add,
+            CheckedOperator::Subtract => Arithmetic::Subtract,
+            CheckedOperator::Multiply => Arithmetic::Multiply,
+            CheckedOperator::Divide => Arithmetic::Divide,
+            CheckedOperator::Remainder => Arithmetic::Remainder,
+            CheckedOperator::Concat => return Ok(()),
+        };
         let results = doubles(result)?;
-        if results.values().iter().all(|number| number.is_finite()) {
+        let is_doubtful = |row: &usize| may_be_out_of_range(operator, results.value(*row));
+        let mut rows = (0..result.len())
+            .filter(|row| is_doubtful(row) && results.is_valid(*row))
+            .peekable();
+        if rows.peek().is_none() {
             return Ok(());
         }
         let (left, right) = (
             doubles(&args[0].to_array(result.len())?)?,
             doubles(&args[1].to_array(result.len())?)?,
         );
-        let is_division = matches!(
-            self.operation,
-            CheckedOperator::Divide | CheckedOperator::Remainder
-        );
-        let mut rows = (0..result.len())
-            .filter(|row| results.is_valid(*row) && !results.value(*row).is_finite());
         rows.try_for_each(|row| {
-            check_float_operands(is_division, left.value(row), right.value(row))
+            check_float_operands(
+                operator,
+                [left.value(row), right.value(row)],
+                results.value(row),
+            )
         })
         .map_err(sql_error)
     }

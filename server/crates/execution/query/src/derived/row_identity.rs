@@ -17,6 +17,7 @@ use kalam_sql::ast::{
     self, Distinct, Expr, GroupByExpr, Ident, OrderByExpr, OrderByKind, OrderByOptions,
     OrderBySort, Select, SetExpr, Visitor,
 };
+use kalam_sql::column_names::sorted_item;
 use kalam_sql::from_items::{self, NamedItem};
 use kalam_sql::query_shape::QueryShape;
 use kalam_sql::set_function::ROW_FUNCTIONS;
@@ -78,6 +79,10 @@ pub(super) fn add_columns(
     let mut columns = ResultColumns::new(select, names);
     let mut order_by = Vec::new();
     for OrderByExpr { expr, options, .. } in &terms {
+        let item = columns
+            .select()
+            .and_then(|select| sorted_item(&select.projection, expr));
+        let expr = &item.map_or(expr, |(_, own)| own).clone();
         let found = columns.at_position(expr).or_else(|| columns.named(expr));
         let found = found.or_else(|| columns.selecting(expr));
         let is_descending = options.sort == Some(OrderBySort::Desc);

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use kalam_model::OrderColumn;
-use kalam_sql::column_names::contains_subquery;
-use kalam_sql::expr_tree::{Node, SqlType, folded_parts};
+use kalam_sql::column_names::{contains_subquery, sorted_item};
+use kalam_sql::expr_tree::{Node, SqlType};
 use kalam_sql::query_shape::plain_select;
 use kalam_sql::{fold, walk};
-use sqlparser::ast::{self, Distinct, OrderByKind, OrderBySort, SelectItem};
+use sqlparser::ast::{self, Distinct, OrderByKind, OrderBySort};
 
 use super::expressions::unwritten;
 use super::names::{Lookup, reference};
@@ -151,23 +151,18 @@ impl Compiler<'_, '_> {
 
     /// Compiles a term of ORDER BY or DISTINCT ON. A number or an unqualified name refers to an output first.
     fn sort_value(&mut self, term: &ast::Expr, select: Option<&ast::Select>) -> Option<Operand> {
+        if let Some(ast::Select { projection, .. }) = select
+            && let Some((at, _)) = sorted_item(projection, term)
+        {
+            let outputs = &self.current.outputs;
+            return (projection.len() == outputs.len()).then(|| outputs[at].value.clone());
+        }
         if let Some(output) = self.current.output(term)? {
             return Some(output);
         }
         let Some(select) = select else {
             return self.term_value(term);
         };
-        // `ORDER BY count` sorts by `count(*)`, even if a table has a column with that name.
-        let (items, outputs) = (&select.projection, &self.current.outputs);
-        let is_named_call = |at: &usize| {
-            matches!((&items[*at], term), (SelectItem::UnnamedExpr(ast::Expr::Function(call)), ast::Expr::Identifier(name))
-                if folded_parts(&call.name).is_ok_and(|parts| parts == [fold(name)]))
-        };
-        match Vec::from_iter((0..items.len()).filter(is_named_call))[..] {
-            [] => {}
-            [at] if items.len() == outputs.len() => return Some(outputs[at].value.clone()),
-            _ => return None,
-        }
         // The planner prefers the output after DISTINCT, in parentheses, and if the column is not grouped by that name.
         let groups = plain_select(select)?;
         let prefers_source = |name: &ast::Expr| {

@@ -10,7 +10,7 @@ use super::signature::{BIGINT, BOOLEAN, JSON, TEXT};
 use super::strings::{json_strings, offset_after, position_of};
 use super::{Call, Datum, Function};
 use crate::error::Error;
-use search::{Matches, Wanted, compiled};
+use search::{Matches, Wanted, compiled, translate_anchors};
 
 pub(super) const FUNCTIONS: &[Function] = &[
     Function::new("regexp_like", &[Text, Pattern, Pattern], BOOLEAN, |call| {
@@ -90,6 +90,12 @@ pub static REGEXP_MATCH: Function =
         json_strings(call, groups.map(|index| Some(&text[matches.group(index)?])))
     })
     .optional(1);
+
+/// The translation of a computed pattern for the planner's own regular expressions.
+pub static TRANSLATE_ANCHORS: Function =
+    Function::new("translate_anchors", &[Text], TEXT, |call| {
+        translate_anchors(call.text(0)?).map(Datum::text)
+    });
 
 /// Returns whether the first argument contains a match of the second.
 pub(super) fn is_match(call: &Call<'_>, flags: &str) -> Result<bool, Error> {

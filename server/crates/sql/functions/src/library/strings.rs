@@ -184,6 +184,7 @@ pub(super) fn position_of(text: &str, offset: usize) -> usize {
 fn chr<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     let code = call.integer(0)?;
     match u32::try_from(code).ok().and_then(char::from_u32) {
+        Some('\0') => Err(Error::argument("null character not permitted")),
         Some(character) => Ok(Datum::text(character.to_string())),
         None => Err(Error::argument(format!(
             "invalid Unicode scalar value: {code}"

@@ -44,6 +44,9 @@ fn i11_a_changed_construct_is_found_until_the_version_that_changed_it() {
         (V5, V6, "timezone('+02:00', due) < due"),
         (V5, V6, "date_trunc('day', due, '-05:00') < due"),
         (V5, V6, "j::JSONB::TEXT = s"),
+        (V5, V6, "strpos(s, chr(0)) = 0"),
+        (V5, V6, r"s !~ '\bsecret\b'"),
+        (V5, V6, r"regexp_like(s, '\<' || CURRENT_USER())"),
         (V4, V5, "s = encode('a', 'base64')"),
         (V4, V5, "NOT (n > 0 AND lower(encode('a', s)) = s)"),
         (V4, V5, "length(to_tsvector(s)) > 1"),
@@ -85,6 +88,7 @@ fn i11_ordinary_conditions_have_not_changed() {
         "CASE WHEN n > 0 THEN 'a' ELSE s END = encode('a', 'hex')",
         "due > NOW() - INTERVAL '1 day' AND due < '2030-01-01 00:00:00'::TIMESTAMP",
         "due AT TIME ZONE 'Europe/Berlin' < due",
+        r"s ~ '\ya\\b' AND s <> chr(10) AND due > NOW() - INTERVAL '2' DAY",
         "m > 1.5 AND c = 'a' AND s = ANY (ARRAY['a', 'b'])",
     ] {
         assert_eq!(in_condition(sql, &table(), V2), None, "{sql}");
@@ -93,9 +97,13 @@ fn i11_ordinary_conditions_have_not_changed() {
 
 #[test]
 fn i11_an_expression_that_no_longer_compiles_is_found() {
-    let sql = "'A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11' IN (u, s)";
-    let reason = in_condition(sql, &table(), V2);
-    assert_eq!(reason.as_deref(), Some("it no longer compiles"));
+    for (version, sql) in [
+        (V2, "'A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11' IN (u, s)"),
+        (V5, "due > NOW() - INTERVAL '1.5' DAY"),
+    ] {
+        let reason = in_condition(sql, &table(), version);
+        assert_eq!(reason.as_deref(), Some("it no longer compiles"), "{sql}");
+    }
 }
 
 #[test]

@@ -17,7 +17,7 @@ impl Compiler<'_> {
         written: &ast::Interval,
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
-        let text = interval_text(written).ok_or_else(|| needs_planner(ast))?;
+        let text = interval_text(written)?.ok_or_else(|| needs_planner(ast))?;
         self.shared(&TO_INTERVAL, vec![constant(Value::Text(text))], ast)
     }
 
@@ -67,7 +67,7 @@ impl Compiler<'_> {
             let operands = vec![input, self.interval_literal(written, ast)?];
             return self.shared(function, operands, ast).map(Some);
         }
-        let by = interval_text(written)
+        let by = interval_text(written)?
             .and_then(|text| Interval::parse_basic(&text).or_else(|| Interval::parse(&text)));
         let by = match op {
             BinaryOperator::Minus => by.and_then(Interval::negated),

@@ -322,14 +322,26 @@ fn array_elements(array: &Expr) -> Option<Vec<Expr>> {
     }
 }
 
-/// Returns the string of an interval literal, followed by its unit if that is written outside the quotes.
-#[must_use]
-pub fn interval_text(written: &ast::Interval) -> Option<String> {
-    let text = string_literal(&written.value)?;
-    Some(match &written.leading_field {
-        Some(unit) => format!("{text} {unit}"),
-        None => text.to_owned(),
-    })
+/// Returns the string of an interval literal, followed by its unit if that is written outside the quotes. Rejects a literal
+/// such as `INTERVAL '1.5' DAY`, in which PostgreSQL discards everything that is smaller than the unit.
+pub fn interval_text(written: &ast::Interval) -> Result<Option<String>, crate::Error> {
+    use ast::DateTimeField::{Day, Hour, Minute, Month, Year};
+    let Some(text) = string_literal(&written.value) else {
+        return Ok(None);
+    };
+    let is_whole = |number: f64| number.fract() == 0.0;
+    match &written.leading_field {
+        Some(unit @ (Year | Month | Day | Hour | Minute))
+            if !text.trim().parse::<f64>().is_ok_and(is_whole) =>
+        {
+            Err(crate::Error::unsupported_with_hint(
+                format!("an interval with {unit} after anything but a whole number"),
+                "write the unit inside the quotes, as in INTERVAL '1.5 days'",
+            ))
+        }
+        Some(unit) => Ok(Some(format!("{text} {unit}"))),
+        None => Ok(Some(text.to_owned())),
+    }
 }
 
 /// Returns the contents of a string literal, which may be in parentheses.

@@ -31,10 +31,15 @@ pub(super) fn array_of_query(expr: &mut Expr) -> Result<(), Error> {
             "the subquery of ARRAY() must be a SELECT of one column",
         ));
     };
-    let order = query
-        .order_by
-        .as_ref()
-        .map_or_else(String::new, |order| format!(" {order}"));
+    let mut order = query.order_by.clone();
+    if let Some(ast::OrderByKind::Expressions(keys)) = order.as_mut().map(|own| &mut own.kind) {
+        for key in keys {
+            if crate::column_names::sorted_item(std::slice::from_ref(item), &key.expr).is_some() {
+                key.expr.clone_from(value);
+            }
+        }
+    }
+    let order = order.map_or_else(String::new, |order| format!(" {order}"));
     let mut unordered = query.clone();
     unordered.order_by = None;
     // A subquery in FROM cannot refer to the outer query, so a plain query gets the aggregate in its own select list.

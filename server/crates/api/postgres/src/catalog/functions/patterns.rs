@@ -53,7 +53,9 @@ impl Operator {
             &if self.is_like {
                 like_to_regex(pattern)?
             } else {
-                pattern.to_string()
+                kalam_sql::functions::translate_anchors(pattern).map_err(|error| {
+                    Error::new(sqlstate::INVALID_REGULAR_EXPRESSION, error.to_string())
+                })?
             },
         ]
         .concat();

@@ -154,11 +154,6 @@ impl AggregateUDFImpl for CorrectedAggregate {
             name if args.is_distinct && lacks_distinct(name) => Ok(Box::new(DistinctRows::new(
                 AggregateCall::new(self.clone(), &args),
             ))),
-            name @ ("sum" | "avg")
-                if args.is_distinct && self.inner.inner().is::<IntervalAggregate>() =>
-            {
-                not_impl_err!("DISTINCT in `{name}` of intervals is not supported")
-            }
             "percentile_cont" if !args.expr_fields[0].data_type().is_null() => {
                 Ok(Box::new(Percentile::new(&args)?))
             }

@@ -1,5 +1,5 @@
 //! `lead`, `lag` and `nth_value` for the calls that DataFusion cannot evaluate: those whose offset or default differs
-//! between rows. It also evaluates `lead` and `lag` with IGNORE NULLS.
+//! between rows. It also evaluates `lead` and `lag` with IGNORE NULLS, and rejects a position below 1, which DataFusion accepts.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use datafusion::common::{Result, ScalarValue, plan_err};
 use datafusion::logical_expr::function::{PartitionEvaluatorArgs, WindowUDFFieldArgs};
 use datafusion::logical_expr::{PartitionEvaluator, Signature, WindowUDF, WindowUDFImpl};
 
-use super::scalar_function::strict_cast;
+use super::scalar_function::{sql_error, strict_cast};
 
 /// Returns the version of `function` that reads all of its arguments from each row.
 pub(crate) fn with_row_arguments(function: &Arc<WindowUDF>) -> Arc<WindowUDF> {
@@ -129,6 +129,10 @@ impl PartitionEvaluator for Evaluator {
             .is_valid(self.row)
             .then(|| partition.offsets.value(self.row));
         self.row += 1;
+        if position.is_some_and(|position| position < 1) {
+            let message = "argument of nth_value must be greater than zero";
+            return Err(sql_error(kalam_sql::Error::argument(message)));
+        }
         match position.and_then(|position| partition.nth(frame, position)) {
             Some(row) => ScalarValue::try_from_array(&arguments[0], row),
             None => ScalarValue::try_from(arguments[0].data_type()),

@@ -7,13 +7,13 @@ use datafusion::sql::sqlparser::ast::{
     Expr, Ident, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableFactor,
     VisitorMut,
 };
-use kalam_sql::column_names::{contains_subquery, postgres_name, written_name};
+use kalam_sql::column_names::{contains_subquery, postgres_name, select_list, written_name};
 use kalam_sql::from_items::joins_by_name;
 use kalam_sql::{fold, walk};
 
 use super::from_clause::{factors, qualifier};
 use super::group_by_key::reference;
-use super::order_by_names::resolve_unnamed_columns;
+use super::order_by_names::{resolve_unnamed_columns, terms};
 use super::whole_rows::json_row_names;
 use crate::common::identifiers::unqualified_name;
 use crate::common::plan_inspection::contains_expr;
@@ -28,12 +28,16 @@ pub(super) fn disambiguate_columns(query: &mut Query) {
     impl VisitorMut for Numbers {
         type Break = ();
         fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
-            resolve_unnamed_columns(query);
+            resolve_unnamed_columns(
+                terms(&mut query.order_by, &mut None),
+                select_list(&query.body),
+            );
             ControlFlow::Continue(())
         }
 
         // This runs before nested queries are rewritten, because their original text is part of the name.
         fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+            resolve_unnamed_columns(terms(&mut None, &mut select.distinct), &select.projection);
             let is_in_wildcard = wildcard_columns(select);
             let mut uses = BTreeMap::new();
             for item in &mut select.projection {

@@ -67,7 +67,9 @@ impl VisitorMut for OperatorRewriter {
 
     // This runs before the children are visited, so that a number is seen together with its sign.
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
-        normalize_interval(expr);
+        if let Err(error) = normalize_interval(expr) {
+            return ControlFlow::Break(error);
+        }
         let replacement = array_comparison_as_list(expr)
             .or_else(|| any_as_all(expr))
             .or_else(|| rewrite_cast(expr))
@@ -121,11 +123,11 @@ fn is_array_comparison(expr: &Expr) -> bool {
 }
 
 /// Rewrites an interval literal in the format that DataFusion parses.
-fn normalize_interval(expr: &mut Expr) {
+fn normalize_interval(expr: &mut Expr) -> Result<(), Error> {
     match expr {
         Expr::Interval(interval) => {
             if let Some(text) =
-                interval_text(interval).and_then(|text| ArrowText::Interval.rewrite(&text))
+                interval_text(interval)?.and_then(|text| ArrowText::Interval.rewrite(&text))
             {
                 *interval.value = Expr::value(Value::SingleQuotedString(text));
                 interval.leading_field = None;
@@ -137,6 +139,7 @@ fn normalize_interval(expr: &mut Expr) {
         }
         _ => {}
     }
+    Ok(())
 }
 
 /// Rewrites `x < ANY (array)` to `NOT x >= ALL (array)`. DataFusion's ANY ignores NULL elements, but its ALL does not.

@@ -10,43 +10,26 @@ use kalam_sql::ast::{
     Distinct, Expr, GroupByExpr, OrderBy, OrderByKind, PipeOperator, Query, Select, SelectItem,
     SetExpr, Value, WildcardAdditionalOptions,
 };
+use kalam_sql::column_names::sorted_item;
 use kalam_sql::fold;
 
 use super::RelationLookup;
 use super::expression_builders::{scope_operator, visit_own_expressions};
 use super::from_sources::{name_of, quoted};
 use super::group_by_key::{expression_of, is_aggregate, reference};
-use crate::common::identifiers::unqualified_name;
 use crate::error::Error;
 use crate::limits::plan_size::CopyBudget;
 use crate::semantics::scope_operators::INPUT_OR_RESULT;
 
-/// Resolves `ORDER BY count` after `SELECT count(*)`. It must run before the result columns get generated names.
-pub(super) fn resolve_unnamed_columns(query: &mut Query) {
-    let mut body = &*query.body;
-    while let SetExpr::SetOperation { left, .. } = body {
-        body = left;
-    }
-    let SetExpr::Select(select) = body else {
-        return;
-    };
-    let items = &select.projection;
-    for term in terms(&mut query.order_by, &mut None) {
-        let Some((None, name)) = reference(term) else {
-            continue;
-        };
-        let is_call = |item: &SelectItem| {
-            matches!(item, SelectItem::UnnamedExpr(Expr::Function(call))
-                if unqualified_name(&call.name).as_ref() == Some(&name))
-        };
-        if let [at] = Vec::from_iter((0..items.len()).filter(|at| is_call(&items[*at])))[..]
-            && items.iter().filter_map(name_of).all(|own| own != name)
-            && let Some(call) = expression_of(&items[at])
-        {
+/// Resolves `ORDER BY count` after `SELECT count(*)`, and `ORDER BY id` after `SELECT id::text`. It must run before the
+/// result columns get generated names.
+pub(super) fn resolve_unnamed_columns(terms: Vec<&mut Expr>, items: &[SelectItem]) {
+    for term in terms {
+        if let Some((at, expr)) = sorted_item(items, term) {
             // After a wildcard, the position of a result column is not known.
             *term = match items[..at].iter().all(|item| expression_of(item).is_some()) {
                 true => Expr::value(Value::Number((at + 1).to_string(), false)),
-                false => call.clone(),
+                false => expr.clone(),
             };
         }
     }

@@ -144,6 +144,13 @@ impl<'a> ExprScope<'a> {
                     subquery,
                 )?;
             }
+            // DataFusion would match the characters of UTF-8 instead of bytes, and ignore the escapes of `bytea`.
+            Expr::Like(_) if parts.iter().any(|own| own.data_type == ArrowType::Binary) => {
+                let hint = "match a string: convert_from(x, 'UTF8') or encode(x, 'hex')";
+                return Err(
+                    crate::error::Error::unsupported_with_hint("LIKE on BYTES", hint).external(),
+                );
+            }
             Expr::Case(case) => *parts = branches(case, parts)?,
             Expr::ScalarFunction(call) if ArrayCall::of(&call.func).is_some() => parts.clear(),
             Expr::ScalarFunction(call) if call.name() == "json_sort_key" => {
@@ -180,7 +187,7 @@ impl<'a> ExprScope<'a> {
                     &mut call.func,
                     call.params.distinct,
                     &mut Operand::all(&mut call.params.args, &mut *parts),
-                );
+                )?;
                 if let [argument] = &parts[..] {
                     correct_in_groups(&mut call.func, &argument.data_type, call.params.distinct);
                 }
@@ -426,7 +433,7 @@ fn operator(operator: Operator, sides: &mut [Operand<'_>]) -> Result<Option<Expr
         | Operator::RegexIMatch
         | Operator::RegexNotMatch
         | Operator::RegexNotIMatch => {
-            function_calls::translate_anchors(&mut sides[1]);
+            function_calls::translate_anchors(&mut sides[1])?;
             function_calls::dot_matches_newline(&mut sides[1]);
         }
         _ if is_comparison(operator) => unify(sides, CoercionContext::Comparison)?,

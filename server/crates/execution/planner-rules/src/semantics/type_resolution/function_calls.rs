@@ -32,7 +32,7 @@ use crate::semantics::functions::decimal_arithmetic::{
 use crate::semantics::functions::generate_series::SeriesValues;
 use crate::semantics::functions::list_conversions::SplitJson;
 use crate::semantics::functions::round_to_even::RoundToEven;
-use crate::semantics::functions::scalar_function::Kernel;
+use crate::semantics::functions::scalar_function::{Kernel, sql_error};
 use crate::semantics::functions::shared;
 use crate::semantics::functions::strings::Upper;
 use crate::semantics::functions::vector_distance::VectorDistance;
@@ -184,7 +184,7 @@ fn scalar_arguments(name: &str, args: &mut [Operand<'_>]) -> Result<()> {
         ("make_array", _) if is_declared => unify(args, CoercionContext::Choice)?,
         _ if CHOICE_FUNCTIONS.contains(&name) => unify_alternatives(args, CoercionContext::Choice)?,
         ("regexp_like", [_, pattern, options @ ..]) => {
-            translate_anchors(pattern);
+            translate_anchors(pattern)?;
             if !options
                 .iter()
                 .any(|flags| flags.text().is_some_and(|flags| flags.contains('m')))
@@ -201,13 +201,18 @@ pub(super) fn aggregate(
     function: &mut Arc<AggregateUDF>,
     is_distinct: bool,
     args: &mut [Operand<'_>],
-) {
+) -> Result<()> {
     match (function.name(), &mut *args) {
         (name @ ("sum" | "avg" | "min" | "max"), [span]) if is_time_span(span.data_type()) => {
-            // DataFusion compares the differences of timestamps correctly, and only its sums can remove duplicates.
+            // DataFusion compares the differences of timestamps correctly.
             let is_sum = matches!(name, "sum" | "avg");
             let is_interval = matches!(span.data_type(), ArrowType::Interval(_));
-            if (is_sum && !is_distinct) || (!is_sum && is_interval) {
+            if is_sum && is_distinct {
+                let what = format!("DISTINCT in `{name}` of intervals");
+                let hint = "select the DISTINCT intervals in a subquery";
+                return Err(Error::unsupported_with_hint(what, hint).external());
+            }
+            if is_sum || is_interval {
                 correct_for_intervals(function);
             }
         }
@@ -227,6 +232,7 @@ pub(super) fn aggregate(
         ) => {}
         _ => inexact_arguments(args),
     }
+    Ok(())
 }
 
 pub(super) fn window(call: &mut WindowFunction, types: &mut [TypeInfo]) -> Result<()> {
@@ -235,8 +241,14 @@ pub(super) fn window(call: &mut WindowFunction, types: &mut [TypeInfo]) -> Resul
         WindowFunctionDefinition::WindowUDF(function) => {
             let is_shift = matches!(function.name(), "lead" | "lag");
             let reads_rows = args.iter().skip(1).any(|own| own.expr.any_column_refs());
-            if (is_shift && call.params.null_treatment == Some(NullTreatment::IgnoreNulls))
-                || (reads_rows && (is_shift || function.name() == "nth_value"))
+            let ignores_nulls = call.params.null_treatment == Some(NullTreatment::IgnoreNulls);
+            let position = args.get(1).and_then(|own| own.expr.as_literal());
+            let is_positive = matches!(
+                position,
+                Some(ScalarValue::Int32(Some(1..)) | ScalarValue::Int64(Some(1..)))
+            );
+            if (is_shift && (ignores_nulls || reads_rows))
+                || (function.name() == "nth_value" && !is_positive)
             {
                 *function = with_row_arguments(function);
             }
@@ -247,7 +259,7 @@ pub(super) fn window(call: &mut WindowFunction, types: &mut [TypeInfo]) -> Resul
             }
         }
         WindowFunctionDefinition::AggregateUDF(function) => {
-            aggregate(function, call.params.distinct, &mut args);
+            aggregate(function, call.params.distinct, &mut args)?;
             if let Some(first) = args.first() {
                 correct_in_window(function, first.data_type());
             }
@@ -417,15 +429,17 @@ pub(super) fn prepare_for_concat(parts: &mut [Operand<'_>]) {
     }
 }
 
-/// Lets a constant regular expression use `\Z` and `\y`.
-pub(super) fn translate_anchors(pattern: &mut Operand<'_>) {
-    if let Some(text) = pattern
-        .text()
-        .filter(|text| text.contains(r"\Z") || text.contains(r"\y"))
-    {
-        let translated = kalam_sql::functions::translate_anchors(text);
+/// Gives the anchors of a regular expression, such as `\y`, the meaning that they have in PostgreSQL.
+pub(super) fn translate_anchors(pattern: &mut Operand<'_>) -> Result<()> {
+    if let Some(text) = pattern.text() {
+        let translated = functions::translate_anchors(text).map_err(sql_error)?;
         pattern.replace(ScalarValue::Utf8(Some(translated)));
+    } else if *pattern.data_type() == ArrowType::Utf8 {
+        pattern.wrap(ArrowType::Utf8, |pattern| {
+            shared::scalar_function(&functions::TRANSLATE_ANCHORS).call(vec![pattern])
+        });
     }
+    Ok(())
 }
 
 /// Makes `.` in a regular expression also match a newline, as in PostgreSQL.

@@ -103,8 +103,8 @@ fn compile(call: &Call<'_>, pattern: &str, flags: &str, wanted: Wanted) -> Resul
         return Err(too_large());
     }
     let source = match flags.replace('g', "") {
-        flags if flags.is_empty() => translate_anchors(pattern),
-        flags => format!("(?{flags}){}", translate_anchors(pattern)),
+        flags if flags.is_empty() => translate_anchors(pattern)?,
+        flags => format!("(?{flags}){}", translate_anchors(pattern)?),
     };
     let is_lazy = flags.contains('U')
         || ["*?", "+?", "??", "}?"]
@@ -159,18 +159,30 @@ fn compile(call: &Call<'_>, pattern: &str, flags: &str, wanted: Wanted) -> Resul
     Err(too_large())
 }
 
-/// Replaces PostgreSQL's `\Z` (the end of the string) and `\y` (a word boundary) by the `\z` and `\b` of the `regex` crate.
-#[must_use]
-pub fn translate_anchors(pattern: &str) -> String {
+/// Replaces PostgreSQL's `\Z` (the end of the string), `\y` (a word boundary) and `\Y` by the `\z`, `\b` and `\B` of the `regex`
+/// crate. Rejects the forms that are a word boundary in only one of the two, such as `\b`, which is a backspace in PostgreSQL.
+pub fn translate_anchors(pattern: &str) -> Result<String, Error> {
+    let ambiguous = |form: &str| Error::UnsupportedValue {
+        what: format!("`{form}` in a regular expression"),
+        hint: Some(
+            r"write \y for a word boundary, \Y for any other position, and < or > without a backslash",
+        ),
+    };
+    let brackets = ["[[:<:]]", "[[:>:]]"];
+    if let Some(form) = brackets.into_iter().find(|form| pattern.contains(*form)) {
+        return Err(ambiguous(form));
+    }
     let mut is_escaped = false;
-    let translate = |character| {
+    let translate = |character: char| {
         let translated = match (is_escaped, character) {
             (true, 'Z') => 'z',
             (true, 'y') => 'b',
+            (true, 'Y') => 'B',
+            (true, 'b' | 'B' | '<' | '>') => return Err(ambiguous(&format!("\\{character}"))),
             _ => character,
         };
         is_escaped = !is_escaped && character == '\\';
-        translated
+        Ok(translated)
     };
     pattern.chars().map(translate).collect()
 }
