@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use kalam_model::{GroupLayout, MemberId, RaftGroup};
+use kalam_model::{Generation, GroupLayout, MemberId, RaftGroup};
 use kalam_store::raft_records::{GroupKey, RaftKey};
 use kalam_store::{Batch, Outbox, Reader, raft_groups};
 use openraft::BasicNode;
@@ -47,6 +47,14 @@ pub(crate) fn read<T: DeserializeOwned>(
         .map_err(io::Error::other)?
         .map(|bytes| decode(&bytes))
         .transpose()
+}
+
+/// Returns the generation of this node's replica of a group, or `None` if the replica was deleted.
+pub(crate) fn stored_generation(
+    reader: &impl Reader,
+    group: RaftGroup,
+) -> io::Result<Option<Generation>> {
+    Ok(read(reader, RaftKey::Generation.of(group))?.unwrap_or(Some(0)))
 }
 
 /// A log id.
@@ -127,7 +135,7 @@ impl From<VoteRecord> for Vote {
 }
 
 /// A Raft membership.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct MembershipRecord {
     /// One set of voters, or two during a change (joint consensus).
     pub voters: Vec<BTreeSet<NodeId>>,
@@ -204,7 +212,7 @@ impl TryFrom<EntryRecord> for Entry {
 }
 
 /// The state machine's Raft state. It is committed in the same batch as the entries' effects (I3).
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct AppliedState {
     pub last: Option<Position>,
     /// The last applied proposal of each node in the membership.
@@ -217,7 +225,7 @@ pub(crate) struct AppliedState {
 }
 
 /// The place of a group's state in a split cluster.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SplitState {
     pub layout: GroupLayout,
     /// The number of the main group's outbox records that a user group has applied.

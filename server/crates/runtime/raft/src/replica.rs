@@ -26,6 +26,7 @@ mod read_index;
 mod receive_snapshot;
 mod recover_group;
 mod relay;
+mod release_hold;
 mod remote_source;
 mod replica_lifecycle;
 mod route;
@@ -62,7 +63,7 @@ use crate::log::Log;
 use crate::options::ClusterOptions;
 use crate::records::Position;
 use crate::send_queue::SendQueue;
-use crate::state_machine::{Drafts, MarkedSnapshots, Outputs, SharedState, StateMachine};
+use crate::state_machine::{Drafts, Hold, MarkedSnapshots, Outputs, SharedState, StateMachine};
 use crate::transport::{Links, Peer, Peers, RaftNetwork, SnapshotTransfers};
 use crate::types::{NodeId, member_id, replica_id};
 use crate::watched::Watched;
@@ -83,6 +84,9 @@ pub(crate) struct ReplicaState<E: Environment> {
     clocks: Arc<Clocks>,
     serving: Watched<Serving>,
     is_stopped: Arc<Watched<bool>>,
+    hold: Arc<Watched<Hold>>,
+    /// The reason why the hold continues, if that is another node.
+    hold_reason: Watched<Option<String>>,
     /// The last term whose leadership this node has tried to hand over. It cannot lead in that term again.
     handed_over: Mutex<Option<Term>>,
     shared: Arc<SharedState>,
@@ -224,6 +228,8 @@ impl<E: Environment> ReplicaState<E> {
             clocks: main.map_or_else(Arc::default, |main| Arc::clone(&main.clocks)),
             serving: Watched::default(),
             is_stopped: outputs.is_stopped,
+            hold: outputs.hold,
+            hold_reason: Watched::default(),
             handed_over: Mutex::default(),
             shared: outputs.shared,
             outbox: outputs.outbox,
@@ -269,6 +275,7 @@ impl<E: Environment> ReplicaState<E> {
         self.spawn(Self::send_proposals);
         self.spawn(Self::expire_proposals);
         self.spawn(Self::confirm_reads);
+        self.spawn(Self::release_holds);
         if self.group.is_main() {
             self.spawn(Self::elect_when_leader_exits);
             self.spawn(Self::retain_log);

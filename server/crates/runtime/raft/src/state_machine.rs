@@ -6,6 +6,7 @@ mod apply;
 mod apply_log;
 mod delete_replica;
 mod draft;
+mod hold;
 mod install;
 mod marked_snapshots;
 
@@ -25,6 +26,7 @@ use tokio::sync::{mpsc, oneshot};
 
 pub(crate) use apply_log::apply_log;
 pub(crate) use draft::ExpectedWrite;
+pub(crate) use hold::Hold;
 pub(crate) use install::{StagedSnapshot, finish_interrupted_install};
 pub(crate) use marked_snapshots::MarkedSnapshots;
 
@@ -65,6 +67,7 @@ pub(crate) struct Outputs {
     pub shared: Arc<SharedState>,
     /// Set when the group leaves this node. Nothing is applied afterwards.
     pub is_stopped: Arc<Watched<bool>>,
+    pub hold: Arc<Watched<Hold>>,
 }
 
 impl Outputs {
@@ -89,6 +92,7 @@ impl Outputs {
             outbox,
             shared,
             is_stopped: Arc::default(),
+            hold: Arc::default(),
         }
     }
 }
@@ -169,7 +173,9 @@ impl Drafts {
 /// The handle of one group's task on the `kalam-apply` thread.
 pub(crate) struct StateMachine<E: Environment> {
     group: RaftGroup,
-    shared: Arc<SharedState>,
+    pub outputs: Outputs,
+    /// The last entry that openraft knows to be applied. A fetched snapshot can be ahead of it.
+    reported: Option<Position>,
     store: Store,
     log: Log<E>,
     work: mpsc::Sender<QueuedWork>,
@@ -184,14 +190,15 @@ impl<E: Environment> StateMachine<E> {
         applier: Applier,
         outputs: Outputs,
     ) -> io::Result<Self> {
-        let (group, shared) = (applier.group(), Arc::clone(&outputs.shared));
+        let group = applier.group();
         let state = AppliedState::read(&store.snapshot(), group)?;
+        let reported = state.last;
         let mut worker = Worker {
             environment: Arc::clone(environment),
             store: store.clone(),
             applier,
             state,
-            outputs,
+            outputs: outputs.clone(),
             marks: Vec::new(),
             has_member_changes: group.is_main(),
             expected: None,
@@ -207,7 +214,7 @@ impl<E: Environment> StateMachine<E> {
                     return;
                 }
                 let _ = done.send(match work {
-                    Work::Apply(entries) => worker.apply(entries),
+                    Work::Apply(entries) => worker.apply_or_hold(&entries, turn).await,
                     Work::Install(snapshot) => worker.install(snapshot, turn).await,
                     Work::StartDraft(write, finished) => {
                         worker.start_draft(write, finished);
@@ -222,7 +229,8 @@ impl<E: Environment> StateMachine<E> {
         })?;
         Ok(Self {
             group,
-            shared,
+            outputs,
+            reported,
             store: store.clone(),
             log,
             work,
@@ -240,7 +248,8 @@ impl<E: Environment> StateMachine<E> {
             return Ok(());
         };
         self.log.wait_until_synced(last.log_id.index).await?;
-        self.shared
+        self.outputs
+            .shared
             .wait_for_main_group(entries.iter().map(relayed_end).fold(0, u64::max))
             .await;
         self.run(Work::Apply(entries)).await
@@ -270,6 +279,7 @@ impl<E: Environment> RaftStateMachine<E::Types> for StateMachine<E> {
         let (mut entries, mut responders, mut bytes) = (Vec::new(), Vec::new(), 0);
         while let Some((entry, responder)) = committed.try_next().await? {
             bytes += entry_bytes(&entry);
+            self.reported = Some(entry.log_id.into());
             entries.push(entry);
             responders.extend(responder);
             if bytes >= APPLY_BYTES_MAX {
@@ -285,15 +295,22 @@ impl<E: Environment> RaftStateMachine<E::Types> for StateMachine<E> {
         Ok(())
     }
 
+    /// openraft requires that a snapshot has no entry beyond its commit index.
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
+        let is_ahead = self.outputs.applied.get() > self.reported;
+        (force || !is_ahead).then(|| SnapshotBuilder(self.store.snapshot(), self.group))
+    }
+
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         SnapshotBuilder(self.store.snapshot(), self.group)
     }
 
     async fn install_snapshot(
         &mut self,
-        _: &SnapshotMeta,
+        meta: &SnapshotMeta,
         snapshot: SnapshotData,
     ) -> io::Result<()> {
+        self.reported = meta.last_log_id.map(Position::from);
         self.run(Work::Install(snapshot)).await
     }
 

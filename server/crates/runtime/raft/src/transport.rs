@@ -25,4 +25,4 @@ pub(crate) use links::Links;
 pub(crate) use peers::{Peer, Peers, RequestError};
 pub(crate) use proxy::serve_as_proxy;
 pub(crate) use raft_network::RaftNetwork;
-pub(crate) use send_snapshot::{SNAPSHOT_PART_WAIT_MAX, SnapshotTransfers};
+pub(crate) use send_snapshot::{SNAPSHOT_PART_WAIT_MAX, SnapshotTransfers, send_parts};

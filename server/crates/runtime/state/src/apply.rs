@@ -49,7 +49,6 @@ mod write;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kalam_model::topic::TopicDef;
 use kalam_model::{
     ApplyResult, Command, FileTask, GroupLayout, IndexDef, OutboxRecord, PendingSegment, RaftGroup,
     Rejection, Scope, SeqId, TableDef, TableKind, TableNumber, UserId,
@@ -118,8 +117,8 @@ pub struct Applier {
     foreign_keys: Arc<ForeignKeys>,
     /// The data group's copies of the topic definitions.
     topic_sources: TopicSources,
-    /// The last topic whose outdated condition a command has evaluated.
-    outdated_topic: Option<Arc<TopicDef>>,
+    /// Whether a command has evaluated an outdated topic condition.
+    has_used_outdated_condition: bool,
     /// The segments that are being written, at most one per slice.
     pending_segments: BTreeMap<Slice, PendingSegment>,
     /// The ids of the storages that are buckets. `None` on a single node, which maintains all storages alike.
@@ -181,7 +180,7 @@ impl Applier {
             catalog: Arc::new(catalog.unwrap_or_default()),
             catalog_changed: false,
             topic_sources: TopicSources::new(topics, &schemas),
-            outdated_topic: None,
+            has_used_outdated_condition: false,
             member_queries: member_queries(&schemas),
             foreign_keys: Arc::default(),
             schemas,
@@ -232,9 +231,10 @@ impl Applier {
         self.catalog_changed
     }
 
-    /// Returns a topic whose condition was evaluated since the last call, if an earlier release may have had another result.
-    pub fn take_outdated_topic(&mut self) -> Option<Arc<TopicDef>> {
-        self.outdated_topic.take()
+    /// Returns whether a command since the last call has evaluated a topic condition for which an earlier release may have had
+    /// another result.
+    pub fn take_outdated_condition(&mut self) -> bool {
+        std::mem::take(&mut self.has_used_outdated_condition)
     }
 
     /// Collects the row changes of `tables` in the effects, starting with the next command.

@@ -87,13 +87,13 @@ async fn i6_builds_of_one_protocol_upgrade_node_by_node_under_load() {
 }
 
 /// Returns the statements that one node applies only after its upgrade. That node catches up between two rounds, so each
-/// round has its own objects.
+/// round has its own objects. The result of a cast to FLOAT has changed, so the node needs a snapshot for the INSERT.
 fn missed_statements(round: u32) -> String {
     format!(
         "CREATE SHARED TABLE posts{round} (id SERIAL PRIMARY KEY, body TEXT DEFAULT md5('a') CHECK (length(body) < 99));
         CREATE INDEX ON posts{round} USING fulltext (body);
         CREATE POLICY early ON posts{round} FOR SELECT USING (id < 100);
-        CREATE TOPIC news{round}; ALTER TOPIC news{round} ADD SOURCE posts{round} ON INSERT WHERE body <> 'quiet';
+        CREATE TOPIC news{round}; ALTER TOPIC news{round} ADD SOURCE posts{round} ON INSERT WHERE body <> 'quiet' AND id::FLOAT > 0;
         INSERT INTO posts{round} (body) VALUES ('loud'), ('quiet');
         CREATE USER gone{round} WITH INTERNAL ROLE user; DROP USER gone{round} PURGE"
     )

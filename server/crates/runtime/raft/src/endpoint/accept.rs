@@ -115,17 +115,11 @@ impl<E: Environment> Endpoint<E> {
         cluster: ClusterId,
         member: MemberId,
     ) -> Response<&Arc<ReplicaState<E>>> {
+        let other_node = |description: &str| Err(Refusal::OtherNode(description.to_owned()));
         match self.identity.get() {
-            None => Err(Refusal::failed(
-                "the node at this address has an empty data directory",
-            )),
-            Some(own) if own.cluster != cluster => Err(Refusal::failed(
-                "the node at this address belongs to another cluster",
-            )),
-            Some(own) if own.member != member => Err(Refusal::failed(format!(
-                "the node at this address is node {}",
-                own.member
-            ))),
+            None => other_node("has an empty data directory"),
+            Some(own) if own.cluster != cluster => other_node("belongs to another cluster"),
+            Some(own) if own.member != member => other_node(&format!("is node {}", own.member)),
             Some(_) => self
                 .replica
                 .get()

@@ -39,6 +39,9 @@ impl<E: Environment> Endpoint<E> {
     /// Returns the reason why this node cannot serve requests yet. Brings the member's own record up to date.
     async fn obstacle(&self) -> Result<Option<String>, Error> {
         let (id, replica) = (self.identity()?.member, self.replica()?.state());
+        if let Some(reason) = replica.hold_reason() {
+            return Ok(Some(reason));
+        }
         match replica.catch_up(Duration::ZERO).await {
             Ok(_) => {}
             Err(kalam_state::Error::NoLeader) => {

@@ -23,7 +23,7 @@ use crate::environment::Environment as _;
 use crate::log::Log;
 use crate::proposal::{Commands, Proposal, Sender};
 use crate::records::{AppliedState, Position};
-use crate::state_machine::{Outputs, StateMachine};
+use crate::state_machine::{Hold, Outputs, StateMachine};
 use crate::types::{Entry, LogId, Payload, Vote};
 
 type ProcessLog = Log<ProcessEnvironment>;
@@ -237,10 +237,9 @@ async fn i2_an_entry_of_an_earlier_release_does_not_get_the_new_result_of_a_topi
             }),
         };
         let entries = vec![entry(1, &definitions), entry(2, &[write.encode()])];
-        let outcome = state_machine.apply_when_synced(entries).await;
-        assert_eq!(outcome.is_ok(), is_applied, "{outcome:?}");
-        if let Err(error) = outcome {
-            assert!(error.to_string().contains("`default.news`"), "{error}");
+        tokio::select! {
+            outcome = state_machine.apply_when_synced(entries) => outcome.unwrap(),
+            hold = state_machine.outputs.hold.wait_until(Hold::is_waiting) => assert!(hold == Hold::At(2)),
         }
         let applied = AppliedState::read(&fixture.store.latest_snapshot(), RaftGroup::MAIN);
         let index = applied.unwrap().last.unwrap().index;

@@ -12,8 +12,8 @@ use openraft::Snapshot;
 
 use super::ReplicaState;
 use crate::environment::{Environment, timeout};
-use crate::records::VoteRecord;
-use crate::state_machine::{SnapshotData, StagedSnapshot};
+use crate::records::{AppliedState, VoteRecord};
+use crate::state_machine::{Hold, SnapshotData, StagedSnapshot};
 use crate::transport::messages::{Response, SnapshotHeader};
 use crate::transport::{Connection, SNAPSHOT_PART_WAIT_MAX};
 
@@ -30,22 +30,16 @@ impl<E: Environment> ReplicaState<E> {
         if let Ok(vote) = &installed {
             let _ = connection.send(&Response::Ok(*vote)).await;
         }
-        // The parts remain if the transfer broke or openraft ignored the snapshot.
-        self.on_disk(|environment, store, group| {
-            StagedSnapshot::discard(environment, store, group)?;
-            raft_records::compact_snapshot_parts(store, group);
-            Ok(())
-        })
-        .await?;
+        self.discard_staged().await?;
         installed.map(drop)
     }
 
-    async fn stage_and_install(
+    /// Stores the parts of a snapshot. The caller holds `SnapshotTransfers::receiving` until it has discarded them.
+    pub(super) async fn stage(
         &self,
         connection: &mut Connection<E::Stream>,
-    ) -> io::Result<VoteRecord> {
-        let header = timeout::<E, _>(SNAPSHOT_PART_WAIT_MAX, connection.receive());
-        let SnapshotHeader { vote, state } = header.await.ok_or(io::ErrorKind::TimedOut)??;
+        state: AppliedState,
+    ) -> io::Result<StagedSnapshot> {
         let mut staged = self
             .on_disk(|environment, store, group| {
                 StagedSnapshot::begin(environment, store, group, state)
@@ -65,7 +59,32 @@ impl<E: Environment> ReplicaState<E> {
         self.shared
             .wait_for_main_group(staged.state.split.unwrap_or_default().received)
             .await;
-        self.wait_for_pending_applies().await?;
+        Ok(staged)
+    }
+
+    /// Deletes the parts, which remain if the transfer broke or the snapshot was ignored.
+    pub(super) async fn discard_staged(&self) -> io::Result<()> {
+        self.on_disk(|environment, store, group| {
+            StagedSnapshot::discard(environment, store, group)?;
+            raft_records::compact_snapshot_parts(store, group);
+            Ok(())
+        })
+        .await
+    }
+
+    async fn stage_and_install(
+        &self,
+        connection: &mut Connection<E::Stream>,
+    ) -> io::Result<VoteRecord> {
+        let header = timeout::<E, _>(SNAPSHOT_PART_WAIT_MAX, connection.receive());
+        let SnapshotHeader { vote, state } = header.await.ok_or(io::ErrorKind::TimedOut)??;
+        let staged = self.stage(connection, state).await?;
+        tokio::select! {
+            biased;
+            // Releasing the hold needs the staging area.
+            _ = self.hold.wait_until(Hold::is_waiting) => return Err(io::Error::other("an entry is held")),
+            waited = self.wait_for_pending_applies() => waited?,
+        }
         let (before, last) = (self.applied.get(), staged.state.last);
         let snapshot = Snapshot {
             meta: staged.state.snapshot_meta()?,

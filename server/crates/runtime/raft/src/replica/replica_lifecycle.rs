@@ -8,7 +8,6 @@ use kalam_model::{Generation, Placement, RaftGroup};
 use kalam_state::Applier;
 use kalam_state::cluster::{Cluster, EraseGroups, Target};
 use kalam_store::Snapshot;
-use kalam_store::raft_records::RaftKey;
 use tokio::sync::oneshot;
 
 use super::ReplicaState;
@@ -77,10 +76,8 @@ impl<E: Environment> ReplicaState<E> {
     }
 
     fn stored_generation(&self, group: RaftGroup) -> Result<Option<Generation>, Error> {
-        Ok(
-            records::read(&self.store.latest_snapshot(), RaftKey::Generation.of(group))?
-                .unwrap_or(Some(0)),
-        )
+        let snapshot = self.store.latest_snapshot();
+        Ok(records::stored_generation(&snapshot, group)?)
     }
 
     async fn keep_replica_placed(

@@ -92,6 +92,7 @@ impl<E: Environment> ReplicaState<E> {
                 Ok(())
             }
             Purpose::Snapshot => self.receive_snapshot(connection).await,
+            Purpose::FetchSnapshot => self.serve_snapshot(connection).await,
         }
     }
 

@@ -3,15 +3,14 @@
 
 use std::io;
 use std::iter::Peekable;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use kalam_model::member::PROTOCOL;
 use kalam_model::{ApplyResult, Command, MemberCommand, MetaCommand};
 use kalam_state::cluster::MarkedSnapshot;
 use kalam_state::{Applier, Draft, Drafter};
 use kalam_store::{Batch, Store, raft_groups};
 
-use super::apply_log::NO_MEMBER;
 use super::{ExpectedWrite, Outputs};
 use crate::environment::{Environment, InjectedBug};
 use crate::proposal::{Proposal, Sender};
@@ -42,11 +41,18 @@ struct OwnResults {
 }
 
 impl<E: Environment> Worker<E> {
-    /// Applies entries. After an error the node must stop, because it would otherwise differ from the other replicas.
-    pub fn apply(&mut self, entries: Vec<Entry>) -> io::Result<()> {
-        let mut entries = entries.into_iter().peekable();
+    /// Applies entries, and returns the index of the first one that must be [held](super::hold), if any. After an error the node
+    /// must stop, because it would otherwise differ from the other replicas.
+    pub fn apply(&mut self, entries: &[Entry]) -> io::Result<Option<u64>> {
+        // An earlier attempt or a fetched snapshot can cover some of the entries.
+        let last = self.state.last.map(|last| last.index);
+        let applied = entries.partition_point(|entry| Some(entry.log_id.index) <= last);
+        let mut entries = entries[applied..].iter().peekable();
         while entries.len() > 0 {
-            let own = self.commit_some(&mut entries)?;
+            let own = match self.commit_some(&mut entries)? {
+                ControlFlow::Continue(own) => own,
+                ControlFlow::Break(held) => return Ok(Some(held)),
+            };
             self.publish_position()?;
             for OwnResults {
                 sender,
@@ -65,7 +71,7 @@ impl<E: Environment> Worker<E> {
                 }
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Tells the replica how far the group has come. The entry comes last, so its waiters see the rest.
@@ -88,10 +94,12 @@ impl<E: Environment> Worker<E> {
     /// The commit ends after a change to the catalog, because a reader must not find rows of a schema version that is
     /// not published yet. It also ends after an entry of one of this node's jobs, which gets a snapshot as of that entry.
     /// So does a marked entry. An entry with a draft has a commit to itself.
-    fn commit_some(
+    ///
+    /// If an entry must be held, this commits nothing and breaks with the entry's index.
+    fn commit_some<'a>(
         &mut self,
-        entries: &mut Peekable<impl Iterator<Item = Entry>>,
-    ) -> io::Result<Vec<OwnResults>> {
+        entries: &mut Peekable<impl Iterator<Item = &'a Entry>>,
+    ) -> io::Result<ControlFlow<u64, Vec<OwnResults>>> {
         let mut draft = entries.peek().and_then(|entry| self.take_draft(entry));
         let has_draft = draft.is_some();
         let live = Arc::clone(&self.outputs.live);
@@ -99,6 +107,10 @@ impl<E: Environment> Worker<E> {
         let (mut batch, mut own) = (self.store.batch(), Vec::new());
         while let Some(entry) = entries.next_if(|entry| !self.expects(entry)) {
             let results = self.apply_entry(&mut batch, entry, draft.take())?;
+            if self.applier.take_outdated_condition() && self.must_hold(entry) {
+                self.discard_uncommitted()?;
+                return Ok(ControlFlow::Break(entry.log_id.index));
+            }
             let is_own_job = matches!(
                 results,
                 Some(OwnResults {
@@ -128,13 +140,13 @@ impl<E: Environment> Worker<E> {
                 .marked
                 .add(token, self.environment.now(), marked);
         }
-        Ok(own)
+        Ok(ControlFlow::Continue(own))
     }
 
     fn apply_entry(
         &mut self,
         batch: &mut Batch,
-        entry: Entry,
+        entry: &Entry,
         draft: Option<Draft>,
     ) -> io::Result<Option<OwnResults>> {
         let position = Position::from(entry.log_id);
@@ -145,11 +157,11 @@ impl<E: Environment> Worker<E> {
             "I18: a log entry is applied again"
         );
         self.state.last = Some(position);
-        match entry.payload {
+        match &entry.payload {
             Payload::Blank => Ok(None),
-            Payload::Normal(proposal) => self.apply_proposal(batch, position, &proposal, draft),
+            Payload::Normal(proposal) => self.apply_proposal(batch, position, proposal, draft),
             Payload::Membership(membership) => {
-                let membership = MembershipRecord::from(&membership);
+                let membership = MembershipRecord::from(membership);
                 // A member can return to a user group, and its old proposals must still be skipped then.
                 if self.applier.group().is_main() {
                     self.state
@@ -235,7 +247,6 @@ impl<E: Environment> Worker<E> {
             }
             let result = self.applier.apply_with_follow_up(batch, command);
             results.push(result.map_err(|failure| io::Error::other(failure.error))?);
-            self.check_topic_conditions(proposal)?;
         }
         if !was_split && let Some((_, membership)) = &self.state.membership {
             for group in self.applier.layout().user_groups() {
@@ -248,22 +259,5 @@ impl<E: Environment> Worker<E> {
             }
         }
         Ok(results)
-    }
-
-    /// Fails if an entry of an earlier release has evaluated a topic condition whose result may have changed, because other
-    /// replicas may have applied the entry before their upgrade (I2). A recovery has no other replicas.
-    fn check_topic_conditions(&mut self, proposal: &Proposal) -> io::Result<()> {
-        match self.applier.take_outdated_topic() {
-            Some(topic)
-                if proposal.protocol < Some(PROTOCOL) && self.outputs.member != NO_MEMBER =>
-            {
-                Err(io::Error::other(format!(
-                    "this node cannot apply a write from before the upgrade, because the result of a condition of topic `{}` may have changed: \
-                    replace its data directory, or use --recover-single if a majority has stopped",
-                    topic.id
-                )))
-            }
-            _ => Ok(()),
-        }
     }
 }

@@ -9,14 +9,14 @@ use kalam_state::Applier;
 use kalam_store::Store;
 use openraft::RaftLogReader as _;
 
-use super::{Outputs, SharedState, StateMachine};
+use super::{Hold, Outputs, SharedState, StateMachine};
 use crate::environment::Environment;
 use crate::error::invalid_data;
 use crate::log::Log;
 use crate::records::{AppliedState, Position};
 
 /// An id that no member has, so that no result is kept for the node that proposed an entry.
-pub(super) const NO_MEMBER: MemberId = MemberId(0);
+const NO_MEMBER: MemberId = MemberId(0);
 
 /// Applies the remaining entries of the applier's group, and returns the position of the final one. A user group stops at the first
 /// entry that needs more of the main group's log than this node has.
@@ -33,6 +33,8 @@ pub(crate) async fn apply_log<E: Environment>(
         .last
         .ok_or_else(|| invalid_data("the replica has no data"))?;
     let outputs = Outputs::new(group, NO_MEMBER, 0, live, Arc::clone(shared));
+    // A recovery leaves no other replica to agree with.
+    outputs.hold.set(Hold::Evaluate);
     let state_machine = StateMachine::start(environment, store, log.clone(), applier, outputs)?;
     loop {
         let entries = log

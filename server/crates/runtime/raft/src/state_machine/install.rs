@@ -19,7 +19,7 @@ use crate::error::invalid_data;
 use crate::records::{self, AppliedState};
 
 /// A snapshot whose parts are stored in this node's database. It is also the value of the marker.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StagedSnapshot {
     pub state: AppliedState,
     parts: u64,
@@ -189,6 +189,10 @@ impl<E: Environment> Worker<E> {
     ) -> io::Result<()> {
         let group = self.applier.group();
         let staged = self.stage(snapshot, group)?;
+        // A fetched snapshot has overtaken the leader's.
+        if staged.state.last < self.state.last {
+            return Ok(());
+        }
         let mut batch = self.store.batch();
         RaftKey::Installing
             .of(group)

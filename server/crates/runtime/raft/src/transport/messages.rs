@@ -79,6 +79,8 @@ pub(crate) enum Purpose {
     Snapshot,
     /// [`Ping`]s, without responses.
     Ping,
+    /// A [`SnapshotRequest`]. The response is an `Option<AppliedState>`, and parts as for `Snapshot` follow a `Some`.
+    FetchSnapshot,
 }
 
 pub(crate) type Response<T> = Result<T, Refusal>;
@@ -92,6 +94,9 @@ pub(crate) enum Refusal {
     Starting,
     #[error("{0}")]
     Failed(String),
+    /// The node at the address is not the member that the greeting names.
+    #[error("the node at this address {0}")]
+    OtherNode(String),
 }
 
 impl Refusal {
@@ -368,6 +373,14 @@ impl AppendResponse {
 
 /// A proposal on its way from a follower to the leader.
 pub(crate) type ForwardedProposal = (ProposalId, Commands);
+
+/// A request for a snapshot of a node's replica, if the replica has this generation and has applied `index`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SnapshotRequest {
+    pub group: RaftGroup,
+    pub generation: Generation,
+    pub index: u64,
+}
 
 /// The first frame of a snapshot transfer.
 #[derive(Serialize, Deserialize)]

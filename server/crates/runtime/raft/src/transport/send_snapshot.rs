@@ -5,9 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kalam_model::RaftGroup;
+use kalam_store::Snapshot;
 use kalam_store::replicated_keys::Parts;
 use parking_lot::Mutex;
 
+use super::connection::Connection;
 use super::messages::{Purpose, Response, SnapshotHeader};
 use super::peers::{Peer, Peers};
 use crate::environment::{Environment, timeout};
@@ -76,22 +79,7 @@ impl SnapshotTransfers {
                 state,
             })
             .await?;
-        let find_keys = move || Parts::new(snapshot, group).map_err(io::Error::other);
-        let (mut parts, mut count) = (peers.links.environment.run_blocking(find_keys).await?, 0);
-        loop {
-            let read = move || Ok((parts.next().transpose().map_err(io::Error::other)?, parts));
-            let (part, rest) = peers.links.environment.run_blocking(read).await?;
-            let part = part.map(Bytes::from);
-            connection
-                .send_unless_stalled::<E>(&part, SNAPSHOT_PART_WAIT_MAX)
-                .await?;
-            // A part with one large value counts as several, because it may still be in the network's buffers.
-            let megabytes = part.as_ref().map_or(0, |part| part.len() >> 20);
-            (parts, count) = (rest, count + megabytes.max(1) as u32);
-            if part.is_none() {
-                break;
-            }
-        }
+        let count = send_parts(&*peers.links.environment, &mut connection, snapshot, group).await?;
         let response = timeout::<E, _>(
             SNAPSHOT_PART_WAIT_MAX * count,
             connection.receive::<Response<VoteRecord>>(),
@@ -102,5 +90,30 @@ impl SnapshotTransfers {
             .map_err(io::Error::other)?;
         self.sent.fetch_add(1, Ordering::Relaxed);
         Ok(vote.into())
+    }
+}
+
+/// Sends the parts of a group's snapshot, and returns their number.
+pub(crate) async fn send_parts<E: Environment>(
+    environment: &E,
+    connection: &mut Connection<E::Stream>,
+    snapshot: Snapshot,
+    group: RaftGroup,
+) -> io::Result<u32> {
+    let find_keys = move || Parts::new(snapshot, group).map_err(io::Error::other);
+    let (mut parts, mut count) = (environment.run_blocking(find_keys).await?, 0);
+    loop {
+        let read = move || Ok((parts.next().transpose().map_err(io::Error::other)?, parts));
+        let (part, rest) = environment.run_blocking(read).await?;
+        let part = part.map(Bytes::from);
+        connection
+            .send_unless_stalled::<E>(&part, SNAPSHOT_PART_WAIT_MAX)
+            .await?;
+        // A part with one large value counts as several, because it may still be in the network's buffers.
+        let megabytes = part.as_ref().map_or(0, |part| part.len() >> 20);
+        (parts, count) = (rest, count + megabytes.max(1) as u32);
+        if part.is_none() {
+            return Ok(count);
+        }
     }
 }

@@ -28,6 +28,7 @@ mod scenario;
 mod slow_network;
 mod subscriber;
 mod tables;
+mod upgrade;
 mod world;
 
 use std::collections::BTreeMap;

@@ -152,12 +152,10 @@ pub(super) struct CapturedChange<'a> {
 }
 
 impl CapturedChange<'_> {
-    /// Returns a topic whose outdated condition decides whether the change is published.
-    pub(super) fn outdated_topic(&self, sources: &[BoundTopicSource]) -> Option<Arc<TopicDef>> {
+    /// Returns whether an outdated condition decides whether the change is published.
+    pub(super) fn needs_outdated_condition(&self, sources: &[BoundTopicSource]) -> bool {
         let (operation, _) = self.operation_and_row();
-        let mut outdated = sources.iter().filter(|source| source.is_outdated);
-        let source = outdated.find(|source| source.operation == operation)?;
-        Some(Arc::clone(&source.topic))
+        (sources.iter()).any(|source| source.is_outdated && source.operation == operation)
     }
 
     fn operation_and_row(&self) -> (Operation, &Row) {

@@ -246,9 +246,7 @@ impl Applier {
                     seq,
                     user,
                 };
-                if let Some(topic) = change.outdated_topic(sources) {
-                    self.outdated_topic = Some(topic);
-                }
+                self.has_used_outdated_condition |= change.needs_outdated_condition(sources);
                 pending.messages.write(batch, sources, &change)?;
             }
             if let Some(kind) = kind.filter(|_| watched) {

@@ -123,6 +123,23 @@ impl Disk {
         self.store.unfreeze();
     }
 
+    /// Changes stored values in place, and fsyncs the disk.
+    pub fn rewrite(&self, change: impl Fn(Family, &mut [u8])) {
+        let mut state = self.state.lock();
+        let changed = state.contents.iter().filter_map(|((family, key), old)| {
+            let mut value = old.clone();
+            change(*family, &mut value);
+            (value != *old).then(|| RawWrite {
+                family: *family,
+                key: key.clone(),
+                value: Some(value),
+            })
+        });
+        let writes = Vec::from_iter(changed);
+        state.write(&self.store, writes);
+        state.unsynced.clear();
+    }
+
     /// Returns whether any group has the key.
     pub fn has(&self, key: RaftKey) -> bool {
         let state = self.state.lock();

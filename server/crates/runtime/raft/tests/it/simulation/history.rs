@@ -22,7 +22,7 @@ pub struct History {
     /// The name of each segment file, with each member that has stored it.
     pub files: BTreeSet<(SeqId, MemberId)>,
     /// The first host that has reached each applied index, and the checksum of its replicated keys.
-    replicas: BTreeMap<(RaftGroup, u64), (usize, u64)>,
+    pub replicas: BTreeMap<(RaftGroup, u64), (usize, u64)>,
 }
 
 /// The response to a write.

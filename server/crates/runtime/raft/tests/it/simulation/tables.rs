@@ -196,7 +196,7 @@ pub fn journal(store: &Store) -> BTreeMap<i64, Vec<SeqId>> {
 }
 
 /// Returns the topic of the inserts into [`JOURNAL`].
-fn journal_topic() -> TopicDef {
+pub fn journal_topic() -> TopicDef {
     TopicDef {
         number: TopicNumber(1),
         id: TableId::new(Namespace::default_namespace(), "inserts").unwrap(),
