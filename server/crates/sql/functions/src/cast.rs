@@ -10,7 +10,7 @@ use kalam_link_core::{DataType, Decimal, Value};
 use crate::TEXT_BYTES_MAX;
 use crate::coerce::time::{
     DAY_MICROS, EPOCH_DAYS_FROM_CE, TimePrecision, parse_date, parse_date_time, parse_time,
-    with_microseconds, with_seconds, without_offset, without_time,
+    time_with_microseconds, with_microseconds, with_seconds, without_offset, without_time,
 };
 use crate::coerce::{check_json, embedding_from_json, normalize_f32, normalize_f64};
 use crate::decimal_arithmetic::{self, PrecisionScale};
@@ -228,6 +228,17 @@ fn nearest(number: f64) -> Option<i64> {
         .then_some(number.round_ties_even() as i64)
 }
 
+/// Converts an integer for a function that returns a DOUBLE here and a decimal in PostgreSQL. Fails instead of rounding.
+#[inline]
+pub fn exact_double(number: i64, function: &str) -> Result<f64, Error> {
+    if number.unsigned_abs() > 1 << f64::MANTISSA_DIGITS {
+        return Err(Error::argument(format!(
+            "{number} is too large for the DOUBLE that {function}() returns: cast the argument to NUMERIC(38,0), or to DOUBLE to round it"
+        )));
+    }
+    Ok(number as f64)
+}
+
 #[expect(
     clippy::cast_precision_loss,
     reason = "a conversion to floating point rounds"
@@ -314,9 +325,11 @@ fn to_date(value: &Value) -> Result<i32, Error> {
 fn to_time(value: &Value) -> Result<i64, Error> {
     match value {
         Value::Timestamp(micros) | Value::DateTime(micros) => Ok(micros.rem_euclid(DAY_MICROS)),
-        Value::Text(text) | Value::Json(text) => parse_time(text)
-            .map(|time| time.micros)
-            .ok_or_else(|| invalid(text, DataType::Time)),
+        Value::Text(text) | Value::Json(text) => {
+            parse_time(time_with_microseconds(text).as_ref().unwrap_or(text))
+                .map(|time| time.micros)
+                .ok_or_else(|| invalid(text, DataType::Time))
+        }
         other => Err(wrong_type("a time", other)),
     }
 }

@@ -51,8 +51,8 @@ fn compare_directly(left: &Value, right: &Value) -> Option<Ordering> {
         }
         (V::Double(a), other) => double(other).map(|b| compare_floats(*a, b)),
         (other, V::Double(b)) => double(other).map(|a| compare_floats(a, *b)),
-        (V::Float(a), other) => float(other).map(|b| compare_floats(f64::from(*a), f64::from(b))),
-        (other, V::Float(b)) => float(other).map(|a| compare_floats(f64::from(a), f64::from(*b))),
+        (V::Float(a), other) => double(other).map(|b| compare_floats(f64::from(*a), b)),
+        (other, V::Float(b)) => double(other).map(|a| compare_floats(a, f64::from(*b))),
         (V::Decimal(a), other) => integer(other)
             .map(|b| a.compare(b.into()))
             .or_else(|| left.compare(right)),
@@ -85,18 +85,6 @@ pub fn double(value: &Value) -> Option<f64> {
         Value::Double(number) => Some(*number),
         Value::Float(number) => Some(f64::from(*number)),
         other => integer(other).map(|number| number as f64),
-    }
-}
-
-/// Converts an integer or a FLOAT to FLOAT.
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "DataFusion compares a BIGINT with a FLOAT as FLOAT"
-)]
-fn float(value: &Value) -> Option<f32> {
-    match value {
-        Value::Float(number) => Some(*number),
-        other => integer(other).map(|number| number as f32),
     }
 }
 

@@ -193,6 +193,13 @@ pub fn rounds_decimals_to_float(mut types: impl Iterator<Item = DataType> + Clon
     types.clone().any(|own| own == DataType::Float) && types.all(|own| own != DataType::Double)
 }
 
+/// Returns whether an operand is an integer that a FLOAT may not hold exactly, so that the two must be compared with 64 bits, as
+/// in PostgreSQL. A small `constant` is compared as a FLOAT, for which an index can be used.
+pub fn exceeds_float(data_type: DataType, constant: Option<i64>) -> bool {
+    matches!(data_type, DataType::Int | DataType::BigInt)
+        && constant.is_none_or(|number| number.unsigned_abs() > 1 << f32::MANTISSA_DIGITS)
+}
+
 pub const fn is_text(data_type: DataType) -> bool {
     matches!(data_type, DataType::Text | DataType::Json | DataType::Uuid)
 }

@@ -21,7 +21,7 @@ use crate::parse::policy::with_email;
 use crate::parse::{canonical, parse_expr, parse_expr_with};
 use crate::parser_dialect::Precedence;
 use crate::scalar_functions::simple_call;
-use crate::{functions, walk};
+use crate::{functions, row_comparison, walk};
 
 /// The first version with the current result, the name in messages, and the test for one node of an expression.
 type Construct = (SqlVersion, &'static str, fn(&Part<'_>) -> bool);
@@ -76,6 +76,30 @@ const CONSTRUCTS: &[Construct] = &[
             && part.operands.get(1).is_some_and(|own| {
                 own.literal().is_some_and(differs) || walk::any_expression(&own.ast, is_differing)
             })
+    }),
+    (V6, "a comparison of a REAL", |part| {
+        let is_decimal = |own: &Operand| matches!(own.ty(), Ty::Known(DataType::Decimal { .. }));
+        let is_large =
+            |own: &Operand| (own.compiled.as_ref()).is_some_and(|it| it.root.exceeds_float());
+        part.has_type(DataType::Float)
+            && match part.value.ast {
+                ast::Expr::InList { .. } => part.has(is_large) || part.has(is_decimal),
+                ast::Expr::Case {
+                    operand: Some(_), ..
+                } => part.has(is_large),
+                _ if part.calls("nullif") => {
+                    part.has(is_large) || part.has(is_decimal) || part.has_type(DataType::Double)
+                }
+                _ => part.value.is(DataType::Boolean) && part.has(is_large),
+            }
+    }),
+    (V6, "rounding a DOUBLE to decimal places", |part| {
+        part.calls("round trunc") && part.operands.len() == 2 && part.value.is(DataType::Double)
+    }),
+    (V6, "a cast of a string to TIME", |part| {
+        (part.value.is(DataType::Time) || part.has_type(DataType::Time))
+            && part.function != "to_time"
+            && part.has(|own| own.ty().may_be_text() && own.literal().is_none() && !own.is_null())
     }),
     (V6, "BYTES as a string", |part| part.prints(DataType::Bytes)),
     (V6, "a time as a string", |part| {
@@ -303,6 +327,10 @@ fn describe(
         let mut newer = CONSTRUCTS.iter().filter(|(since, ..)| version < *since);
         if let Some((_, name, _)) = newer.find(|(.., is_match)| is_match(&part)) {
             return Some(format!("the result of {name} has changed"));
+        }
+        if row_comparison::is_comparison(&value.ast) {
+            let expanded = row_comparison::expanded(&value.ast);
+            pending.extend(expanded.map(|own| Operand::new(own, scope)));
         }
         match array_comparison_as_list(&value.ast) {
             Some(list) => pending.push(Operand::new(list, scope)),

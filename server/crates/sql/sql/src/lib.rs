@@ -66,7 +66,8 @@ pub use kalam_functions::coerce::assignment_cast::{
     coerce_literal, coerce_written, rounds_literals, with_text_form,
 };
 pub use kalam_functions::coerce::time::{
-    reject_offset, with_microseconds, with_seconds, without_offset, without_time,
+    reject_offset, time_with_microseconds, with_microseconds, with_seconds, without_offset,
+    without_time,
 };
 pub use kalam_functions::coerce::{check_json, coerce};
 pub use kalam_functions::json_operators::{

@@ -15,6 +15,7 @@ mod function_calls;
 pub(crate) mod json_values;
 mod operand;
 pub(super) mod session_zone;
+mod set_operations;
 mod union_and_values;
 mod untyped_operands;
 pub(crate) mod view_literals;
@@ -117,7 +118,8 @@ impl TypeResolver {
             Ok(Transformed::yes(plan))
         })?;
         cancellation::check()?;
-        let (plan, scope) = self.scope_of(type_unnested_elements(plan.data)?)?;
+        let plan = set_operations::unify_sides(plan.data, &mut self.inputs[outer..])?;
+        let (plan, scope) = self.scope_of(type_unnested_elements(plan)?)?;
         let (mut computed, mut json) = (HashMap::new(), Vec::new());
         let mut plan = rewrite_expressions(plan, |expr| {
             let name = (!is_condition(&expr)).then(|| expr.qualified_name());

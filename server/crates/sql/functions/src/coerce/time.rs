@@ -110,6 +110,20 @@ pub fn with_microseconds(text: &str) -> Option<String> {
     parse_date_time(&rounded).map(|_| rounded)
 }
 
+/// Works like [`with_microseconds`] for a time of day. The result can be `24:00:00`, which is no valid TIME.
+#[must_use]
+pub fn time_with_microseconds(text: &str) -> Option<String> {
+    const DAY: &str = "1970-01-01 ";
+    let (clock, _) = (text.split_once('.')).filter(|(_, digits)| digits.len() > FRACTION_DIGITS)?;
+    let padding = if clock.len() < "09:05:00".len() {
+        "0"
+    } else {
+        ""
+    };
+    let rounded = with_microseconds(&format!("{DAY}{padding}{text}"))?;
+    Some(rounded.strip_prefix(DAY).unwrap_or("24:00:00").to_owned())
+}
+
 /// Returns the date of a string that also has a time. As in PostgreSQL, a UTC offset does not change the date.
 #[must_use]
 pub fn without_time(text: &str) -> Option<&str> {

@@ -5,6 +5,7 @@ use kalam_link_core::{DataType, Decimal};
 use super::Kind::{Integer, Number};
 use super::signature::Returns;
 use super::{Argument, Call, Datum, Function, Type};
+use crate::cast::exact_double;
 use crate::error::Error;
 
 const WHOLE: Returns = Returns::Computed(whole_type);
@@ -49,6 +50,17 @@ enum Direction {
     TowardsZero,
     Up,
     Down,
+}
+
+impl Direction {
+    fn whole(self, number: f64) -> f64 {
+        match self {
+            Self::Nearest => number.round(),
+            Self::TowardsZero => number.trunc(),
+            Self::Up => number.ceil(),
+            Self::Down => number.floor(),
+        }
+    }
 }
 
 fn decimal(precision: u8, scale: u8) -> Option<Type> {
@@ -108,31 +120,57 @@ fn whole_type(arguments: &[Argument<'_>]) -> Option<Type> {
 fn rounded<'a>(call: &Call<'a>, direction: Direction) -> Result<Datum<'a>, Error> {
     let places = call.optional(1, Call::integer)?.unwrap_or(0);
     let places = i32::try_from(places).map_err(|_| call.unsupported())?;
-    // A FLOAT is scaled with 32 bits, as the planner's kernel does.
-    macro_rules! rounded_float {
-        ($number:expr, $ten:expr) => {{
-            let factor = $ten.powi(places);
-            let scaled = $number * factor;
-            let whole = match direction {
-                Direction::Nearest => scaled.round(),
-                Direction::TowardsZero => scaled.trunc(),
-                Direction::Up => scaled.ceil(),
-                Direction::Down => scaled.floor(),
-            };
-            whole / factor
-        }};
-    }
+    let integer = || -> Result<i64, Error> {
+        let whole = rounded_exactly(call.decimal(0)?, places, direction, 0)?;
+        i64::try_from(whole.unscaled()).map_err(|_| Error::Overflow)
+    };
     Ok(match (&call.arguments[0], call.result) {
-        (Datum::Float(number), _) => Datum::Float(rounded_float!(*number, 10_f32)),
-        (_, Type::Of(DataType::Double)) => Datum::Double(rounded_float!(call.double(0)?, 10_f64)),
+        // A FLOAT is scaled with 32 bits, as the planner's kernel does.
+        (Datum::Float(number), _) => {
+            let factor = 10_f32.powi(places);
+            Datum::Float(direction.whole(f64::from(*number * factor)) as f32 / factor)
+        }
+        (Datum::Integer(_), Type::Of(DataType::Double)) if call.arguments.len() == 2 => {
+            Datum::Double(exact_double(integer()?, call.function.name())?)
+        }
+        (_, Type::Of(DataType::Double)) => {
+            Datum::Double(rounded_double(call.double(0)?, places, direction))
+        }
         (_, Type::Of(DataType::Decimal { scale, .. })) => {
             Datum::Decimal(rounded_exactly(call.decimal(0)?, places, direction, scale)?)
         }
-        _ => {
-            let whole = rounded_exactly(call.decimal(0)?, places, direction, 0)?;
-            Datum::Integer(i64::try_from(whole.unscaled()).map_err(|_| Error::Overflow)?)
-        }
+        _ => Datum::Integer(integer()?),
     })
+}
+
+/// Rounds the decimal that a DOUBLE stands for, because PostgreSQL accepts a number of places only for decimals. For example,
+/// the average 1.005 is rounded to 1.01, although its DOUBLE is slightly less.
+fn rounded_double(number: f64, places: i32, direction: Direction) -> f64 {
+    /// The relative error of a few operations.
+    const NOISE: f64 = 2.0 * f64::EPSILON;
+    /// Above this, the noise is no longer small compared with the last kept digit.
+    const SCALED_MAX: f64 = 1e13;
+    if places == 0 {
+        return direction.whole(number);
+    }
+    let unit = 10_f64.powi(places.saturating_abs().min(f64::MAX_10_EXP));
+    let scaled = if places > 0 {
+        number * unit
+    } else {
+        number / unit
+    };
+    if !scaled.is_finite() {
+        return number;
+    }
+    let boundary = (scaled * 2.0).round() / 2.0;
+    let is_on_boundary =
+        scaled.abs() < SCALED_MAX && (scaled - boundary).abs() <= scaled.abs() * NOISE;
+    let whole = direction.whole(if is_on_boundary { boundary } else { scaled });
+    if places > 0 {
+        whole / unit
+    } else {
+        whole * unit
+    }
 }
 
 /// Rounds to `places` decimal places, and returns the result with `scale` or fewer places.

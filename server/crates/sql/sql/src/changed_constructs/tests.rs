@@ -36,6 +36,14 @@ fn i11_a_changed_construct_is_found_until_the_version_that_changed_it() {
         (V5, V6, "regexp_replace(s, '(a)', '$1') = 'a'"),
         (V5, V6, "CASE WHEN n > 0 THEN n ELSE '0' END > '9'"),
         (V5, V6, "f <= 0.1::FLOAT"),
+        (V5, V6, "(f, s) = (n, 'a')"),
+        (V5, V6, "f = n"),
+        (V5, V6, "f < 16777217"),
+        (V5, V6, "f NOT IN (0.1, 0.2)"),
+        (V5, V6, "nullif(f, n) IS NULL"),
+        (V5, V6, "round(d, 2) > 1"),
+        (V5, V6, "trunc(n, -5) > 1"),
+        (V5, V6, "s::TIME > '12:00:00'"),
         (V5, V6, "decode(s, 'hex')::TEXT = 'a'"),
         (V5, V6, "due::TEXT LIKE '%T%'"),
         (V5, V6, "due < TIMESTAMP '2026-01-31 23:30:00-05'"),
@@ -89,6 +97,7 @@ fn i11_ordinary_conditions_have_not_changed() {
         "due > NOW() - INTERVAL '1 day' AND due < '2030-01-01 00:00:00'::TIMESTAMP",
         "due AT TIME ZONE 'Europe/Berlin' < due",
         r"s ~ '\ya\\b' AND s <> chr(10) AND due > NOW() - INTERVAL '2' DAY",
+        "f > 0 AND f < 0.5 AND f IN (1, 2) AND round(m, 2) > round(d)",
         "m > 1.5 AND c = 'a' AND s = ANY (ARRAY['a', 'b'])",
     ] {
         assert_eq!(in_condition(sql, &table(), V2), None, "{sql}");

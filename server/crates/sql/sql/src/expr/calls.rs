@@ -134,7 +134,18 @@ impl Compiler<'_> {
             _ => Purpose::ExactResult,
         };
         let (mut arguments, origins) = self.operands_with_origins(arguments, purpose)?;
+        // `nullif` of a FLOAT compares with 64 bits, and returns the FLOAT.
+        let is_float =
+            function == Function::NullIf && arguments[0].ty == Ty::Known(DataType::Float);
         match function {
+            Function::NullIf if is_float && arguments[1].exceeds_float() => {
+                arguments[1] = cast_to(
+                    arguments[1].clone(),
+                    DataType::Double,
+                    OnFailure::Error,
+                    ast,
+                )?;
+            }
             Function::NullIf => widen_floats("nullif", &mut arguments, ast)?,
             Function::Abs => arguments[0].type_null(DataType::Double),
             _ => {}
@@ -171,13 +182,19 @@ impl Compiler<'_> {
         {
             return SharedCall::new(choice).with_arguments(arguments, ast);
         }
-        Ok(TypedNode {
-            node: Node::Call {
-                function,
-                arguments,
-            },
-            ty,
-        })
+        let node = Node::Call {
+            function,
+            arguments,
+        };
+        if is_float && ty != Ty::Known(DataType::Float) {
+            return cast_to(
+                TypedNode { node, ty },
+                DataType::Float,
+                OnFailure::Error,
+                ast,
+            );
+        }
+        Ok(TypedNode { node, ty })
     }
 
     /// Compiles the arguments of a shared function, and then its call.
@@ -206,7 +223,7 @@ impl Compiler<'_> {
         if let ("round" | "trunc", [number, ..]) = (function.name(), written) {
             let is_exact = as_written_decimal(&mut arguments[0], number)
                 || !matches!(self.origin, Origin::Declared | Origin::Unconstrained);
-            if is_exact && written.len() == 1 {
+            if is_exact && written.len() == 1 && function.name() == "round" {
                 // With a number of places, ties are rounded away from zero.
                 arguments.push(constant(Value::BigInt(0)));
             }

@@ -1,12 +1,13 @@
 //! Compiles comparisons, pattern matches and the boolean operators.
 
+use kalam_functions::result_types::{is_numeric, rounds_decimals_to_float};
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast::{self, BinaryOperator};
 
-use super::compile::{Compiler, constant, fold, needs_planner, require};
+use super::compile::{Compiler, cast_to, constant, fold, needs_planner, require};
 use super::operand_types::{Purpose, comparable_pair, unify_compared};
 use super::session_zone::unify_instants;
-use super::{CaseSensitivity, Comparison, Node, Ty, TypedNode, literal};
+use super::{CaseSensitivity, Comparison, Node, OnFailure, Ty, TypedNode, literal};
 use crate::error::Error;
 use crate::functions::named;
 use crate::functions::operators::MATCHES_IGNORING_CASE;
@@ -27,6 +28,9 @@ impl Compiler<'_> {
                 let mut list = self.operands(&written, Purpose::Comparison)?;
                 let input = list.remove(0);
                 list.shrink_to_fit();
+                if input.ty == Ty::Known(DataType::Float) {
+                    round_constants(&mut list, ast)?;
+                }
                 (negated, boolean(in_list(input, list, ast)?))
             }
             E::Between {
@@ -261,6 +265,20 @@ fn escape_value<'a>(
         Some(ast::Expr::Value(literal)) => Ok(Some(&literal.value)),
         Some(_) => Err(needs_planner(ast)),
     }
+}
+
+/// Rounds the constants in the IN list of a FLOAT to that type. As in PostgreSQL, a single constant is compared as by `=`.
+fn round_constants(list: &mut [TypedNode], ast: &ast::Expr) -> Result<(), Error> {
+    let constants = Vec::from_iter(list.iter_mut().filter(|own| !own.reads_row()));
+    let types = constants.iter().filter_map(|own| own.ty.known());
+    if constants.len() > 1 && rounds_decimals_to_float(types.chain([DataType::Float])) {
+        for number in constants {
+            if number.ty.known().is_some_and(is_numeric) {
+                *number = cast_to(number.clone(), DataType::Float, OnFailure::Error, ast)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn in_list(

@@ -2,7 +2,10 @@
 //! conditional expression.
 
 use kalam_functions::cast::invalid;
-use kalam_functions::result_types::{comparison_type, fold_types, is_decimal, is_numeric, is_text};
+use kalam_functions::compare::integer;
+use kalam_functions::result_types::{
+    comparison_type, exceeds_float, fold_types, is_decimal, is_numeric, is_text,
+};
 use kalam_link_core::cell::{UuidText, parse_uuid};
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
@@ -37,6 +40,15 @@ impl TypedNode {
         if self.ty == Ty::Null {
             self.ty = Ty::Known(assumed);
         }
+    }
+
+    /// Applies [`exceeds_float`] to the node.
+    pub(crate) fn exceeds_float(&self) -> bool {
+        let constant = match &self.node {
+            Node::Constant(value) => integer(value),
+            _ => None,
+        };
+        (self.ty.known()).is_some_and(|own| exceeds_float(own, constant))
     }
 }
 
@@ -206,6 +218,7 @@ pub(super) fn to_comparable(
     let needs_no_cast = own == common
         || is_text(common)
         || is_decimal(common)
+        || common == DataType::Float && side.exceeds_float()
         || matches!(common, DataType::Timestamp | DataType::DateTime) && !is_text(own);
     let constant = matches!(side.node, Node::Constant(_));
     if needs_no_cast || !constant {

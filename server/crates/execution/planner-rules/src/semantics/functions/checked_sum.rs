@@ -10,7 +10,7 @@ use arrow::compute::{CastOptions, cast, cast_with_options};
 use arrow::datatypes::{
     DECIMAL128_MAX_PRECISION, DECIMAL256_MAX_PRECISION, DataType as ArrowType, Field, FieldRef,
 };
-use datafusion::common::{Result, ScalarValue};
+use datafusion::common::{Result, ScalarValue, not_impl_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::AggregateOrderSensitivity;
 use datafusion::logical_expr::{
@@ -100,10 +100,14 @@ impl AggregateUDFImpl for CheckedSum {
         &self,
         args: AccumulatorArgs<'_>,
     ) -> Result<Box<dyn Accumulator>> {
-        // A sliding sum of distinct values exists for 64-bit integers only.
-        let exact = match accumulation_type(&args.return_field) {
-            Some(exact) if !args.is_distinct => exact,
-            _ => return self.inner.create_sliding_accumulator(args),
+        // DataFusion has a sliding sum of distinct values only for 64-bit integers, where it wraps around.
+        if args.is_distinct {
+            return not_impl_err!(
+                "DISTINCT in `sum` over a window frame whose start moves is not supported"
+            );
+        }
+        let Some(exact) = accumulation_type(&args.return_field) else {
+            return self.inner.create_sliding_accumulator(args);
         };
         let result = args.return_field.data_type().clone();
         let fields = with_types(args.expr_fields, &exact);

@@ -149,6 +149,8 @@ pub(crate) enum ArrowText {
     LocalTimestamp,
     /// Arrow converts `2024-03-10T00:00:00+01:00` to UTC first, and returns 9 March.
     Date,
+    /// Arrow truncates a fraction of a microsecond.
+    Time,
     /// Arrow reads `3600` as months, and rejects `01:30:00` and `P1D`.
     Interval,
 }
@@ -158,6 +160,7 @@ impl ArrowText {
         match target {
             ArrowType::Timestamp(..) => Some(Self::Timestamp),
             ArrowType::Date32 => Some(Self::Date),
+            ArrowType::Time64(_) => Some(Self::Time),
             ArrowType::Interval(_) => Some(Self::Interval),
             _ => None,
         }
@@ -179,6 +182,7 @@ impl ArrowText {
                     || (!time.is_empty() && string_to_timestamp_nanos(text).is_ok());
                 has_time.then(|| date.to_owned())
             }
+            Self::Time => kalam_sql::time_with_microseconds(text),
             Self::Interval => {
                 let Interval {
                     months,
@@ -225,6 +229,7 @@ impl Kernel for ArrowText {
             Self::Timestamp => "with_seconds",
             Self::LocalTimestamp => "without_offset",
             Self::Date => "without_time",
+            Self::Time => "with_microseconds",
             Self::Interval => "with_units",
         }
     }

@@ -111,6 +111,15 @@ fn kernel_fails(call: &ScalarFunction, schema: &DFSchema) -> bool {
         }
         // It rounds down, whereas stored expressions round towards zero.
         "to_unixtime" => has_type(|own| matches!(own, ArrowType::Timestamp(..))),
+        // They round the binary value, so `trunc(0.29::DOUBLE, 2)` is 0.28. A literal becomes a decimal instead.
+        name @ ("round" | "trunc")
+            if let [number, _] = &call.args[..]
+                && let Ok(own) = number.get_type(schema)
+                && ((own == ArrowType::Float64 && number.as_literal().is_none())
+                    || (own.is_signed_integer() && name == "trunc")) =>
+        {
+            true
+        }
         "trunc" => has_type(ArrowType::is_null),
         // Its years have 360 days, and its intervals have no quarters.
         "date_part"

@@ -1,14 +1,16 @@
 //! Finds the common type of several operands and casts them to it.
 
 use arrow::datatypes::{DECIMAL256_MAX_PRECISION, DataType as ArrowType, TimeUnit};
+use datafusion::common::tree_node::TreeNode as _;
 use datafusion::common::{Result, ScalarValue};
+use datafusion::logical_expr::Expr;
 use datafusion::logical_expr::type_coercion::binary::type_union_coercion;
 use kalam_arrow_results::{is_time_span, wire_type_of};
 use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::ColumnType;
 use kalam_sql::DecimalRecovery;
 use kalam_sql::decimal_arithmetic::PrecisionScale;
-use kalam_sql::expr_tree::{Origin, rounds_decimals_to_float};
+use kalam_sql::expr_tree::{Origin, exceeds_float, rounds_decimals_to_float};
 
 use super::operand::Operand;
 use super::{json_values, session_zone, untyped_operands};
@@ -56,6 +58,8 @@ pub(super) fn unify(operands: &mut [Operand<'_>], context: CoercionContext) -> R
     }
     if context != CoercionContext::Comparison {
         widen_numbers(operands, context);
+    } else if any(operands, |own| *own == ArrowType::Float32) {
+        widen_large_integers(operands);
     }
     if operands.iter().any(Operand::is_decimal) {
         constants_to_decimals(operands, context)?;
@@ -96,6 +100,28 @@ pub(super) fn unify_alternatives(
         }
     }
     unify(operands, context)
+}
+
+/// Rounds the constants in the IN list of a FLOAT to that type. As in PostgreSQL, a single constant is compared as by `=`.
+pub(super) fn round_constants(list: &mut [Operand<'_>]) {
+    let reads_row = |part: &Expr| {
+        Ok(matches!(
+            part,
+            Expr::Column(_) | Expr::OuterReferenceColumn(..) | Expr::ScalarSubquery(_)
+        ))
+    };
+    let constants = list.iter_mut();
+    let constants =
+        Vec::from_iter(constants.filter(|own| matches!(own.expr.exists(reads_row), Ok(false))));
+    let types = constants.iter().map(|own| wire_type_of(own.data_type()));
+    if constants.len() > 1 && rounds_decimals_to_float(types.chain([DataType::Float])) {
+        for number in constants {
+            if number.is_decimal() || number.data_type().is_integer() {
+                number.cast(&ArrowType::Float64);
+                number.cast(&ArrowType::Float32);
+            }
+        }
+    }
 }
 
 fn any(operands: &[Operand<'_>], matches: impl Fn(&ArrowType) -> bool) -> bool {
@@ -142,6 +168,19 @@ fn widen_numbers(operands: &mut [Operand<'_>], context: CoercionContext) {
         && any(operands, ArrowType::is_integer)
     {
         cast_each(operands, ArrowType::is_numeric, &ArrowType::Float64);
+    }
+}
+
+/// Prevents DataFusion from rounding an integer that is compared with a FLOAT to 32 bits.
+fn widen_large_integers(operands: &mut [Operand<'_>]) {
+    for operand in operands {
+        let constant = match operand.expr.as_literal() {
+            Some(ScalarValue::Int64(number)) => *number,
+            _ => None,
+        };
+        if exceeds_float(wire_type_of(operand.data_type()), constant) {
+            operand.cast(&ArrowType::Float64);
+        }
     }
 }
 

@@ -21,7 +21,9 @@ use kalam_sql::functions;
 use kalam_sql::functions::casts::{REJECT_ROUNDING, ROUND_JSON};
 use kalam_sql::functions::is_fractional_in_postgres;
 
-use super::common_types::{CoercionContext, as_interval, unify, unify_alternatives};
+use super::common_types::{
+    CoercionContext, as_interval, round_constants, unify, unify_alternatives,
+};
 use super::operand::{Operand, TypeInfo, decimal_literal};
 use super::union_and_values::OutputColumns;
 use super::{Input, ResolvedPlan, function_calls, json_values, session_zone, untyped_operands};
@@ -121,11 +123,11 @@ impl<'a> ExprScope<'a> {
                 );
             }
             Expr::InList(test) => {
-                let operands = once(&mut *test.expr).chain(&mut test.list);
-                unify(
-                    &mut Operand::all(operands, parts),
-                    CoercionContext::Comparison,
-                )?;
+                let mut operands = Operand::all(once(&mut *test.expr).chain(&mut test.list), parts);
+                if *operands[0].data_type() == ArrowType::Float32 {
+                    round_constants(&mut operands[1..]);
+                }
+                unify(&mut operands, CoercionContext::Comparison)?;
             }
             Expr::Between(test) => {
                 let operands = [&mut *test.expr, &mut *test.low, &mut *test.high];

@@ -29,6 +29,7 @@ use crate::semantics::functions::date_time::{DateBin, DateTrunc, MicrosOfMinute,
 use crate::semantics::functions::decimal_arithmetic::{
     DecimalOperator, DecimalRounding, decimal_type, digits_of,
 };
+use crate::semantics::functions::fits_double::FitsDouble;
 use crate::semantics::functions::generate_series::SeriesValues;
 use crate::semantics::functions::list_conversions::SplitJson;
 use crate::semantics::functions::round_to_even::RoundToEven;
@@ -139,6 +140,16 @@ pub(super) fn scalar(function: &ScalarUDF, args: &mut [Operand<'_>]) -> Result<O
         ("nullif", both) if both.iter().all(|own| is_time_span(own.data_type())) => {
             Some(shared::scalar_function(&INTERVAL_CHOICES[0]).call(take_arguments(args)))
         }
+        // It compares with 64 bits, and returns the FLOAT.
+        ("nullif", [value, other])
+            if *value.data_type() == ArrowType::Float32 && other.data_type().is_numeric() =>
+        {
+            cast_each(args, |_| true, &ArrowType::Float64);
+            Some(cast(
+                function.call(take_arguments(args)),
+                ArrowType::Float32,
+            ))
+        }
         ("upper", [text]) if text.data_type().is_string() => Some(call(Upper, args)),
         ("regexp_match", _) => Some(SplitJson::Text.call(vec![with_casts(&REGEXP_MATCH, args)])),
         (name @ ("regexp_replace" | "regexp_count" | "regexp_instr"), _) => Some(with_casts(
@@ -219,6 +230,9 @@ pub(super) fn aggregate(
         ("percentile_cont", [number, ..]) if *number.data_type() == ArrowType::Float32 => {
             number.cast(&ArrowType::Float64);
             inexact_arguments(args);
+        }
+        ("avg", [number]) if *number.data_type() == ArrowType::Int64 => {
+            number.wrap(ArrowType::Int64, |number| FitsDouble.call(vec![number]));
         }
         ("avg", [number]) => {
             if let Some(own) = digits_of(number.data_type()).filter(|_| number.is_decimal()) {
