@@ -14,7 +14,7 @@ use clap::ValueEnum;
 use kalam_link::{DataType, Field, Json, QueryResult};
 use unicode_width::UnicodeWidthStr as _;
 
-pub use cell::{display_text, text};
+pub use cell::{display_text, readable, text};
 pub use json::distinct_names;
 pub use kalam_cli_common::color::ColorMode;
 pub use kalam_cli_common::text::{escape_for_terminal, pluralize};
@@ -100,17 +100,17 @@ impl<'a> Rows<'a> {
 pub fn write(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<()> {
     let has_arrays = rows.schema.iter().any(|field| field.element_type.is_some());
     let is_json = matches!(style.format, Format::Json | Format::Ndjson);
-    let readable = (has_arrays && !is_json).then(|| {
+    let converted = (has_arrays && !is_json).then(|| {
         Vec::from_iter(rows.rows.iter().map(|row| {
             Vec::from_iter(
                 rows.cells(row)
-                    .map(|(field, value)| cell::readable(value, field).into_owned()),
+                    .map(|(field, value)| readable(value, field).into_owned()),
             )
         }))
     });
     let rows = Rows {
         schema: rows.schema,
-        rows: readable.as_deref().unwrap_or(rows.rows),
+        rows: converted.as_deref().unwrap_or(rows.rows),
     };
     match style.format {
         Format::Table | Format::Auto => table::write(rows, style, out),

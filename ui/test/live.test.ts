@@ -39,6 +39,15 @@ test("highlights and logs changes, and buffers them while paused", async () => {
     .toEqual([]);
 });
 
+test("shows the dates in an array as dates", async () => {
+  await fixture.root.query(
+    "CREATE SHARED TABLE chat.plans (id INT PRIMARY KEY, days DATE[]); INSERT INTO chat.plans VALUES (1, '{2026-03-01}')",
+  );
+  const root = await fixture.visit("/live");
+  await root.run("SELECT id, days FROM chat.plans");
+  await root.seesRows([["1", '["2026-03-01"]']]);
+});
+
 test("subscribes to an aggregate, polls a query that cannot be live, and never runs a write", async () => {
   const root = await fixture.visit("/live");
   await root.run("SELECT 1; DELETE FROM chat.rooms WHERE true");

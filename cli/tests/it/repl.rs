@@ -129,6 +129,18 @@ fn ctrl_c_stops_statements_subscriptions_and_live_tables() {
     terminal.wait_for("-- 1 change");
     wait_for_prompt(&terminal, &server);
 
+    let days = "CREATE TABLE c.d (id INT PRIMARY KEY, a DATE[], b DATE[]); INSERT INTO c.d VALUES (1, '{2026-03-01}', '{2026-03-02}')";
+    server.out(&["-c", days]);
+    for (command, shown) in [
+        ("\\subscribe SELECT id, a FROM c.d\r", r#"a=["2026-03-01"]"#),
+        ("\\live SELECT id, b FROM c.d\r", r#"["2026-03-02"]"#),
+    ] {
+        terminal.send(command);
+        terminal.wait_for(shown);
+        terminal.send(CTRL_C);
+        wait_for_prompt(&terminal, &server);
+    }
+
     terminal.send("\\live SELECT * FROM c.t ORDER BY id\r");
     terminal.wait_for("live, 2 rows");
     server.out(&["-c", "UPDATE c.t SET v = 'zwei' WHERE id = 2"]);

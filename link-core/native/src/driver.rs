@@ -651,7 +651,7 @@ impl Driver {
             && let SubscriptionEvent::RowsChanged | SubscriptionEvent::Ended(_) = event
             && let Some(rows) = self.parts.session.rows(&id)
         {
-            board.update(rows);
+            board.update(rows, self.parts.session.element_types(&id));
         }
         match (event, reader) {
             (SubscriptionEvent::Ended(error), reader) => {

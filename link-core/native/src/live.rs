@@ -16,6 +16,7 @@ use kalam_link_core::value::Field;
 use crate::client::Shared;
 use crate::driver::Signal;
 use crate::error::Error;
+use crate::subscription::add_element_types;
 
 /// A live query: a stream that yields the query's complete result each time it changes.
 ///
@@ -70,7 +71,10 @@ impl Live {
     /// Returns the selected columns, which are empty until the server has acknowledged the query.
     #[must_use]
     pub fn schema(&self) -> Vec<Field> {
-        self.cache.lock().schema.clone()
+        let contents = self.cache.lock();
+        let mut schema = contents.schema.clone();
+        add_element_types(&mut schema, contents.element_types.as_deref());
+        schema
     }
 
     /// Unsubscribes. This is the same as dropping the stream.
@@ -137,6 +141,7 @@ struct Contents {
     /// The rows of an optimistic query, which has no `rows`.
     patched: Vec<Arc<Row>>,
     schema: Vec<Field>,
+    element_types: Option<String>,
     status: LiveStatus,
     /// The version of the session's rows that `rows` matches.
     version: u64,
@@ -229,9 +234,10 @@ impl RowCache {
     }
 
     /// Copies the changes from the session's rows and wakes the reader, unless the query is optimistic.
-    pub fn update(&self, rows: &LiveRows) {
+    pub fn update(&self, rows: &LiveRows, element_types: Option<&str>) {
+        let mut contents = self.lock();
+        contents.element_types = element_types.map(str::to_owned);
         if self.map.is_none() {
-            let mut contents = self.lock();
             contents.sync_with(rows);
             wake(contents);
         }

@@ -1,6 +1,6 @@
 //! The [`Subscription`] stream, and the mailbox through which the driver sends it events.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,6 +9,7 @@ use std::task::{Context, Poll, Waker};
 use futures::Stream;
 use kalam_link_core::ids::SubscriptionId;
 use kalam_link_core::session::SubscriptionEvent;
+use kalam_link_core::value::{DataType, Field};
 
 use crate::client::Shared;
 use crate::driver::Signal;
@@ -62,6 +63,16 @@ impl Drop for Subscription {
         self.shared
             .signals
             .send(Signal::SubscriptionDropped(self.id.clone()));
+    }
+}
+
+/// Describes the array columns as a query's result does. `types` is the JSON object that an acknowledgement has instead.
+pub(crate) fn add_element_types(schema: &mut [Field], types: Option<&str>) {
+    // A newer server can send a type that this client does not know.
+    if let Some(Ok(types)) = types.map(serde_json::from_str::<BTreeMap<String, DataType>>) {
+        for field in schema {
+            field.element_type = types.get(&field.name).copied();
+        }
     }
 }
 

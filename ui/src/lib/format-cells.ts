@@ -16,9 +16,8 @@ const PREVIEW_CHARS_MAX = 300;
 export function rowSetOf(response: QueryAnswer, statement = 0): RowSet {
   const { schema: fields = [], rows = [] } = response.results[statement] ?? {};
   for (const { name, index, data_type, element_type } of fields) {
-    if (element_type && /Date|Time/.test(String(element_type)))
-      for (const cells of rows)
-        cells[index] = withReadableTimes(cells[index], element_type);
+    for (const cells of rows)
+      cells[index] = withReadableTimes(cells[index], element_type);
     const isRounded = (cells: Cells) =>
       Math.abs(cells[index] as number) > Number.MAX_SAFE_INTEGER;
     if (
@@ -39,7 +38,8 @@ export function rowSetOf(response: QueryAnswer, statement = 0): RowSet {
 }
 
 /** Replaces the numbers in an array of dates or times with their text. */
-function withReadableTimes(value: unknown, type: DataType): unknown {
+export function withReadableTimes(value: unknown, type?: DataType): unknown {
+  if (typeof type !== "string" || !/Date|Time/.test(type)) return value;
   if (Array.isArray(value))
     return value.map((item) => withReadableTimes(item, type));
   return typeof value === "number" ? cellText(value, type) : value;

@@ -1,5 +1,6 @@
 //! Prints a subscription's events, one per line, until Ctrl-C.
 
+use std::borrow::Cow;
 use std::io::{self, Write as _};
 
 use futures::StreamExt as _;
@@ -11,7 +12,7 @@ use kalam_link::{
 use nu_ansi_term::{Color, Style as Ansi};
 
 use crate::error::Error;
-use crate::output::{Format, Style, display_text, pluralize};
+use crate::output::{Format, Style, display_text, pluralize, readable};
 use crate::shell::live::qualified;
 use crate::shell::{Messages, Pager, Shell};
 
@@ -181,8 +182,12 @@ impl Printer {
             .colors
             .apply(kind.style(), &format!("{:<7}", kind.label()));
         write!(out, "{time}  {word}")?;
-        for (name, data_type, cell) in self.cells(row) {
-            let text = |cell| display_text(cell, &data_type, &style.null).replace('\n', "⏎");
+        for (name, field, cell) in self.cells(row) {
+            let text = |cell: &Json| {
+                let data_type = field.map_or(DataType::Text, |field| field.data_type);
+                let cell = field.map_or(Cow::Borrowed(cell), |field| readable(cell, field));
+                display_text(&cell, &data_type, &style.null).replace('\n', "⏎")
+            };
             write!(
                 out,
                 " {}",
@@ -205,16 +210,16 @@ impl Printer {
     fn cells<'a>(
         &'a self,
         row: &'a RowObject,
-    ) -> impl Iterator<Item = (&'a String, DataType, &'a Json)> {
+    ) -> impl Iterator<Item = (&'a String, Option<&'a Field>, &'a Json)> {
         let selected = self.schema.iter().filter_map(|field| {
             let cell = row.get(&field.name)?;
-            Some((&field.name, field.data_type, cell))
+            Some((&field.name, Some(field), cell))
         });
         let is_selected = |name: &str| self.schema.iter().any(|field| field.name == name);
         let others = row
             .iter()
             .filter(move |(name, _)| !is_selected(name) && *name != SEQ && *name != ROW_NUMBER)
-            .map(|(name, cell)| (name, DataType::Text, cell));
+            .map(|(name, cell)| (name, None, cell));
         selected.chain(others)
     }
 }

@@ -4,11 +4,12 @@
 //! buffered, the driver unsubscribes. Once they have been read, it resumes from the last sequence number, and each row
 //! that changed in the meantime arrives once.
 
+use kalam_link_core::JsonText;
 use kalam_link_core::ids::SeqId;
 use kalam_link_core::session::{Input, Subscribe, SubscriptionEvent};
 
 use crate::error::Error;
-use crate::subscription::MailboxWriter;
+use crate::subscription::{MailboxWriter, add_element_types};
 
 /// The driver's end of a subscription, which fills the mailbox and tracks the resume point.
 pub(super) struct Feed {
@@ -63,7 +64,11 @@ impl Feed {
     }
 
     /// Delivers an event to the reader. Returns the session input that applies backpressure, if it is needed.
-    pub fn deliver(&mut self, event: SubscriptionEvent) -> Option<Input> {
+    pub fn deliver(&mut self, mut event: SubscriptionEvent) -> Option<Input> {
+        if let SubscriptionEvent::Acknowledged { ack, .. } = &mut event {
+            let types = ack.element_types.as_ref().map(JsonText::as_str);
+            add_element_types(&mut ack.schema, types);
+        }
         self.track_progress(&event);
         let rows = self.mailbox.push(event);
         let id = self.request.id.clone();

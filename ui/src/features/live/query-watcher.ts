@@ -8,7 +8,12 @@ import type {
   LiveStatus,
   Row,
 } from "kalam-link";
-import { type Cells, type RowSet, rowSetOf } from "~/lib/format-cells";
+import {
+  type Cells,
+  type RowSet,
+  rowSetOf,
+  withReadableTimes,
+} from "~/lib/format-cells";
 import { Store } from "~/lib/observable-store";
 import type { Connection } from "~/lib/session-context";
 import { tokensOf, writesAfterWith } from "~/lib/sql-tokens";
@@ -144,7 +149,10 @@ export class QueryWatcher {
   }
 
   #edit(edits: readonly LiveEdit<Row>[]): void {
-    const cellsOf = (row: Row) => this.#fields.map(({ name }) => row[name]);
+    const cellsOf = (row: Row) =>
+      this.#fields.map(({ name, element_type }) =>
+        withReadableTimes(row[name], element_type),
+      );
     const [removed, inserted]: [Cells[], Cells[]] = [[], []];
     let newest = 0;
     for (const edit of edits) {
