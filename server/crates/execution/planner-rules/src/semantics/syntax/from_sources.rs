@@ -49,6 +49,13 @@ impl FromSource {
         let columns = self.columns.as_ref()?;
         Some(columns.iter().any(|column| column == name))
     }
+
+    /// Returns the qualified reference to a column.
+    pub fn column(&self, name: &str) -> Option<Expr> {
+        let mut parts = idents(self.qualifier.as_ref()?)?;
+        parts.push(quoted(name));
+        Some(Expr::CompoundIdentifier(parts))
+    }
 }
 
 /// The kind of a join.
@@ -71,6 +78,8 @@ pub(super) fn merge(
 ) -> Result<(Vec<FromPart>, Option<Vec<Expr>>), Error> {
     let mut equalities = Vec::new();
     let merged = names.iter().map(|name| -> Result<FromPart, Error> {
+        merged_value(&left, name)?;
+        merged_value(&right, name)?;
         let (left, right) = (take(&mut left, name), take(&mut right, name));
         let is_resolved = left.is_some() && right.is_some();
         equalities.push(match (&left, &right) {
@@ -143,10 +152,9 @@ fn take(parts: &mut Vec<FromPart>, name: &str) -> Option<Expr> {
     let FromPart::Source(source) = &mut parts[at] else {
         return None;
     };
-    let mut column = idents(source.qualifier.as_ref()?)?;
-    column.push(quoted(name));
+    let column = source.column(name)?;
     source.merged.push(name.to_owned());
-    Some(Expr::CompoundIdentifier(column))
+    Some(column)
 }
 
 /// Returns the columns that both sides have, in the order of the left side. Returns `None` if some columns are not
@@ -203,6 +211,20 @@ pub(super) fn resolve_name<'a>(parts: &'a [FromPart], name: &str) -> UsingResolu
     match resolution {
         UsingResolution::Merged(_) if columns > 1 => UsingResolution::Ambiguous,
         resolution => resolution,
+    }
+}
+
+/// Returns the expression of the USING column `name`, if there is one. Fails if the name is ambiguous.
+pub(super) fn merged_value<'a>(
+    parts: &'a [FromPart],
+    name: &str,
+) -> Result<Option<&'a Expr>, Error> {
+    match resolve_name(parts, name) {
+        UsingResolution::Other => Ok(None),
+        UsingResolution::Merged(value) => Ok(Some(value)),
+        UsingResolution::Ambiguous => Err(Error::Sql(kalam_sql::Error::AmbiguousColumn {
+            column: name.to_string(),
+        })),
     }
 }
 

@@ -7,7 +7,7 @@ use datafusion::sql::sqlparser::ast::{Expr, OrderBy, Select, SelectItem, VisitMu
 use kalam_sql::fold;
 
 use super::expression_builders::visit_own_expressions;
-use super::from_sources::{FromPart, UsingResolution, name_of, quoted, resolve_name};
+use super::from_sources::{FromPart, merged_value, name_of, quoted};
 use super::order_by_names::terms;
 use crate::error::Error;
 use crate::limits::plan_size::CopyBudget;
@@ -33,9 +33,16 @@ pub(super) fn resolve_select(
             .as_ref()
             .is_none_or(|names| names.contains(&name))
     };
+    let has_wildcard =
+        (select.projection.iter()).any(|item| matches!(item, SelectItem::Wildcard(_)));
     for term in terms(order_by, &mut None) {
-        if !matches!(term, Expr::Identifier(name) if is_result(fold(name))) {
-            resolve(term, parts, copies)?;
+        match term {
+            // `*` returns every column that has the name.
+            Expr::Identifier(name) if has_wildcard => {
+                merged_value(parts, &fold(name))?;
+            }
+            Expr::Identifier(name) if is_result(fold(name)) => {}
+            _ => resolve(term, parts, copies)?,
         }
     }
     Ok(())
@@ -51,7 +58,7 @@ fn resolve_result_column(
         return Ok(());
     };
     let name = fold(column);
-    if let Some(value) = value(parts, &name)? {
+    if let Some(value) = merged_value(parts, &name)? {
         *item = result_column(copies.copy(value)?, &name);
     }
     Ok(())
@@ -76,20 +83,10 @@ pub(super) fn resolve(
 ) -> Result<(), Error> {
     visit_own_expressions(node, |expr| {
         if let Expr::Identifier(column) = expr
-            && let Some(value) = value(parts, &fold(column))?
+            && let Some(value) = merged_value(parts, &fold(column))?
         {
             *expr = copies.copy(value)?;
         }
         Ok(())
     })
-}
-
-fn value<'a>(parts: &'a [FromPart], name: &str) -> Result<Option<&'a Expr>, Error> {
-    match resolve_name(parts, name) {
-        UsingResolution::Other => Ok(None),
-        UsingResolution::Merged(value) => Ok(Some(value)),
-        UsingResolution::Ambiguous => Err(Error::Sql(kalam_sql::Error::AmbiguousColumn {
-            column: name.to_string(),
-        })),
-    }
 }

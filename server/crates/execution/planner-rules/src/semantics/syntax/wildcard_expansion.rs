@@ -5,7 +5,7 @@
 //! `SELECT * FROM t x, t y WHERE EXISTS (SELECT 1 FROM t x JOIN t y USING (a))` would omit `y.a`.
 
 use datafusion::sql::sqlparser::ast::{
-    ExcludeSelectItem, ObjectName, Select, SelectItem, SelectItemQualifiedWildcardKind,
+    ExcludeSelectItem, Expr, ObjectName, Select, SelectItem, SelectItemQualifiedWildcardKind,
     WildcardAdditionalOptions,
 };
 use kalam_sql::fold;
@@ -50,7 +50,7 @@ pub(super) fn expand_wildcards(
     Ok(())
 }
 
-/// Returns one SELECT item for each part, or `None` if a part cannot be named. `first` is the position of the first item.
+/// Returns the SELECT items of the parts, or `None` if a part cannot be named. `first` is the position of the first item.
 fn items_per_part(
     options: &WildcardAdditionalOptions,
     parts: &[FromPart],
@@ -71,16 +71,50 @@ fn items_per_part(
                 UsingResolution::Ambiguous => numbered(&merged.name, position),
                 _ => merged.name.clone(),
             };
-            Some(result_column(*merged.value.clone()?, &name))
+            Some(vec![result_column(*merged.value.clone()?, &name)])
+        }
+        // If only the merged column were numbered, an enclosing query would take this column for the only one with the name.
+        FromPart::Source(source)
+            if let Some(columns) = shown_columns(source)
+                && columns.iter().any(|name| is_computed(parts, name)) =>
+        {
+            let item = |name: &str| {
+                let expr = source.column(name)?;
+                Some(if is_computed(parts, name) {
+                    let alias = quoted(&numbered(name, position));
+                    SelectItem::ExprWithAlias { expr, alias }
+                } else {
+                    SelectItem::UnnamedExpr(expr)
+                })
+            };
+            columns.into_iter().map(item).collect()
         }
         FromPart::Source(source) => {
             let qualifier = source.qualifier.clone()?;
             let kind = SelectItemQualifiedWildcardKind::ObjectName(qualifier);
             let options = excluding(WildcardAdditionalOptions::default(), &hidden(source));
-            Some(SelectItem::QualifiedWildcard(kind, options))
+            Some(vec![SelectItem::QualifiedWildcard(kind, options)])
         }
     };
-    parts.iter().zip(first..).map(item).collect()
+    let items: Option<Vec<Vec<SelectItem>>> = parts.iter().zip(first..).map(item).collect();
+    Some(items?.concat())
+}
+
+/// Returns whether FULL JOIN has merged a column `name`.
+fn is_computed(parts: &[FromPart], name: &str) -> bool {
+    parts.iter().any(|part| {
+        matches!(part, FromPart::Merged(merged)
+            if merged.name == name && matches!(merged.value.as_deref(), Some(Expr::Function(_))))
+    })
+}
+
+fn shown_columns(source: &FromSource) -> Option<Vec<&str>> {
+    let (columns, hidden) = (source.columns.as_ref()?.iter(), hidden(source));
+    Some(Vec::from_iter(
+        columns
+            .map(String::as_str)
+            .filter(|name| !hidden.contains(name)),
+    ))
 }
 
 /// Returns the columns of `source` that `*` omits.
