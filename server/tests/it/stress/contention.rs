@@ -15,6 +15,7 @@ pub const OPERATIONS: &[Operation] = operations![
     book_last_seat,
     archive_inbox,
     copy_rows,
+    write_local_time,
     add_readings
 ];
 
@@ -141,6 +142,32 @@ async fn copy_rows(stress: &Stress) -> Checked {
     expect_equal(&sql, database.write(&user.token, &sql).await?, 1)?;
     let sql = format!("DELETE FROM {table} WHERE id IN ({})", ids.join(", "));
     expect_equal(&sql, database.write(&user.token, &sql).await?, count)
+}
+
+/// Writes a local time on any node, which must apply the session's zone, also across a change to daylight saving time.
+async fn write_local_time(stress: &Stress) -> Checked {
+    let (user, database, id) = (stress.user().await, &stress.database, stress.next_id());
+    let (zone, utc) = stress.pick(&[
+        ("America/New_York", "2024-03-10 16:00:00+00"),
+        ("Australia/Lord_Howe", "2024-03-10 01:00:00+00"),
+    ]);
+    let sql = format!(
+        "INSERT INTO meetings VALUES ({id}, TIMESTAMPTZ '2024-03-09 12:00' + INTERVAL '1 day') ON CONFLICT DO NOTHING"
+    );
+    let write = until(async || {
+        let session = [("user", &*user.name), ("TimeZone", zone)];
+        let client = PgClient::log_in(stress.pick(&database.postgres), &session, &user.token).await;
+        let response = client.map_err(|error| error.to_string())?.sql(&sql).await;
+        let is_committed = response["error"].is_null() && response["transaction"] == "closed";
+        expect_equal(&response.to_string(), is_committed, true)
+    });
+    write.await?;
+    let sql = format!("SELECT at::text FROM meetings WHERE id = {id}");
+    expect_equal(
+        &sql,
+        database.rows(&user.token, &sql).await?,
+        json!([[utc]]),
+    )
 }
 
 /// Writes without an fsync, which leaves sectors for a power loss to drop.
