@@ -101,6 +101,35 @@ async fn a_join_sends_the_difference_between_two_results_as_one_commit() {
     node.stop().await;
 }
 
+/// The results are PostgreSQL's. `contacts` has more rows than a direct read may take.
+#[tokio::test]
+async fn a_join_of_three_tables_keeps_its_conditions() {
+    let tables = "USE app;
+        CREATE TABLE teams (id INT PRIMARY KEY, lead INT); INSERT INTO teams VALUES (1, 1), (2, NULL), (3, 2);
+        CREATE TABLE people (id INT PRIMARY KEY, boss INT); INSERT INTO people VALUES (1, NULL), (2, 1);
+        CREATE TABLE contacts (id INT PRIMARY KEY, team INT NOT NULL, owner INT);
+        INSERT INTO contacts SELECT i, i % 3 + 1, i % 2 + 1 FROM generate_series(1, 5000) s(i)";
+    let node = prepared(&[tables]).await;
+    let mut root = Client::open(&node, "root").await;
+    for (id, joins, count) in [
+        (
+            "a",
+            "app.teams t JOIN app.people p ON p.boss IS NOT DISTINCT FROM t.lead JOIN app.contacts c ON c.team = t.id",
+            3333,
+        ),
+        (
+            "b",
+            "app.contacts c CROSS JOIN app.teams t JOIN app.people p ON p.id = c.owner AND p.boss = t.id - c.team",
+            1667,
+        ),
+    ] {
+        let sql = format!("SELECT count(*)::int AS n FROM {joins}");
+        let load = root.subscribe(id, &sql).await;
+        assert_eq!(load.rows[0]["n"], count, "{sql}");
+    }
+    node.stop().await;
+}
+
 #[tokio::test]
 async fn each_form_of_query_has_a_unique_key() {
     let node = chat().await;

@@ -235,6 +235,8 @@ mod tests {
             ("America/Vancouver", "2025-12-15T12:00:00Z", -8),
             ("america/vancouver", "2026-12-15T12:00:00Z", -7),
             ("America/Edmonton", "2026-12-15T12:00:00Z", -6),
+            ("America/Winnipeg", "2026-12-15T12:00:00Z", -5),
+            ("Africa/Casablanca", "2026-12-15T12:00:00Z", 0),
             ("Europe/Berlin", "2500-07-01T12:00:00Z", 2),
             ("Europe/Berlin", "9999-12-31T12:00:00Z", 1),
             ("utc", "0001-01-01T00:00:00Z", 0),
