@@ -32,6 +32,9 @@ pub struct ErrorFields {
     /// The routine and the line at which the error occurred, followed by one line for each of its callers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub context: Option<String>,
+    /// The id of the failure in `system.failed_statements`. It is not the key of an idempotent write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_id: Option<String>,
 }
 
 /// A more specific cause than the error code, named after PostgreSQL's condition.

@@ -62,6 +62,7 @@ struct Fields<'a> {
     history: Option<Cow<'a, str>>,
     hint: Option<Cow<'a, str>>,
     position: Option<Position>,
+    request_id: Option<Cow<'a, str>>,
     sync_id: Option<u64>,
     seqs: Vec<(SubscriptionId, SeqId)>,
     element_types: Option<JsonText>,
@@ -124,6 +125,7 @@ pub(crate) fn decode_with_deltas(
             message: required(fields.message, "message")?,
             hint: fields.hint.map(Cow::into_owned),
             position: fields.position,
+            request_id: fields.request_id.map(Cow::into_owned),
         }),
         "synced" => ServerMessage::Synced {
             id: fields.sync_id.ok_or_else(|| missing("id"))?,
@@ -181,6 +183,7 @@ impl<'a> Fields<'a> {
             "id" => self.sync_id = value.raw()?.parse().ok(),
             "history" => self.history = Some(value.text()?),
             "hint" => self.hint = Some(value.text()?),
+            "request_id" => self.request_id = Some(value.text()?),
             "position" => self.position = position(value.raw()?),
             "seqs" => self.seqs = seqs(value)?,
             "element_types" => self.element_types = Some(JsonText::checked(value.raw()?)),

@@ -213,6 +213,7 @@ fn server_messages_round_trip() {
         },
         ServerMessage::Error(LiveError {
             hint: Some("y".into()),
+            request_id: Some("r".into()),
             position: Some(crate::diagnostics::Position { line: 1, column: 2 }),
             ..LiveError::new(id("s"), LiveErrorCode::InvalidSql, "x".into())
         }),

@@ -111,10 +111,13 @@ pub struct LiveError {
     /// The position of a syntax error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub position: Option<Position>,
+    /// The id of the failure in `system.failed_statements`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_id: Option<String>,
 }
 
 impl LiveError {
-    /// Creates an error without a hint or a position.
+    /// Creates an error without its optional fields.
     #[must_use]
     pub const fn new(
         subscription_id: SubscriptionId,
@@ -127,6 +130,7 @@ impl LiveError {
             message,
             hint: None,
             position: None,
+            request_id: None,
         }
     }
 }
