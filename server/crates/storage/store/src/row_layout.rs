@@ -114,6 +114,12 @@ impl Layouts {
         &self.current
     }
 
+    /// Returns the version before the current one.
+    #[must_use]
+    pub fn previous(&self) -> Option<&TableDef> {
+        self.older.values().next_back().map(|layout| &*layout.def)
+    }
+
     /// Returns the TTL of a STREAM table in each version, in seconds.
     pub fn ttls(&self) -> impl Iterator<Item = u32> {
         let versions = self.older.values().chain([&self.newest]);

@@ -13,6 +13,7 @@ pub(crate) mod extensions;
 pub(crate) mod indexes;
 pub(crate) mod namespaces;
 pub(crate) mod policies;
+mod rename_dependents;
 mod rename_table;
 pub(crate) mod rewrite;
 mod rollback;

@@ -115,9 +115,9 @@ impl Engine {
             .meta(MetaCommand::ChangeDefinitions(Box::new(change)))
             .await?
         {
-            ApplyResult::Rejected(Rejection::Stale | Rejection::Missing { .. }) => {
-                Err(Error::Conflict)
-            }
+            ApplyResult::Rejected(
+                Rejection::Stale | Rejection::Missing { .. } | Rejection::Exists { .. },
+            ) => Err(Error::Conflict),
             ApplyResult::Rejected(Rejection::Topic(rejection)) => Err(rejection.into()),
             other => expect_done(other),
         }
@@ -149,28 +149,6 @@ impl Engine {
             Rejection::Topic(rejection) => rejection.into(),
             other => unexpected(ApplyResult::Rejected(other)),
         })
-    }
-
-    /// Stores the next version of a table under a new name. `views` has the stored and the new definition of each view
-    /// that reads the table. Fails with `Conflict` if another statement changed the table or its views first.
-    pub async fn rename_table(
-        &self,
-        def: TableDef,
-        views: Vec<(ViewDef, ViewDef)>,
-    ) -> Result<Arc<Table>, Error> {
-        match self
-            .meta(MetaCommand::RenameTable { table: def, views })
-            .await?
-        {
-            ApplyResult::Table(def) => self.current_table(&def),
-            ApplyResult::Rejected(Rejection::Exists { name }) => Err(Error::Exists {
-                kind: "table",
-                name,
-            }),
-            ApplyResult::Rejected(Rejection::Stale) => Err(Error::Conflict),
-            ApplyResult::Rejected(Rejection::Topic(rejection)) => Err(rejection.into()),
-            other => Err(unexpected(other)),
-        }
     }
 
     /// Drops the table and all of its rows.

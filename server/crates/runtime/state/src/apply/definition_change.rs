@@ -15,8 +15,14 @@ impl Applier {
         batch: &mut Batch,
         change: &DefinitionChange,
     ) -> Result<ApplyResult, ApplyError> {
+        let mut renamed = None;
         for table in &change.tables {
-            self.store_next_version(batch, table)?;
+            match &change.rename {
+                Some(rename) if rename.table == table.number => {
+                    renamed = Some((self.store_rename(batch, table, rename, change)?, &table.id));
+                }
+                _ => self.store_next_version(batch, table)?,
+            }
         }
         if !is_current(&self.catalog, change) || !lists_dependents(&self.catalog, change) {
             return Err(Rejection::Stale.into());
@@ -42,6 +48,9 @@ impl Applier {
             }
         }
         *self.change_catalog() = next;
+        if let Some((from, to)) = renamed.filter(|(from, to)| from != *to) {
+            self.rename_returned_table(batch, &from, to);
+        }
         Ok(ApplyResult::Done)
     }
 

@@ -94,7 +94,13 @@ fn follow_ups_of(batch: &Batch, command: &Command) -> Result<Vec<Command>, Error
         }
         Command::Meta(MetaCommand::ChangeDefinitions(change)) => {
             let tables = change.tables.iter().cloned();
-            tables.map(|table| Command::PutSchema { table }).collect()
+            let schemas = tables.map(|table| Command::PutSchema { table });
+            let topics = change.rename.iter().flat_map(|rename| &rename.topics);
+            let copies = topics.map(|def| Command::Topic {
+                topic: def.number,
+                command: TopicCommand::Define(Box::new(def.clone())),
+            });
+            schemas.chain(copies).collect()
         }
         Command::Meta(MetaCommand::ReplaceTable(change)) => {
             // A user group applies these one at a time. Its writes to the new table must find the foreign keys redirected.

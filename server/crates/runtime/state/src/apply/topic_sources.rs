@@ -96,7 +96,7 @@ impl TopicSources {
         };
         for def in self.topics.values() {
             for source in def.sources.iter().filter(|source| source.table == table) {
-                let bound_source = BoundTopicSource::new(def, source, layouts.current());
+                let bound_source = BoundTopicSource::new(def, source, layouts);
                 self.by_table.entry(table).or_default().push(bound_source);
             }
         }
@@ -104,10 +104,16 @@ impl TopicSources {
 }
 
 impl BoundTopicSource {
-    fn new(topic: &Arc<TopicDef>, source: &TopicSource, table: &TableDef) -> Self {
+    fn new(topic: &Arc<TopicDef>, source: &TopicSource, layouts: &Layouts) -> Self {
+        let table: &TableDef = layouts.current();
+        // A user group receives a rename before the topic's new revision, and can apply writes between the two.
+        let before_rename = layouts.previous().filter(|old| {
+            (old.columns.iter().map(|own| own.id)).eq(table.columns.iter().map(|own| own.id))
+        });
         // Only an earlier release can have accepted an invalid condition, and only its writes reach such a source.
         let bind = |condition: &str| {
             bind_condition(condition, table)
+                .or_else(|error| before_rename.map_or(Err(error), |old| bind_condition(condition, old)))
                 .inspect_err(|error| {
                     tracing::error!(%error, topic = %topic.id, "the WHERE clause of a topic source no longer compiles");
                 })

@@ -22,6 +22,14 @@ impl Catalog {
         for routine in &change.routines {
             next.put_routine(routine.clone());
         }
+        if let Some(rename) = &change.rename {
+            for (_, view) in &rename.views {
+                next.put_view(view.clone());
+            }
+            for topic in &rename.topics {
+                next.topics_mut().put(topic.clone());
+            }
+        }
         for (name, home) in &change.extensions {
             for namespace in next.namespaces.values_mut().map(Arc::make_mut) {
                 namespace.extensions.retain(|own| own != name);

@@ -12,12 +12,13 @@ use kalam_query_runtime::Error;
 use super::alter_table::{ATTEMPTS_MAX, next_version};
 use super::policies::definition::recompiled;
 use super::policies::negated_subqueries;
+use super::rename_dependents;
 
 /// A change that is being derived from one catalog.
 pub(super) struct ChangeBuilder<'a> {
     env: &'a StatementEnv<'a>,
     pub catalog: Arc<Catalog>,
-    change: DefinitionChange,
+    pub change: DefinitionChange,
 }
 
 /// Commits the change that `build` makes, and builds it again after a conflict.
@@ -36,13 +37,18 @@ pub(super) async fn run<T>(
     Err(Error::Conflict)
 }
 
-/// Like [`kalam_engine::Engine::alter_table`], for a version that may have other policies or another access level.
+/// Like [`kalam_engine::Engine::alter_table`], for a version that may have other names, other policies or another access level.
 pub(super) async fn alter_table(
     env: &StatementEnv<'_>,
     def: TableDef,
 ) -> Result<Arc<Table>, Error> {
     let (id, number, mut builder) = (def.id.clone(), def.number, ChangeBuilder::new(env));
+    let old = builder.catalog.table_by_number(number).cloned();
+    let old = old
+        .filter(|old| old.def.schema_version + 1 == def.schema_version)
+        .ok_or(Conflict)?;
     builder.change.tables.push(def);
+    rename_dependents::add(env, &mut builder, &old)?;
     builder.commit().await?;
     let catalog = env.state.engine.catalog();
     Ok(Arc::clone(
@@ -125,7 +131,8 @@ impl<'a> ChangeBuilder<'a> {
         let mut tables = BTreeSet::new();
         // A recompiled policy can change the read access to its own table. The set only grows, so the loop ends.
         loop {
-            for (old, new) in stored.tables().zip(next.tables()) {
+            for old in stored.tables() {
+                let new = next.table_by_number(old.def.number).ok_or(Conflict)?;
                 // The new version rejects the writes that have fired the former function.
                 if new
                     .def

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kalam_engine::Table;
+use kalam_engine::{Catalog, Table};
 use kalam_link_core::diagnostics::Severity;
 use kalam_model::object_name::check_new_identifier;
 use kalam_model::{
@@ -244,7 +244,15 @@ pub(crate) fn target_table(
     env: &StatementEnv<'_>,
     reference: &TableRef,
 ) -> Result<Arc<Table>, Error> {
-    let catalog = env.state.engine.catalog();
+    table_in(env, &env.state.engine.catalog(), reference)
+}
+
+/// Like [`target_table`], in a catalog that may not be committed yet.
+pub(crate) fn table_in(
+    env: &StatementEnv<'_>,
+    catalog: &Catalog,
+    reference: &TableRef,
+) -> Result<Arc<Table>, Error> {
     if let Some(view) =
         table_lookup::table_id(&env.namespace, reference).and_then(|id| catalog.view(&id).cloned())
     {
@@ -252,5 +260,5 @@ pub(crate) fn target_table(
             name: view.id.to_string(),
         });
     }
-    table_lookup::visible_table(&catalog, env.caller, &env.namespace, reference)
+    table_lookup::visible_table(catalog, env.caller, &env.namespace, reference)
 }

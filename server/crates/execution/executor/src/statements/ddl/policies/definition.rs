@@ -208,9 +208,13 @@ fn unexpanded(
         if calls_routine(env, written) {
             return Err(kalam_policy::not_allowed("a stored function").into());
         }
-        let mut condition = in_context(env, table, clause.sql_version, |context| {
-            compile_condition(written, usage, context)
-        })?;
+        let mut condition = in_context(
+            env,
+            &env.state.engine.catalog(),
+            table,
+            clause.sql_version,
+            |context| compile_condition(written, usage, context),
+        )?;
         if condition.needs_format_9 {
             condition.sql = with_namespace(&condition.sql, env.namespace.as_str())?;
         }
@@ -262,7 +266,7 @@ fn expanded(
             (None, None) => continue,
         };
         let full = expander.expanded(table, written.clone(), usage)?;
-        let condition = match in_context(env, table, version, |context| {
+        let condition = match in_context(env, catalog, table, version, |context| {
             compile_expanded(&written, &full, usage, scans, context)
         }) {
             // A dump that failed here would leave the table without a restrictive policy.
@@ -278,7 +282,7 @@ fn expanded(
             let mut unfiltered = expander.clone();
             unfiltered.ignores_policies = true;
             let all_rows = unfiltered.expanded(table, written.clone(), usage)?;
-            let asked = in_context(env, table, version, |context| {
+            let asked = in_context(env, catalog, table, version, |context| {
                 compile_expanded(&written, &all_rows, usage, scans, context)
             })?;
             negated_subqueries::check_complete(catalog, &asked, &condition)?;
@@ -307,11 +311,11 @@ fn checked(env: &StatementEnv<'_>, policy: Policy) -> Result<Policy, Error> {
 
 fn in_context(
     env: &StatementEnv<'_>,
+    catalog: &Catalog,
     table: &TableDef,
     sql_version: SqlVersion,
     compile: impl FnOnce(&ConditionContext<'_, Error>) -> Result<Condition, Error>,
 ) -> Result<Condition, Error> {
-    let catalog = env.catalog();
     let is_indexed = |table: &TableDef, column: ColumnId| {
         let table = catalog.table_by_number(table.number);
         table.is_some_and(|table| table.is_indexed_by(column))
@@ -321,7 +325,11 @@ fn in_context(
         sql_version,
         user: &env.caller.user,
         now: env.now,
-        find_table: &|reference| Ok(TableDef::clone(&tables::target_table(env, reference)?.def)),
+        find_table: &|reference| {
+            Ok(TableDef::clone(
+                &tables::table_in(env, catalog, reference)?.def,
+            ))
+        },
         is_indexed: &is_indexed,
     };
     compile(&context)

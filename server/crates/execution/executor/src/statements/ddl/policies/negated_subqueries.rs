@@ -58,7 +58,10 @@ pub(crate) fn check_change(
 ) -> Result<(), Error> {
     let is_void =
         |catalog: &Catalog, policy: &Policy| unreadable_tables(catalog, policy).next().is_some();
-    for (old_table, table) in stored.tables().zip(next.tables()) {
+    for old_table in stored.tables() {
+        let table = next
+            .table_by_number(old_table.def.number)
+            .ok_or(Error::Conflict)?;
         // In a dump of PostgreSQL, row-level security can be enabled before the table's policies exist.
         let is_checked =
             |one: &&Policy| !(one.expansion.is_auto && env.meta.settings.is_postgres_listener);
