@@ -10,6 +10,7 @@ mod error;
 mod files;
 mod history;
 mod lock;
+mod private_rows;
 mod queued_writes;
 mod runner;
 mod step_request;

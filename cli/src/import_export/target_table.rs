@@ -185,7 +185,11 @@ impl TargetTable {
             .iter()
             .map(|field| quote::identifier(&field.name))
             .collect();
-        let mut sql = format!("INSERT INTO {} ({}) VALUES ", self.name, names.join(", "));
+        let mut sql = format!(
+            "INSERT INTO {} ({}) OVERRIDING SYSTEM VALUE VALUES ",
+            self.name,
+            names.join(", ")
+        );
         let mut number = 0;
         for (row, params) in rows.enumerate() {
             sql.push_str(if row > 0 { ",(" } else { "(" });

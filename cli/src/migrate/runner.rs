@@ -13,8 +13,8 @@ use super::data_loss::DataLossCheck;
 use super::files::Migration;
 use super::history::{History, Progress};
 use super::lock::Lock;
-use super::queued_writes;
 use super::step_request::{StepOutcome, StepRequest, is_fenced};
+use super::{private_rows, queued_writes};
 use crate::error::{Error, is_connection_error};
 use crate::format_error::{Origin, render};
 use crate::output::{ColorMode, escape_for_terminal, pluralize};
@@ -213,9 +213,12 @@ impl Runner<'_> {
                 self.data_loss.check(&request).await?;
             }
             match request.send().await? {
-                StepOutcome::Applied(_) if self.options.notices == Notices::Hide => {}
                 StepOutcome::Applied(mut messages) => {
                     messages.extend(queued_writes::warning(migration, request.step));
+                    if self.options.notices == Notices::Hide {
+                        messages.clear();
+                    }
+                    messages.extend(private_rows::warnings(&request).await);
                     messages.iter().for_each(|one| print(one));
                 }
                 StepOutcome::Overtaken => return Ok(Pass::Overtaken),

@@ -122,7 +122,7 @@ UNION ALL
   SELECT 'code', 0, lower(kind) || ' ' || name, ARRAY[name || '()'],
     CASE WHEN loss IS NULL THEN regexp_replace(regexp_replace(regexp_replace(pg_get_functiondef(oid), '^CREATE OR REPLACE', 'CREATE'),
       format('\n SET "?(%s)"? TO [^\n]*', replace(tuning, ', ', '|')), '', 'g'),
-      '\n(?: SET search_path TO [^\n]*\n)?(AS \$|RETURN )', concat(E'\n', ' SET search_path TO ' || quote_literal(home) || E'\n', '\1')) END,
+      '\n(?: SET search_path TO [^\n]*\n)?(AS \$|RETURN )', concat(E'\n NOT VALID\n', ' SET search_path TO ' || quote_literal(home) || E'\n', '\1')) END,
     CASE WHEN loss IS NULL THEN concat('it runs without its settings for ' || tuning) END, loss
   FROM routines LEFT JOIN homes ON routine = oid AND (has_path OR home <> nspname)
 UNION ALL

@@ -73,9 +73,7 @@ UNION ALL
   JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
 ), columns AS (
   SELECT c.*, e.typname AS element, b.oid <> e.oid AS is_array,
-    -- KalamDB lets UPDATE change an identity column, unless it is in the primary key.
-    attgenerated <> '' OR attidentity = 'a' AND NOT EXISTS (
-      SELECT FROM pg_constraint WHERE conrelid = attrelid AND contype = 'p' AND attnum = ANY(conkey)) AS is_read_only,
+    attgenerated <> '' AS is_read_only,
     CASE
       WHEN e.typtype = 'e' AND e.typnamespace IN (SELECT oid FROM schemas) THEN format_type(base, modifier)
       WHEN b.typname = 'tsvector' OR b.typname = 'citext' AND NOT EXISTS (

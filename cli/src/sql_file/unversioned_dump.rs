@@ -34,7 +34,8 @@ pub fn is_dump(script: &str) -> bool {
     has_table
 }
 
-/// Returns a dump whose policies have their version, and whose FLOAT keeps 32 bits. Line numbers do not change.
+/// Returns a dump whose policies have their version, whose FLOAT keeps 32 bits, and whose routines can precede their
+/// views. Line numbers do not change.
 pub fn upgraded(dump: &str) -> String {
     let (mut script, mut copied) = (String::new(), 0);
     for statement in split(dump) {
@@ -43,7 +44,10 @@ pub fn upgraded(dump: &str) -> String {
         copied = statement.start + sql.len();
         let mut starts = CREATE_TABLE.iter().chain(&WITH_TYPES);
         if starts.any(|own| sql.starts_with(*own)) {
-            script.extend(pieces(sql).map(|(_, text)| if text == "FLOAT" { "REAL" } else { text }));
+            // A dump has its routines before its views.
+            let sql = sql.replacen("\n  LANGUAGE sql", "\n  LANGUAGE sql NOT VALID", 1);
+            script
+                .extend(pieces(&sql).map(|(_, text)| if text == "FLOAT" { "REAL" } else { text }));
         } else {
             script.push_str(&with_policy_version(sql));
         }
@@ -127,6 +131,12 @@ CREATE POLICY p ON app.t FOR ALL
             .replace("float FLOAT", "float REAL")
             .replace("')')", "')') EDITION 5");
         assert_eq!(upgraded(DUMP), expected);
+    }
+
+    #[test]
+    fn a_routine_can_precede_its_view() {
+        let dump = "CREATE FUNCTION app.f()\n  RETURNS INT\n  LANGUAGE sql\nAS $$TABLE v$$;";
+        assert_eq!(upgraded(dump), dump.replace("sql", "sql NOT VALID"));
     }
 
     #[test]

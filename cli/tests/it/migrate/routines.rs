@@ -3,6 +3,16 @@
 use super::Project;
 
 #[test]
+fn rows_that_only_the_migrator_can_read_cause_a_warning() {
+    let project = Project::start();
+    project.write(
+        "1.sql",
+        "CREATE TABLE plans (id INT PRIMARY KEY); INSERT INTO plans VALUES (1);",
+    );
+    project.check("up", 0, "inserts into `plans`, which is a USER table");
+}
+
+#[test]
 fn bodies_are_single_steps_and_blocks_test_the_catalog() {
     let project = Project::start();
     let guarded = "DO $do$ BEGIN

@@ -134,8 +134,6 @@ pub enum Error {
         from: String,
         to: String,
     },
-    #[error("column '{column}' cannot be dropped: index '{index}' depends on it")]
-    IndexedColumn { column: String, index: String },
     #[error("view `{view}` depends on an object that this statement would drop")]
     NeededByView { view: String },
     #[error("`{name}` is a view")]
@@ -480,7 +478,6 @@ impl Error {
             | Self::StaleWrite
             | Self::Definition { .. }
             | Self::PolicyIndex { .. }
-            | Self::IndexedColumn { .. }
             | Self::TypeChange { .. }
             | Self::NeededByView { .. }
             | Self::Backfill { .. }
@@ -580,7 +577,6 @@ impl Error {
             Self::Engine(kalam_engine::Error::NeededByFunction { function }) => {
                 Some(format!("DROP FUNCTION {function} first, or use CASCADE"))
             }
-            Self::IndexedColumn { index, .. } => Some(format!("DROP INDEX {index} first")),
             Self::ColumnNotFound {
                 column,
                 suggestion: None,

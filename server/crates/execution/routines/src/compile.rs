@@ -200,6 +200,7 @@ impl<'a> Compiler<'a> {
             has_ddl: false,
             cursor: Cursor::new(body),
             program: Program {
+                cte_names: Default::default(),
                 name: None,
                 namespace: namespace.clone(),
                 public: catalog.public_schema(),

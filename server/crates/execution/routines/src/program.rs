@@ -53,6 +53,8 @@ pub struct Program {
     pub instructions: Vec<(u64, Instruction)>,
     pub result: ResultShape,
     pub uses: Uses,
+    /// The WITH queries that the body reads. `uses` lists them as if they were tables.
+    pub cte_names: BTreeSet<String>,
 }
 
 /// A variable or an argument.

@@ -91,6 +91,16 @@ impl RoutineResults {
         Ok(None)
     }
 
+    /// Fails if this round has missed a result. A write must then stop, because it has computed its rows from NULL.
+    pub fn check_complete(results: Option<&Self>) -> Result<(), Error> {
+        match results {
+            Some(results) if !results.state().round.missing.is_empty() => Err(Error::argument(
+                "the result of a stored function is missing",
+            )),
+            _ => Ok(()),
+        }
+    }
+
     pub fn finish_round(&self) -> Round {
         std::mem::take(&mut self.state().round)
     }

@@ -245,6 +245,8 @@ pub struct Insert {
     pub alias: Option<String>,
     /// The column list. If it is empty, all columns are assigned in table order.
     pub columns: Vec<String>,
+    /// Whether the statement has OVERRIDING SYSTEM VALUE.
+    pub overrides_identity: bool,
     pub source: InsertSource,
     pub conflict: Option<OnConflict>,
     /// Empty without RETURNING.
@@ -418,7 +420,6 @@ pub struct NewColumn {
     pub generation: Option<Box<ast::Expr>>,
     /// Whether IDENTITY has become `SNOWFLAKE_ID()`, although it counts from 1 in other databases.
     pub is_snowflake_identity: bool,
-    /// An IDENTITY clause with options.
     pub identity: Option<NewIdentity>,
     /// The column constraints of ADD COLUMN. CREATE TABLE lists them with its table constraints.
     pub constraints: Vec<NewConstraint>,
@@ -440,6 +441,8 @@ pub enum SequenceChange {
     /// `SET DEFAULT nextval('…')`.
     SetDefault(TableRef),
     AddIdentity(NewIdentity),
+    /// `SET GENERATED`.
+    SetIdentity(Identity),
 }
 
 /// The table options that a statement sets. The others keep their current or default values.
@@ -508,6 +511,11 @@ pub enum AlterTable {
     Sequence {
         column: String,
         change: SequenceChange,
+    },
+    /// ENABLE or DISABLE TRIGGER. Without a name, it applies to all triggers.
+    SetTriggers {
+        name: Option<String>,
+        is_enabled: bool,
     },
     /// ENABLE or DISABLE ROW LEVEL SECURITY.
     SetRowSecurity {

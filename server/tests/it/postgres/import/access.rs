@@ -217,5 +217,5 @@ async fn users_cannot_update_a_column_that_is_always_an_identity() {
     let allowed = outcome(&client, "UPDATE invoices SET note = 'paid'").await;
     assert_eq!(allowed.unwrap(), ["1"]);
     let denied = outcome(&client, "UPDATE invoices SET number = 7").await;
-    assert_eq!(denied.unwrap_err(), "42501");
+    assert_eq!(denied.unwrap_err(), "428C9");
 }

@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use kalam_connectors::{RowWrite, RunStatement, SourceBatch, Supervisor, WriteBatch};
-use kalam_model::{ErrorCode, ServerError, TableDef};
+use kalam_model::{ErrorCode, Identity, ServerError, TableDef};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
 use kalam_query_runtime::Error;
@@ -138,7 +138,7 @@ impl Shape {
                 let params = Vec::from_iter((1..=columns.len()).map(|number| format!("${number}")))
                     .join(", ");
                 let insert = format!(
-                    "INSERT INTO {target} ({}) VALUES ({params})",
+                    "INSERT INTO {target} ({}) OVERRIDING SYSTEM VALUE VALUES ({params})",
                     names(columns)
                 );
                 // A generated key that collides must not overwrite another row.
@@ -149,6 +149,10 @@ impl Shape {
                     columns
                         .iter()
                         .filter(|index| !key.contains(index))
+                        // An identity never changes in the source either.
+                        .filter(|index| {
+                            table.identity(&table.columns[**index]) != Some(Identity::Always)
+                        })
                         .map(name)
                         .map(|name| format!("{name} = EXCLUDED.{name}")),
                 );

@@ -27,6 +27,7 @@ use kalam_query::write_set::WriteSet;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::names::table_lookup;
 use kalam_query_runtime::output::result::StatementResult;
+use kalam_sql::routine_results::RoutineResults;
 use kalam_sql::statement::{Statement, TableRef, Write};
 
 use super::all_users::own_rows::{self, KeyCheck, check_keys};
@@ -81,6 +82,7 @@ pub(crate) async fn evaluate_step(
         return Box::pin(cte_writes::evaluate(step, write_set)).await;
     }
     let result = evaluate_write(step, write_set).await?;
+    check_routine_results(&step.env)?;
     if let Some(reference) = step.statement.written_table()
         && (matches!(step.statement, Statement::Delete(_)) || write_set.has_unique_references())
     {
@@ -135,6 +137,14 @@ async fn evaluate_write(step: &Step<'_>, write_set: &mut WriteSet) -> Result<Pen
         Box::pin(check_keys(env, statement, def, write_set, id, moment)).await?;
     }
     Ok(result)
+}
+
+/// Ends a round of a write that calls stored functions for each row, unless the round had all their results.
+#[inline]
+fn check_routine_results(env: &StatementEnv<'_>) -> Result<(), Error> {
+    Ok(RoutineResults::check_complete(
+        env.routine_results.map(AsRef::as_ref),
+    )?)
 }
 
 /// Returns whether a plan is an UPDATE or DELETE other than of a single primary key.

@@ -35,7 +35,7 @@ use super::dml::{self, PendingResult, Step};
 use super::transaction::Transaction;
 use super::users;
 pub(crate) use definition_checks::{
-    check_definition, check_new_version, check_split, check_trigger,
+    check_definition, check_new_version, check_split, check_trigger, missing_relation,
 };
 pub(crate) use host::RunStatement;
 use host::{ClientWrite, Host, Writes};

@@ -58,7 +58,7 @@ pub fn new_table_id(
 }
 
 /// Returns the `TABLE_NOT_FOUND` error for a name as the statement wrote it.
-pub(crate) fn not_found(
+pub fn not_found(
     catalog: &Catalog,
     caller: &Caller,
     namespace: &Namespace,

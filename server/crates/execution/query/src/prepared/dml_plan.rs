@@ -7,7 +7,7 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_model::ColumnDef;
 use kalam_model::name_suggestions::nearest;
-use kalam_model::{TableDef, TableKind};
+use kalam_model::{Identity, TableDef, TableKind};
 use kalam_query_runtime::Error;
 use kalam_sql::ast::{self, SelectItem};
 use kalam_sql::statement::{
@@ -47,6 +47,8 @@ pub struct Insert {
     pub defaults: Vec<CompiledDefault>,
     /// The rows of VALUES. Empty for INSERT … SELECT.
     pub rows: Vec<Vec<ValueSource>>,
+    /// Whether the statement has OVERRIDING SYSTEM VALUE.
+    pub overrides_identity: bool,
     pub conflict: Option<Conflict>,
     pub arbiters: Arbiters,
     pub returning: RowProjection,
@@ -120,7 +122,9 @@ pub fn insert(statement: &statement::Insert, table: &Arc<Table>) -> Result<Table
                     });
                 }
                 let compile = |(cell, target): (&Cell, &usize)| {
-                    check_writable(&def.columns[*target], cell)?;
+                    if let Cell::Expr(_) = cell {
+                        check_insertable(def, *target, statement.overrides_identity)?;
+                    }
                     source(cell, &ColumnScope::TypesOf(&def.columns))?
                         .assigned_to(&def.columns[*target])
                 };
@@ -143,6 +147,7 @@ pub fn insert(statement: &statement::Insert, table: &Arc<Table>) -> Result<Table
         targets,
         defaults: defaults(table),
         rows,
+        overrides_identity: statement.overrides_identity,
         conflict,
         arbiters: statement
             .conflict
@@ -217,25 +222,34 @@ fn source(cell: &Cell, scope: &ColumnScope<'_>) -> Result<ValueSource, Error> {
     }
 }
 
-fn check_writable(column: &ColumnDef, cell: &Cell) -> Result<(), Error> {
-    match cell {
-        Cell::Default => Ok(()),
-        Cell::Expr(_) => check_not_generated(column),
+/// Fails if an INSERT cannot supply the value of the column at `index`.
+pub fn check_insertable(
+    table: &TableDef,
+    index: usize,
+    overrides_identity: bool,
+) -> Result<(), Error> {
+    let column = &table.columns[index];
+    if is_updatable(table, column) || (overrides_identity && column.generation().is_none()) {
+        return Ok(());
     }
+    Err(generated_column(column))
 }
 
-/// Fails if a statement cannot supply the value of a column.
-pub fn check_not_generated(column: &ColumnDef) -> Result<(), Error> {
-    match column.generation() {
-        Some(_) => Err(kalam_routines::conditions::error(
-            "generated_always",
-            format!(
-                "column '{}' is generated, so it accepts only DEFAULT",
-                column.name
-            ),
-        )),
-        None => Ok(()),
-    }
+/// Returns whether a SET list can supply the value of a column.
+#[must_use]
+pub fn is_updatable(table: &TableDef, column: &ColumnDef) -> bool {
+    column.generation().is_none() && table.identity(column) != Some(Identity::Always)
+}
+
+fn generated_column(column: &ColumnDef) -> Error {
+    let reason = match column.generation() {
+        Some(_) => "generated, so it accepts only DEFAULT",
+        None => {
+            "GENERATED ALWAYS AS IDENTITY, so only an INSERT with OVERRIDING SYSTEM VALUE can set it"
+        }
+    };
+    let message = format!("column '{}' is {reason}", column.name);
+    kalam_routines::conditions::error("generated_always", message)
 }
 
 /// Compiles a value of `UPDATE … FROM`. Only the planner knows which of the tables has a column.
@@ -349,9 +363,11 @@ fn assignments(
             if !seen.insert(index) {
                 return Err(Error::duplicate_column(&assignment.column));
             }
-            check_writable(&table.def.columns[index], &assignment.value)?;
-            let source = compile(&assignment.value)?;
-            Ok((index, source.assigned_to(&table.def.columns[index])?))
+            let target = &table.def.columns[index];
+            if matches!(assignment.value, Cell::Expr(_)) && !is_updatable(&table.def, target) {
+                return Err(generated_column(target));
+            }
+            Ok((index, compile(&assignment.value)?.assigned_to(target)?))
         })
         .collect()
 }

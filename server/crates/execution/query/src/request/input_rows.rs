@@ -144,7 +144,7 @@ impl InputRows {
         let placeholders = Vec::from_iter((1..=names.len()).map(|number| format!("${number}")));
         SqlRequest {
             sql: format!(
-                "INSERT INTO {table} ({}) VALUES ({})",
+                "INSERT INTO {table} ({}) OVERRIDING SYSTEM VALUE VALUES ({})",
                 names.join(", "),
                 placeholders.join(", ")
             ),

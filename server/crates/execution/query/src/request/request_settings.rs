@@ -19,7 +19,7 @@ pub struct RequestSettings {
     /// The preferred encoding for BYTES elements of arrays. A result may still have arrays of numbers.
     pub array_bytes: BytesEncoding,
     pub writing_calls: WritingCalls,
-    /// Whether the variables of a new routine may take their types from tables that do not exist yet.
+    /// Whether a new routine may name tables that do not exist yet.
     pub allows_missing_tables: bool,
     /// Whether the request came through the PostgreSQL listener, where a new policy has PostgreSQL's meaning.
     pub is_postgres_listener: bool,

@@ -7,12 +7,13 @@ use kalam_model::{TableId, TriggerEvent};
 use kalam_query_runtime::names::{table_lookup, visibility};
 use kalam_query_runtime::{Error, system};
 use kalam_sql::functions::VOLATILE_FUNCTIONS;
-use kalam_sql::parse::call::{parse_unchecked, parse_unchecked_query};
+use kalam_sql::parse::call::{canonical_statement, parse_unchecked};
 use kalam_sql::statement::Statement;
 
 use super::caller_properties;
 use super::column_scopes::{self, Findings, Meaning, Reference, ReferenceKind};
 use super::cursor::Cursor;
+use super::row_calls::can_run_in_rounds;
 use super::{Compiler, Origin, VariableConflict};
 use crate::conditions::error;
 use crate::fragment::{
@@ -148,18 +149,18 @@ impl Compiler<'_> {
             relations,
             writes,
         } = self.find_references(&cursor, kind)?;
-        let may_call_per_row =
-            writes.is_empty() && !self.has_ddl && kind != FragmentKind::CatalogCondition;
+        let may_call_per_row = !self.has_ddl && kind != FragmentKind::CatalogCondition;
         if let Some(rejection) = self.column_argument(&references, &cursor) {
             self.check_functions_exist(&references)?;
             return if may_call_per_row {
-                self.with_row_calls(&text, kind)
+                self.with_row_calls(&text, kind)?.ok_or(rejection)
             } else {
                 Err(rejection)
             };
         }
         let reads = Vec::from_iter(relations.iter().filter_map(|parts| self.object_id(parts)));
-        let views = visibility::views_with_calls(self.catalog, &reads).filter(|_| may_call_per_row);
+        let views = visibility::views_with_calls(self.catalog, &reads)
+            .filter(|_| may_call_per_row && writes.is_empty());
         let mut is_volatile = calls_volatile_function(&cursor);
         for view in views.iter().flatten() {
             is_volatile |= calls_volatile_function(&Cursor::new(&view.query));
@@ -197,16 +198,23 @@ impl Compiler<'_> {
         })
     }
 
-    /// Compiles a query in which a call has a column as its argument.
-    fn with_row_calls(&mut self, text: &str, kind: FragmentKind) -> Result<Fragment, Error> {
-        let mut query = parse_unchecked_query(text).map_err(|error| self.in_body(error))?;
-        self.bind_row_calls(&mut query)?;
+    /// Compiles a statement in which a call has a column as its argument. Returns `None` if the statement cannot run in rounds.
+    fn with_row_calls(
+        &mut self,
+        text: &str,
+        kind: FragmentKind,
+    ) -> Result<Option<Fragment>, Error> {
+        let mut statement = parse_unchecked(text).map_err(|error| self.in_body(error))?;
+        self.bind_row_calls(&mut statement)?;
+        if !can_run_in_rounds(&statement) {
+            return Ok(None);
+        }
         let fragment =
-            self.nested(|compiler| compiler.fragment(kalam_sql::canonical_query(&query), kind))?;
-        Ok(Fragment {
+            self.nested(|compiler| compiler.fragment(canonical_statement(statement), kind))?;
+        Ok(Some(Fragment {
             has_row_calls: true,
             ..fragment
-        })
+        }))
     }
 
     /// Returns the holes of a fragment, and its highest `$n` that is a parameter of the client's request.
@@ -334,6 +342,12 @@ impl Compiler<'_> {
             CALLS_MAX,
             "calls of routines in one statement",
         )?;
+        let ctes = references
+            .iter()
+            .filter(|one| matches!(one.kind, ReferenceKind::Cte(_)));
+        self.program
+            .cte_names
+            .extend(ctes.flat_map(|one| one.parts.clone()));
         self.program.uses.reads.extend(reads);
         self.program.uses.writes.extend(writes.iter().cloned());
         Ok(Findings {
@@ -489,7 +503,7 @@ impl Compiler<'_> {
         Some(
             kalam_sql::Error::unsupported_with_hint(
                 what,
-                "call the function in a SELECT, or in a FOR loop",
+                "call the function in a FOR loop, or in a statement that has no write in WITH, and no call in RETURNING or ON CONFLICT",
             )
             .into(),
         )

@@ -1,4 +1,4 @@
-//! Replaces the calls of stored functions in a query with lookups of their [results](kalam_sql::routine_results), so that their
+//! Replaces the calls of stored functions in a statement with lookups of their [results](kalam_sql::routine_results), so that their
 //! arguments can be columns. A lookup is ordinary SQL, which both direct reads and the planner run:
 //!
 //! ```text
@@ -13,8 +13,8 @@ use kalam_model::routine::{ReturnType, ValueType};
 use kalam_model::{Namespace, TableId, WrittenQuery};
 use kalam_query_runtime::Error;
 use kalam_sql::ast::{
-    self, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, Query, SelectItem, TableFactor,
-    VisitorMut,
+    self, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectName, Query, SelectItem, SetExpr,
+    TableFactor, VisitorMut,
 };
 use kalam_sql::column_names::{contains_subquery, postgres_name, select_list, written_name};
 use kalam_sql::from_items::{self, NamedItem};
@@ -100,17 +100,44 @@ pub fn row_call(catalog: &Catalog, namespace: &Namespace, call: &str) -> Result<
 /// would bias the result.
 pub fn volatile_query() -> Error {
     let what =
-        "a random value or a generated id in a query that calls a stored function for each row";
+        "a random value or a generated id in a statement that calls a stored function for each row";
     kalam_sql::Error::unsupported_with_hint(what, "call the function in a FOR loop").into()
 }
 
+/// Returns whether no lookup of a statement can read a written row, whose generated values would differ in each round.
+pub(super) fn can_run_in_rounds(statement: &ast::Statement) -> bool {
+    let is_lookup =
+        |expr: &Expr| matches!(expr, Expr::Function(call) if parts_of(&call.name) == [LOOKUP]);
+    match statement {
+        ast::Statement::Query(query) => {
+            let mut ctes = query.with.iter().flat_map(|with| &with.cte_tables);
+            ctes.all(|cte| write_of(&cte.query).is_none())
+                && write_of(query).is_none_or(can_run_in_rounds)
+        }
+        ast::Statement::Insert(insert) if walk::any_expression(&insert.on, is_lookup) => false,
+        ast::Statement::Insert(ast::Insert { returning, .. })
+        | ast::Statement::Update(ast::Update { returning, .. })
+        | ast::Statement::Delete(ast::Delete { returning, .. }) => {
+            !walk::any_expression(returning, is_lookup)
+        }
+        _ => false,
+    }
+}
+
+fn write_of(query: &Query) -> Option<&ast::Statement> {
+    match &*query.body {
+        SetExpr::Insert(write) | SetExpr::Update(write) | SetExpr::Delete(write) => Some(write),
+        _ => None,
+    }
+}
+
 impl Compiler<'_> {
-    pub(super) fn bind_row_calls(&mut self, query: &mut Query) -> Result<(), Error> {
+    pub(super) fn bind_row_calls(&mut self, tree: &mut impl ast::VisitMut) -> Result<(), Error> {
         let mut binder = CallBinder {
             compiler: self,
             calls: 0,
         };
-        walk::visit_mut(query, &mut binder)
+        walk::visit_mut(tree, &mut binder)
             .break_value()
             .map_or(Ok(()), Err)
     }

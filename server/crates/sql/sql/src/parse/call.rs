@@ -77,6 +77,13 @@ pub fn parse_unchecked_query(text: &str) -> Result<Box<Query>, Error> {
     }
 }
 
+/// Returns the text of a statement from [`parse_unchecked`], which parses to the same tree.
+#[must_use]
+pub fn canonical_statement(mut statement: ast::Statement) -> String {
+    let _ = walk::visit_mut(&mut statement, &mut RoundTripFixer);
+    statement.to_string()
+}
+
 /// Parses the type of a variable.
 pub fn parse_type(text: &str, public: PublicSchema) -> Result<ast::DataType, Error> {
     let dialect = KalamDialect::default();

@@ -29,6 +29,7 @@ use crate::statement::{
 };
 use crate::token_reader::{TokenReader, fold};
 use crate::tokenize::Tokens;
+use crate::tokenize::standard_syntax::OVERRIDING;
 use cte_writes::{convert_cte_writes, has_cte_writes};
 use set_clause::convert_assignments;
 use sources::{in_scope_of, write_sources};
@@ -103,6 +104,8 @@ fn convert(with: Option<With>, write: ast::Statement) -> Result<Statement, Error
 }
 
 fn convert_insert(mut with: Option<With>, mut insert: ast::Insert) -> Result<Statement, Error> {
+    let is_overriding = |clause: &mut Vec<Expr>| matches!(&clause[..], [Expr::Value(only)] if matches!(&only.value, ast::Value::SingleQuotedString(text) if text == OVERRIDING));
+    let overrides_identity = insert.partitioned.take_if(is_overriding).is_some();
     check_insert(&insert)?;
     if with.is_some() {
         check_write(&mut with, &mut insert)?;
@@ -140,6 +143,7 @@ fn convert_insert(mut with: Option<With>, mut insert: ast::Insert) -> Result<Sta
         alias: table_alias.map(insert_alias).transpose()?,
         source,
         columns,
+        overrides_identity,
         conflict: on.map(convert_conflict).transpose()?,
         returning: convert_returning(returning)?,
     })))

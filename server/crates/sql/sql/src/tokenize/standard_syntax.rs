@@ -3,7 +3,7 @@
 //! - `FETCH FIRST n ROWS ONLY` becomes `LIMIT n`.
 //! - `[NOT] MATERIALIZED` is removed from a CTE. It chooses a plan, and changes the result only if the CTE calls a
 //!   volatile function, which is rejected.
-//! - `OVERRIDING SYSTEM VALUE` is removed, because an identity column always accepts a value.
+//! - `OVERRIDING SYSTEM VALUE` becomes a `PARTITION` clause, which sqlparser accepts in the same place and prints again.
 //! - `TRIM(BOTH FROM x)` becomes `TRIM(BOTH x)`.
 //! - `COLLATE` is removed if it names the order of code points, which all strings have.
 //! - `top` is a name, unless a number follows it. sqlparser would read `SELECT top` as SQL Server's clause.
@@ -18,6 +18,9 @@ use crate::functions::VOLATILE_FUNCTIONS;
 
 /// The mark of a token that is removed at the end.
 pub(super) const REMOVED: Token = Token::Whitespace(Whitespace::Space);
+
+/// The only string in the `PARTITION` clause that stands for these words.
+pub(crate) const OVERRIDING: &str = "OVERRIDING SYSTEM VALUE";
 
 /// Rewrites a list of tokens that has no whitespace.
 pub(super) fn rewrite(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
@@ -57,8 +60,29 @@ pub(super) fn rewrite(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
             remove_noise_words(tokens, index);
         }
     }
-    tokens.retain(|token| token.token != REMOVED);
+    for token in std::mem::take(tokens) {
+        if token.token != REMOVED {
+            tokens.push(token);
+            overriding_to_partition(tokens);
+        }
+    }
     Ok(())
+}
+
+/// Rewrites `OVERRIDING SYSTEM VALUE` if the tokens end with it.
+fn overriding_to_partition(tokens: &mut Vec<TokenWithSpan>) {
+    let end = tokens.len();
+    if [2, 1].map(|distance| keyword_before(tokens, end, distance))
+        == [Keyword::SYSTEM, Keyword::VALUE]
+        && end > 2
+        && is_name(tokens, end - 3, &["overriding"])
+    {
+        tokens[end - 3].token = Token::make_keyword("PARTITION");
+        tokens[end - 2].token = Token::LParen;
+        tokens[end - 1].token = Token::SingleQuotedString(OVERRIDING.to_owned());
+        let span = tokens[end - 1].span;
+        tokens.push(TokenWithSpan::new(Token::RParen, span));
+    }
 }
 
 /// Returns whether the tokens contain `INTO [namespace.]table AS`.
@@ -133,11 +157,6 @@ fn remove_noise_words(tokens: &mut [TokenWithSpan], at: usize) {
             if keyword(tokens, 0) == K::CREATE && is_name(tokens, at + 1, &["pg_default"]) =>
         {
             remove(&mut tokens[at..at + 2]);
-        }
-        [_, K::SYSTEM, K::VALUE, K::VALUES | K::SELECT | K::WITH]
-            if tokens[at].to_string().eq_ignore_ascii_case("OVERRIDING") =>
-        {
-            remove(&mut tokens[at..at + 3]);
         }
         _ => {}
     }

@@ -178,12 +178,8 @@ impl<'a> Catalog<'a> {
             attributes.push(Attribute {
                 sequence,
                 column: Some(column),
-                identity: table
-                    .def
-                    .options
-                    .sequences
-                    .get(&column.id)
-                    .and_then(|one| one.identity),
+                // PostgreSQL's tools expect every identity to have a sequence.
+                identity: sequence.and(table.def.identity(column)),
                 ..self.attribute(&column.name, &column.column_type())
             });
         }

@@ -85,7 +85,8 @@ pub(super) fn triggers(catalog: &Catalog<'_>, writer: &mut RowWriter<'_, '_>) ->
             .iter()
             .find(|(_, def)| def.id == trigger.function);
         add_row! { writer;
-            oid: *oid, tgrelid: numbered_oid(table.number.0), tgname: trigger.name.as_str(), tgenabled: "O",
+            oid: *oid, tgrelid: numbered_oid(table.number.0), tgname: trigger.name.as_str(),
+            tgenabled: if trigger.is_disabled { "D" } else { "O" },
             tgfoid: function.map_or(0, |(oid, _)| *oid), tgtype: timing + events.sum::<i64>(), tgargs: "\\x",
             tgattr: Value::vector(numbers(table, &trigger.columns)), tgqual: catalog.trigger_condition(trigger),
         };

@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use kalam_link_core::{BytesEncoding, ErrorCode, Value};
 use kalam_model::{Row, TableDef};
+use kalam_query::prepared::dml_plan::is_updatable;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -245,8 +246,11 @@ impl RowWriter<'_, '_> {
             let mut changed = columns.clone();
             changed.retain(|at| !journal::is_same(&from.0[*at], &to.0[*at]));
             let count = changed.len();
-            changed.retain(|at| env.caller.may_update(def, def.columns[*at].id));
-            // The user cannot update a protected column, but can replace its row. The commit folds that into an update.
+            changed.retain(|at| {
+                let column = &def.columns[*at];
+                is_updatable(def, column) && env.caller.may_update(def, column.id)
+            });
+            // The user cannot update a protected column or an identity, but can replace its row. The commit folds that into an update.
             if changed.len() == count || !write.is_whole {
                 if !changed.is_empty() {
                     let assignments = equalities(def, &changed, key.len(), ", ");
@@ -327,5 +331,5 @@ fn insert(def: &TableDef, positions: &[usize]) -> String {
     );
     let values = Vec::from_iter((1..=names.len()).map(|number| format!("${number}")));
     let (table, names, values) = (qualified(&def.id), names.join(", "), values.join(", "));
-    format!("INSERT INTO {table} ({names}) VALUES ({values})")
+    format!("INSERT INTO {table} ({names}) OVERRIDING SYSTEM VALUE VALUES ({values})")
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use kalam_engine::Table;
 use kalam_model::object_name::check_new_identifier;
-use kalam_model::{Action, ColumnDef, ColumnId, IndexOrigin, SerialCounter, TableDef, TableKind};
+use kalam_model::{Action, ColumnDef, ColumnId, SerialCounter, TableDef, TableKind};
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -105,7 +105,7 @@ fn may_take_several_commands(table: &Table, change: &AlterTable) -> bool {
         AlterTable::ModifyColumn { nullable, .. } => *nullable == Some(false),
         AlterTable::SetNullable { nullable, .. } => !nullable,
         AlterTable::DropColumn { name, cascades, .. } => {
-            *cascades || constraints::is_in_unique_constraint(table, name)
+            *cascades || constraints::is_indexed(table, name)
         }
         AlterTable::Constraint(_) | AlterTable::Several(_) => true,
         AlterTable::SetOptions(options) => options.owner_column.is_some(),
@@ -166,11 +166,9 @@ async fn alter(
             }
             apply(env, reference, change).await?
         }
-        AlterTable::DropColumn { name, .. }
-            if constraints::is_in_unique_constraint(table, name) =>
-        {
+        AlterTable::DropColumn { name, .. } if constraints::is_indexed(table, name) => {
             if let PlannedChange::Changed { def, .. } = plan_change(env, table, change)? {
-                Box::pin(constraints::release_unique_constraints(env, table, &def)).await?;
+                Box::pin(constraints::release_indexes(env, table, &def)).await?;
             }
             apply(env, reference, change).await?
         }
@@ -269,11 +267,10 @@ pub(super) fn next_version(env: &StatementEnv<'_>, table: &Table) -> TableDef {
     def
 }
 
-/// Returns a table without the expressions that were compiled for the earlier definition, and without the UNIQUE constraints of
-/// dropped columns.
+/// Returns a table without the expressions that were compiled for the earlier definition, and without the indexes of dropped
+/// columns.
 fn redefined(mut table: Table, def: TableDef) -> Table {
-    (table.indexes)
-        .retain(|index| index.origin != IndexOrigin::UniqueConstraint || index.fits(&def));
+    table.indexes.retain(|index| index.fits(&def));
     let mut new = Table::of(def);
     new.indexes = table.indexes;
     new
@@ -361,6 +358,10 @@ fn plan_change(
             sequences::change(env, &mut def, dml_plan::column(column, table)?, change)?;
             None
         }
+        AlterTable::SetTriggers { name, is_enabled } => {
+            triggers::set_enabled(env, &mut def, name.as_deref(), *is_enabled)?;
+            None
+        }
         AlterTable::SetRowSecurity { is_enabled } => {
             super::policies::set_enabled(&mut def, *is_enabled)?;
             None
@@ -402,7 +403,7 @@ fn follow_column_changes(
 ) -> Result<(), Error> {
     column_definition::check_expressions(env, Some(table), def)?;
     owner_column::check(def)?;
-    sequences::follow_column_changes(def);
+    sequences::follow_column_changes(&table.def, def);
     constraints::follow_column_changes(table, def)?;
     triggers::follow_column_changes(&table.def, def)
 }
@@ -486,16 +487,6 @@ fn drop_column(table: &Table, def: &mut TableDef, name: &str) -> Result<(), Erro
     }
     let id = def.columns[index].id;
     constraints::drop_checks(table, def, id)?;
-    if let Some(dependent) = table
-        .indexes
-        .iter()
-        .find(|other| other.origin != IndexOrigin::UniqueConstraint && other.has_column(id))
-    {
-        return Err(Error::IndexedColumn {
-            column: name.to_owned(),
-            index: format!("{}.{}", def.id.namespace, dependent.name),
-        });
-    }
     if def.visible_columns().len() == 1 {
         return Err(Error::definition(
             &def.id,

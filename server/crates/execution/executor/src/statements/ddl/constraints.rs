@@ -29,14 +29,12 @@ use kalam_sql::parse::constraint::{ConstraintChange, NewConstraint, NewRule};
 use kalam_sql::statement::{IfExists, TableRef};
 
 pub(super) use self::add::replace_foreign_key_index;
-pub(super) use self::column_changes::{
-    drop_checks, follow_column_changes, is_in_unique_constraint,
-};
+pub(super) use self::column_changes::{drop_checks, follow_column_changes, is_indexed};
 use self::names::Names;
 pub(super) use self::new_column::add_to_column;
 pub(super) use self::remove::{
-    check_unreferenced, drop_from_copy, release_column, release_references, release_tables,
-    release_unique_constraints,
+    check_unreferenced, drop_from_copy, release_column, release_indexes, release_references,
+    release_tables,
 };
 pub(super) use self::rename::is_key_name;
 use super::alter_table::Outcome;

@@ -176,8 +176,9 @@ pub(crate) async fn begin_load(
     table: &Arc<Table>,
 ) -> Result<Option<TableRewrite>, Error> {
     let def = &table.def;
-    let is_plain =
-        def.kind == TableKind::Shared && def.triggers.is_empty() && obstacle(env, table)?.is_none();
+    let is_plain = def.kind == TableKind::Shared
+        && def.triggers.iter().all(|one| one.is_disabled)
+        && obstacle(env, table)?.is_none();
     if !env.caller.role.is_admin() || !is_plain || count_rows(env, def, 1).await? > 0 {
         return Ok(None);
     }

@@ -19,8 +19,7 @@ use kalam_sql::statement::{DropBehavior, IfExists, TableRef};
 
 use super::definition_change::{self, ChangeBuilder};
 use super::{enum_types, tables, triggers};
-use crate::statements::routines::check_new_version;
-use crate::statements::routines::describe;
+use crate::statements::routines::{check_new_version, describe, missing_relation};
 
 pub(crate) async fn run(
     env: &StatementEnv<'_>,
@@ -191,6 +190,22 @@ fn create(
         (def.grantees, def.created_at, verb) = (old.grantees, old.created_at, "replaced");
     }
     check_new_version(env, &def)?;
+    let catalog = Arc::clone(&builder.catalog);
+    if !new.is_not_valid
+        && !env.meta.settings.allows_missing_tables
+        && let Some(missing) = missing_relation(&catalog, &def, |id| catalog.is_taken(id))
+    {
+        let reference = TableRef {
+            namespace: Some(missing.namespace.to_string()),
+            name: missing.name.to_string(),
+        };
+        return Err(table_lookup::not_found(
+            &catalog,
+            env.caller,
+            &missing.namespace,
+            &reference,
+        ));
+    }
     builder.put_routine(def);
     Ok(env.message(format!("Routine '{id}' {verb} successfully")))
 }

@@ -52,6 +52,17 @@ pub(super) fn change(
                 });
             }
         }
+        SequenceChange::SetIdentity(kind) => {
+            let sequence = def.options.sequences.get_mut(&column.id);
+            let Some(identity) = sequence.and_then(|one| one.identity.as_mut()) else {
+                return Err(Error::definition(
+                    &column.name,
+                    "it is not an identity column",
+                ));
+            };
+            *identity = *kind;
+            return Ok(());
+        }
         SequenceChange::AddIdentity(identity) => {
             if column.nullable || column.default.is_some() {
                 return Err(Error::definition(
@@ -75,10 +86,16 @@ pub(super) fn change(
 }
 
 /// Removes the sequences of dropped columns, and those of identity columns that have lost their default.
-pub(super) fn follow_column_changes(def: &mut TableDef) {
+pub(super) fn follow_column_changes(old: &TableDef, def: &mut TableDef) {
     def.options.sequences.retain(|id, sequence| {
         let column = def.columns.iter().find(|column| column.id == *id);
-        column.is_some_and(|column| sequence.identity.is_none() || column.is_serial())
+        column.is_some_and(|column| {
+            sequence.identity.is_none()
+                || column.is_serial()
+                || old
+                    .column(*id)
+                    .is_none_or(|old| old.default == column.default)
+        })
     });
 }
 

@@ -52,7 +52,10 @@ pub(crate) async fn run(
             return Err(Error::permission_denied("show the body of a routine"));
         }
         ShowCreate::Routine(name) => {
-            script.add(routine::statements(routines::find(env, &catalog, name)?))
+            let def = routines::find(env, &catalog, name)?;
+            script.add(routine::statements(&catalog, def, |id| {
+                catalog.is_taken(id)
+            }))
         }
         ShowCreate::Type(name) => script.add(vec![type_statement(&*enum_types::find(
             env, &catalog, name,
@@ -127,7 +130,9 @@ impl Script {
             let subject = format!("routine `{}`", def.id);
             self.add_checked(
                 &subject,
-                routine::statements(def),
+                routine::statements(catalog, def, |id| {
+                    is_chosen(id) && catalog.table(id).is_some()
+                }),
                 check_definition(env, def),
             );
         }
@@ -284,7 +289,7 @@ impl Script {
             let check = check_function(env, catalog, &trigger.function)
                 .and_then(|()| check_trigger(env, def, trigger));
             let subject = format!("trigger '{}' on `{}`", trigger.name, def.id);
-            self.add_checked(&subject, vec![routine::trigger(def, trigger)], check);
+            self.add_checked(&subject, routine::trigger(def, trigger), check);
         }
     }
 

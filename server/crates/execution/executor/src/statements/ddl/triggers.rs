@@ -97,6 +97,31 @@ pub(super) fn remove(
     }
 }
 
+/// Enables or disables the named trigger of `def`, or all of its triggers.
+pub(super) fn set_enabled(
+    env: &StatementEnv<'_>,
+    def: &mut TableDef,
+    name: Option<&str>,
+    is_enabled: bool,
+) -> Result<(), Error> {
+    if let Some(name) = name
+        && def.triggers.iter().all(|one| one.name != name)
+    {
+        return Err(Error::not_found("trigger", name));
+    }
+    for at in 0..def.triggers.len() {
+        let trigger = &mut def.triggers[at];
+        if name.is_none_or(|name| trigger.name == name) {
+            let was_disabled = std::mem::replace(&mut trigger.is_disabled, !is_enabled);
+            // The checks of other definitions have ignored the writes of a disabled trigger.
+            if was_disabled && is_enabled {
+                check_trigger(env, def, &def.triggers[at])?;
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Rewrites the WHEN conditions of `new`, the next version of `old`, for renamed columns. Fails if WHEN or UPDATE OF names a
 /// dropped column.
 pub(super) fn follow_column_changes(old: &TableDef, new: &mut TableDef) -> Result<(), Error> {

@@ -3,7 +3,7 @@
 
 use kalam_engine::Table;
 use kalam_model::{EncodedRows, EncodedRowsBuilder, Mutation, PolicyPurpose, Row};
-use kalam_query::prepared::dml_plan::{Insert, check_not_generated};
+use kalam_query::prepared::dml_plan::{Insert, check_insertable};
 use kalam_query::request::input_rows::InputRows;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::constraint_checks::check_row;
@@ -25,7 +25,7 @@ pub(super) async fn try_insert(
     id: SliceId,
 ) -> bool {
     let def = &table.def;
-    let is_writable = |at: &usize| check_not_generated(&def.columns[*at]).is_ok();
+    let is_writable = |at: &usize| check_insertable(def, *at, plan.overrides_identity).is_ok();
     let is_suitable = input.row_count() >= ROWS_MIN
         && write_set.accepts_encoded_rows(id)
         && plan.targets.iter().all(is_writable)

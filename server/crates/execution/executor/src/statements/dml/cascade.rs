@@ -4,6 +4,7 @@
 //! For a row whose owner's purge is pending, ON_PURGE takes precedence over a foreign key on the owner column. The outcome of
 //! a purge therefore does not depend on the order of its deletes.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use kalam_engine::{ForeignKeyLink, ReadView, Table};
@@ -39,9 +40,11 @@ pub(super) async fn expand(
     }
     let view = env.read_view();
     let id = write_set.slice(table, scope);
-    let [mut deleted, mut updated] = write_set
+    let [deleted, mut updated] = write_set
         .replaced_keys(id)
         .map(|keys| vec![(table.def.number, keys)]);
+    // PostgreSQL runs all foreign keys of a table before those of its children, which decides what RESTRICT sees.
+    let mut deleted = VecDeque::from(deleted);
     let mut cascade = Cascade {
         env,
         view: &view,
@@ -51,10 +54,18 @@ pub(super) async fn expand(
     };
     // Deletes come first, so that a row that both actions reach is never checked as an update.
     let mut detached = Vec::new();
-    while let Some((parent, keys)) = deleted.pop() {
+    while let Some((parent, keys)) = deleted.pop_front() {
         for link in view.catalog.foreign_keys().referencing(parent) {
             let on_purge = cascade.overriding_action(link)?;
             if !link.on_delete.changes_children() && on_purge.is_none() {
+                // `apply` checks only the children that no cascade has deleted. A purge is never blocked.
+                if link.on_delete == OnDelete::Restrict
+                    && !env.routines.deletes_purged_children
+                    && older_key(link).is_none()
+                {
+                    let keys = cascade.parent_keys(link, &keys).await?;
+                    cascade.check_no_children(link, &link.name, &keys).await?;
+                }
                 continue;
             }
             let keys = cascade.parent_keys(link, &keys).await?;
@@ -63,7 +74,7 @@ pub(super) async fn expand(
             }
             if !keys.is_empty() && (link.on_delete == OnDelete::Cascade || on_purge.is_some()) {
                 let children = cascade.delete_children(link, &keys, on_purge).await?;
-                deleted.push((link.child_number(), children));
+                deleted.push_back((link.child_number(), children));
             }
             let columns = match (&link.on_delete, on_purge) {
                 (OnDelete::SetNull(columns), _) => columns.as_slice(),
@@ -138,15 +149,36 @@ impl Cascade<'_, '_> {
             return Ok(false);
         };
         if !key.on_delete.changes_children() {
-            let (_, id) = self.open(link.child_number())?;
-            let mut children = self.children(link, parents).await?;
-            children.retain(|(key, _)| !self.write_set.is_deleted(id, key));
-            if !children.is_empty() {
-                let violation = ForeignKeyViolation::StillReferenced;
-                foreign_key_rejection(env, link.child_number(), &constraint.name, violation)?;
-            }
+            self.check_no_children(link, &constraint.name, parents)
+                .await?;
         }
         Ok(true)
+    }
+
+    /// Fails with a violation of `constraint` if a row that is not deleted yet references one of `parents`.
+    async fn check_no_children(
+        &mut self,
+        link: &ForeignKeyLink,
+        constraint: &str,
+        parents: &[RowKey],
+    ) -> Result<(), Error> {
+        let children = self.children(link, parents).await?;
+        if children.is_empty() {
+            return Ok(());
+        }
+        let (_, id) = self.open(link.child_number())?;
+        let is_child = |(key, _): &(RowKey, SeqId)| match self.write_set.pending_row(id, key) {
+            Some(row) => link
+                .to_parent
+                .key_of(row)
+                .is_some_and(|parent| parents.contains(&parent)),
+            None => !self.write_set.is_deleted(id, key),
+        };
+        if children.iter().any(is_child) {
+            let violation = ForeignKeyViolation::StillReferenced;
+            foreign_key_rejection(self.env, link.child_number(), constraint, violation)?;
+        }
+        Ok(())
     }
 
     /// Returns the child table's ON_PURGE if it replaces the action of the foreign key for the rows of purged users.

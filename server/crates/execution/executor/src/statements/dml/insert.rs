@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_link_core::{DataType, DecimalError, Value};
 use kalam_model::{ColumnDef, Mutation, PolicyPurpose, Row, TriggerEvent};
-use kalam_query::prepared::dml_plan::check_not_generated;
+use kalam_query::prepared::dml_plan::check_insertable;
 use kalam_query::prepared::dml_plan::{Conflict, Insert, ValueSource};
 use kalam_query::prepared::on_conflict::ConflictDetector;
 use kalam_query::read::source_rows::SourceRows;
@@ -97,10 +97,11 @@ pub(crate) async fn evaluate(
             rows
         }
     };
+    super::check_routine_results(env)?;
     if plan.rows.is_empty() || env.meta.input_rows.is_some() {
         plan.targets[..width]
             .iter()
-            .try_for_each(|at| check_not_generated(&table.def.columns[*at]))?;
+            .try_for_each(|at| check_insertable(&table.def, *at, plan.overrides_identity))?;
     }
     if table.def.has_serial_column() || !table.routine_defaults().is_empty() {
         Box::pin(late_defaults::fill(env, table, plan, width, &mut rows)).await?;

@@ -23,7 +23,7 @@ use super::column_reads::reads_columns;
 use super::joined_returning::JoinedReturning;
 use super::owner_column::OwnerColumn;
 use super::target_query::{NeededColumns, RowLimit, TargetQuery};
-use super::{PendingResult, file_values};
+use super::{PendingResult, check_routine_results, file_values};
 use crate::statements::routines::triggers::{RowTriggers, can_fire};
 
 #[inline]
@@ -64,6 +64,7 @@ pub(crate) async fn update(
         }
         Err(error) => return Err(error),
     };
+    check_routine_results(env)?;
     let returning = joined_returning.as_ref().unwrap_or(&plan.returning);
     let mut pending = PendingResult::new("Updated", returning);
     for Change {
@@ -259,14 +260,18 @@ async fn changes_by_scan(
                 &values,
                 planned,
                 &mut budget,
-            )?;
+            );
+            // A missing result can violate a constraint, but the round must also find the calls of the other rows.
+            if check_routine_results(env).is_err() {
+                continue;
+            }
             changes.push(Change {
                 key: key_of(table, &scanned.row)?,
                 base: Some(scanned.seq),
                 old_owner: OwnerColumn::of(env, &table.def)
                     .map(|owner| owner.value(&scanned.row).clone()),
                 old: can_fire(env, table, TriggerEvent::Update).then_some(scanned.row),
-                new,
+                new: new?,
                 joined: scanned.joined,
             });
         }
@@ -360,6 +365,9 @@ async fn delete_by_scan(
     let mut pending = PendingResult::new("Deleted", returning);
     let (mut deleted, mut budget) = (Vec::new(), write_set.budget());
     while let Some(batch) = rows.next_batch(env).await? {
+        if check_routine_results(env).is_err() {
+            continue;
+        }
         for mut scanned in batch {
             if let Some(owner) = owner {
                 owner.check_deleted(env, &scanned.row)?;
@@ -409,7 +417,8 @@ async fn by_key<T>(
     mut each: impl FnMut(RowKey, FoundRow) -> Result<T, Error>,
 ) -> Result<Option<Vec<T>>, Error> {
     let is_ordered = limit.is_some_and(|limit| !limit.order_by.is_empty());
-    let Some(filter) = filter.filter(|_| !is_ordered) else {
+    // Only a scan finds the calls of all rows before it fires a trigger or checks a constraint.
+    let Some(filter) = filter.filter(|_| !is_ordered && env.routine_results.is_none()) else {
         return Ok(None);
     };
     let Some(keys) = filter.keys(env)? else {

@@ -264,6 +264,7 @@ pub(super) fn body_env<'e>(
         caller,
         namespace: program.namespace.clone(),
         params: &[],
+        routine_results: None,
         ..outer.clone()
     };
     (env.routines.depth, env.meta.rounded) = (depth + 1, None);

@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use kalam_engine::Catalog;
+use kalam_model::connector::Schedule;
+use kalam_model::routine::Language;
 use kalam_model::{
     ErrorCode, RoutineDef, TableDef, TableId, TriggerDef, TriggerEvent, TriggerTiming,
 };
@@ -44,6 +47,26 @@ pub(crate) fn check_new_version(env: &StatementEnv<'_>, def: &RoutineDef) -> Res
         Some(_) => check_body(env, def),
         None => check_definition(env, def),
     }
+}
+
+/// Returns a table or a view that the body of a SQL routine names, and that `exists` denies. As in PostgreSQL, only PL/pgSQL
+/// leaves its names to run time.
+pub(crate) fn missing_relation(
+    catalog: &Catalog,
+    def: &RoutineDef,
+    exists: impl Fn(&TableId) -> bool,
+) -> Option<TableId> {
+    if def.language != Language::Sql {
+        return None;
+    }
+    let program = compile::routine(catalog, def).ok()?;
+    let Uses {
+        mut reads, writes, ..
+    } = program.uses;
+    // The batch of a schedule exists only while the schedule runs.
+    reads.retain(|id| *id.name != *Schedule::BATCH && !program.cte_names.contains(&*id.name));
+    let written = writes.into_iter().map(|(id, _)| id);
+    reads.into_iter().chain(written).find(|id| !exists(id))
 }
 
 fn check_body(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<(), Error> {

@@ -1,13 +1,16 @@
-//! Runs a query that calls stored functions for each row. Each round runs the query, and then the calls whose
+//! Runs a statement that calls stored functions for each row. Each round runs the statement, and then the calls whose
 //! [results](kalam_sql::routine_results) it has missed. All rounds read the same snapshot, and the functions only read.
+//! A write changes rows only in a round that misses no result.
 
 use std::collections::hash_map::{Entry, HashMap};
 use std::sync::Arc;
 
 use kalam_link_core::Value;
+use kalam_model::TableId;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
+use kalam_query_runtime::names::table_lookup;
 use kalam_routines::compile;
 use kalam_routines::fragment::{CallSite, Fragment, RoutineCall, Source, parameter};
 use kalam_routines::frame::Frame;
@@ -41,6 +44,8 @@ impl Interpreter<'_, '_> {
         };
         let (mut programs, mut failures) = (HashMap::new(), Vec::new());
         let (mut memory, mut bytes) = (None, 0);
+        let written = (prepared.parsed.statement.written_table())
+            .and_then(|table| table_lookup::table_id(&env.namespace, table));
         loop {
             let outcome = unless_fatal(&env, self.host.run(env.clone(), prepared, wanted).await)?;
             let round = results.finish_round();
@@ -55,7 +60,9 @@ impl Interpreter<'_, '_> {
             for key in round.missing {
                 let program = match programs.entry(key.call.clone()) {
                     Entry::Occupied(known) => known.into_mut(),
-                    Entry::Vacant(place) => place.insert(self.compile_row_call(query, &key.call)?),
+                    Entry::Vacant(place) => {
+                        place.insert(self.compile_row_call(query, written.as_ref(), &key.call)?)
+                    }
                 };
                 // A round can ask for a call that the last round does not need, so a failure is not an error yet.
                 let outcome =
@@ -77,7 +84,12 @@ impl Interpreter<'_, '_> {
         }
     }
 
-    fn compile_row_call(&self, query: &Fragment, sql: &str) -> Result<Program, Error> {
+    fn compile_row_call(
+        &self,
+        query: &Fragment,
+        written: Option<&TableId>,
+        sql: &str,
+    ) -> Result<Program, Error> {
         let program = compile::row_call(&self.env.catalog(), &self.env.namespace, sql)?;
         // Routing and read barriers know only the functions that the compiler has found.
         if !program.uses.calls.is_subset(&self.frame.program.uses.calls)
@@ -86,9 +98,32 @@ impl Interpreter<'_, '_> {
             return Err(handwritten_lookup());
         }
         if setting_of(&program).is_none() {
-            self.check_can_run_once(query, call_of(&program)?)?;
+            let call = call_of(&program)?;
+            self.check_can_run_once(query, call)?;
+            written.map_or(Ok(()), |table| self.check_does_not_read(call, table))?;
         }
         Ok(program)
+    }
+
+    /// Rejects a function that reads the written table. In PostgreSQL, it can see the rows that the statement has changed so far,
+    /// on which a search for a free name relies.
+    fn check_does_not_read(&self, call: &RoutineCall, table: &TableId) -> Result<(), Error> {
+        let (routine, catalog) = (super::calls::find(self.env, call)?, self.env.catalog());
+        if !self
+            .env
+            .state
+            .routines
+            .access_of(&catalog, &routine)
+            .reads
+            .contains(table)
+        {
+            return Ok(());
+        }
+        let what = format!(
+            "calling `{}` for each row of a write to `{table}`, which it reads,",
+            call.routine
+        );
+        Err(kalam_sql::Error::unsupported_with_hint(what, "call the function in a FOR loop").into())
     }
 
     /// Runs a call, and returns the text of its result.

@@ -70,6 +70,7 @@ const fn can_be_combined(change: &AlterTable) -> bool {
             | AlterTable::ModifyColumn { .. }
             | AlterTable::SetNullable { .. }
             | AlterTable::SetDefault { .. }
+            | AlterTable::SetTriggers { .. }
             | AlterTable::Constraint(_)
     )
 }
@@ -91,6 +92,16 @@ fn alter_change(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
         Ok(AlterTable::SetRowSecurity { is_enabled: true })
     } else if input.eat("DISABLE ROW LEVEL SECURITY") {
         Ok(AlterTable::SetRowSecurity { is_enabled: false })
+    } else if input.eat("ENABLE TRIGGER") {
+        let (name, is_enabled) = (trigger_name(input)?, true);
+        Ok(AlterTable::SetTriggers { name, is_enabled })
+    } else if input.eat("DISABLE TRIGGER") {
+        if input.is("ALL") {
+            let notice = "foreign keys are still checked, because they are not triggers";
+            input.notices.push(notice.to_owned());
+        }
+        let (name, is_enabled) = (trigger_name(input)?, false);
+        Ok(AlterTable::SetTriggers { name, is_enabled })
     } else if input.is("SET SCHEMA") {
         Err(other_namespace("SET SCHEMA"))
     } else if input.eat("SET TBLPROPERTIES") {
@@ -107,6 +118,14 @@ fn alter_change(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
             "ADD COLUMN, DROP COLUMN, MODIFY COLUMN, RENAME COLUMN, RENAME TO, ALTER COLUMN, SET TBLPROPERTIES or SET ACCESS LEVEL",
         ))
     }
+}
+
+/// Parses the name of a trigger. Returns `None` for ALL and USER.
+fn trigger_name(input: &mut TokenReader<'_>) -> Result<Option<String>, Error> {
+    if input.eat("ALL") || input.eat("USER") {
+        return Ok(None);
+    }
+    input.name("the name of a trigger, ALL or USER").map(Some)
 }
 
 fn rename(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
@@ -222,6 +241,11 @@ fn alter_column(input: &mut TokenReader<'_>) -> Result<AlterTable, Error> {
         Ok(AlterTable::Sequence {
             column: name,
             change,
+        })
+    } else if input.eat("SET GENERATED") {
+        Ok(AlterTable::Sequence {
+            column: name,
+            change: SequenceChange::SetIdentity(sequence::always_or_by_default(input)?),
         })
     } else if input.eat("SET DEFAULT") {
         if let Some(change) = sequence::nextval(input)?.map(SequenceChange::SetDefault) {

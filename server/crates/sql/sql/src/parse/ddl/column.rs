@@ -38,11 +38,10 @@ pub(super) fn column(input: &mut TokenReader<'_>) -> Result<ParsedColumn, Error>
     if serial.is_some() {
         clauses.use_counter(&name)?;
     }
-    if clauses.identity.is_some() {
-        clauses.use_counter(&name)?;
-    }
     if clauses.is_generated {
         clauses.generate(&name, data_type)?;
+    } else if clauses.identity.is_some() {
+        clauses.use_counter(&name)?;
     }
     once(
         clauses.generation.is_none() || clauses.default.is_none(),
@@ -159,7 +158,7 @@ impl ColumnClauses {
             self.set_default(default(input)?)?;
             input.sql_version()?;
         } else if input.eat("AUTO_INCREMENT") || input.eat("AUTOINCREMENT") {
-            once(!self.is_generated, "DEFAULT")?;
+            once(!self.is_generated && self.identity.is_none(), "DEFAULT")?;
             self.is_generated = true;
         } else if !input.is("GENERATED ALWAYS AS IDENTITY") && input.eat("GENERATED ALWAYS AS") {
             once(self.generation.is_none(), "GENERATED")?;
@@ -168,12 +167,9 @@ impl ColumnClauses {
         } else if input.eat("GENERATED") {
             let kind = sequence::identity_kind(input)?;
             once(!self.is_generated && self.identity.is_none(), "DEFAULT")?;
-            if *input.token() == Token::LParen {
-                self.identity = Some(sequence::identity(input, kind, Some(data_type))?);
-            } else {
-                self.is_generated = true;
-                self.is_snowflake_identity = data_type == DataType::BigInt;
-            }
+            self.is_generated = *input.token() != Token::LParen;
+            self.is_snowflake_identity = self.is_generated && data_type == DataType::BigInt;
+            self.identity = Some(sequence::identity(input, kind, Some(data_type))?);
         } else if input.is("COMMENT") {
             return Err(Error::unsupported_with_hint(
                 "COMMENT in a column definition",

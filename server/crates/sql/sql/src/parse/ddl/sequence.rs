@@ -56,14 +56,16 @@ pub(crate) fn alter_sequence(input: &mut TokenReader<'_>) -> Result<Statement, E
 
 /// Parses the rest of `GENERATED … AS IDENTITY`, up to its options.
 pub(super) fn identity_kind(input: &mut TokenReader<'_>) -> Result<Identity, Error> {
-    let kind = if input.eat("ALWAYS") {
-        Identity::Always
-    } else {
-        input.expect("BY DEFAULT")?;
-        Identity::ByDefault
-    };
+    let kind = always_or_by_default(input)?;
     input.expect("AS")?;
     input.expect("IDENTITY").map(|()| kind)
+}
+
+pub(super) fn always_or_by_default(input: &mut TokenReader<'_>) -> Result<Identity, Error> {
+    if input.eat("ALWAYS") {
+        return Ok(Identity::Always);
+    }
+    input.expect("BY DEFAULT").map(|()| Identity::ByDefault)
 }
 
 /// Parses the options of IDENTITY, if there are any.

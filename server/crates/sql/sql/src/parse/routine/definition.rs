@@ -47,6 +47,8 @@ pub struct CreateRoutine {
     pub is_strict: bool,
     pub search_path: Option<Namespace>,
     pub body: String,
+    /// Whether the body can name tables that do not exist yet.
+    pub is_not_valid: bool,
 }
 
 /// A RETURNS clause, whose table is not resolved yet.
@@ -95,6 +97,8 @@ pub(super) fn create(
     };
     let mut options = Options::default();
     while options.read(input)? {}
+    let is_not_valid = input.eat("NOT VALID");
+    while options.read(input)? {}
     input.expect_end()?;
     let body = options
         .body
@@ -125,6 +129,7 @@ pub(super) fn create(
         is_strict: options.is_strict.unwrap_or_default(),
         search_path: options.search_path.unwrap_or_default().pop(),
         body,
+        is_not_valid,
     })
 }
 

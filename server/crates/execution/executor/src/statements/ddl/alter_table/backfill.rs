@@ -189,9 +189,8 @@ pub(super) async fn scopes(
 
 fn update_statement(table: &Table, column: &ColumnDef) -> String {
     let (id, name) = (&table.def.id, quote::identifier(&column.name));
-    let default = column.default.as_deref().unwrap_or("NULL");
     format!(
-        "UPDATE {} SET {name} = {default} WHERE {name} IS NULL",
+        "UPDATE {} SET {name} = DEFAULT WHERE {name} IS NULL",
         quote::qualified(id.namespace.as_str(), &id.name)
     )
 }

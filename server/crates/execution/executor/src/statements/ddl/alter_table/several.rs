@@ -212,7 +212,7 @@ async fn dry_run(
             filled.extend(added.default.is_some().then_some(added.id));
         }
         if let AlterTable::DropColumn { name, .. } = change {
-            is_atomic &= !constraints::is_in_unique_constraint(&copy, name);
+            is_atomic &= !constraints::is_indexed(&copy, name);
         }
         if let Some(check) = check {
             if !filled.contains(&check.column)

@@ -6,8 +6,6 @@ use kalam_model::{ColumnId, Constraint, ConstraintRule, DataType, TableDef};
 use kalam_query_runtime::Error;
 use kalam_sql::CheckCondition;
 
-use super::unique_constraints;
-
 /// Removes the CHECK constraints that use a column from `new`, the next version of `table`. Fails if a foreign key uses the column.
 pub(crate) fn drop_checks(
     table: &Table,
@@ -21,13 +19,13 @@ pub(crate) fn drop_checks(
         .map_or(Ok(()), |one| Err(needed_by(table, &one.name)))
 }
 
-/// Returns whether a UNIQUE constraint has the named column.
-pub(crate) fn is_in_unique_constraint(table: &Table, name: &str) -> bool {
+/// Returns whether an index or a UNIQUE constraint has the named column.
+pub(crate) fn is_indexed(table: &Table, name: &str) -> bool {
     let column = table
         .def
         .column_index(name)
         .map(|at| table.def.columns[at].id);
-    column.is_some_and(|id| unique_constraints(table).any(|index| index.has_column(id)))
+    column.is_some_and(|id| table.indexes.iter().any(|index| index.has_column(id)))
 }
 
 /// Rewrites the CHECK constraints of `new`, the next version of `table`, for renamed columns. Fails if the new type of a

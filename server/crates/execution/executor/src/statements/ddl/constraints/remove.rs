@@ -94,15 +94,15 @@ pub(crate) async fn release_column(
     Ok(())
 }
 
-/// Drops the UNIQUE constraints whose columns `new`, the next version of `table`, lacks. That version is a later command, so it is
-/// checked first: a rejected DROP COLUMN must not lose a constraint.
-pub(crate) async fn release_unique_constraints(
+/// Drops the indexes whose columns `new`, the next version of `table`, lacks. That version is a later command, so it is
+/// checked first: a rejected DROP COLUMN must not lose an index.
+pub(crate) async fn release_indexes(
     env: &StatementEnv<'_>,
     table: &Table,
     new: &TableDef,
 ) -> Result<(), Error> {
     let engine = &env.state.engine;
-    let dropped = Vec::from_iter(unique_constraints(table).filter(|index| !index.fits(new)));
+    let dropped = Vec::from_iter(table.indexes.iter().filter(|index| !index.fits(new)));
     for index in &dropped {
         super::replace_foreign_key_index(env, index).await?;
     }

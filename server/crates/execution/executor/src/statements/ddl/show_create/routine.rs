@@ -1,11 +1,19 @@
 //! The statements that recreate a routine with its grants, and the triggers of a table.
 
+use kalam_engine::Catalog;
 use kalam_model::routine::{ResultRow, ReturnType, RoutineArgument, RoutineKind, Security};
-use kalam_model::{RoutineDef, TableDef, TriggerDef, TriggerEvent};
+use kalam_model::{RoutineDef, TableDef, TableId, TriggerDef, TriggerEvent};
 
 use kalam_sql::sql_text::{identifier, qualified};
 
-pub(super) fn statements(def: &RoutineDef) -> Vec<String> {
+use crate::statements::routines::missing_relation;
+
+/// `exists` returns whether a table or a view exists when the statements run.
+pub(super) fn statements(
+    catalog: &Catalog,
+    def: &RoutineDef,
+    exists: impl Fn(&TableId) -> bool,
+) -> Vec<String> {
     let name = format!("{} {}", def.kind, qualified(&def.id));
     let clauses = [
         Some(format!(
@@ -14,6 +22,7 @@ pub(super) fn statements(def: &RoutineDef) -> Vec<String> {
         )),
         (def.kind == RoutineKind::Function).then(|| format!("RETURNS {}", return_type(def))),
         Some(format!("LANGUAGE {}", def.language)),
+        missing_relation(catalog, def, exists).map(|_| "NOT VALID".to_owned()),
         (def.security == Security::Definer).then(|| "SECURITY DEFINER".to_owned()),
         def.is_strict.then(|| "STRICT".to_owned()),
         def.search_path
@@ -30,7 +39,7 @@ pub(super) fn statements(def: &RoutineDef) -> Vec<String> {
     statements
 }
 
-pub(super) fn trigger(table: &TableDef, trigger: &TriggerDef) -> String {
+pub(super) fn trigger(table: &TableDef, trigger: &TriggerDef) -> Vec<String> {
     let columns = trigger.columns.iter().filter_map(|id| table.column(*id));
     let columns = list(columns.map(|column| identifier(&column.name)));
     let events = trigger.events.iter().map(|event| match event {
@@ -41,15 +50,18 @@ pub(super) fn trigger(table: &TableDef, trigger: &TriggerDef) -> String {
         .condition
         .as_ref()
         .map(|sql| format!(" WHEN ({sql})"));
-    format!(
-        "CREATE TRIGGER {} {} {} ON {}\n  FOR EACH ROW{} EXECUTE FUNCTION {}()",
-        identifier(&trigger.name),
+    let (name, target) = (identifier(&trigger.name), qualified(&table.id));
+    let mut statements = vec![format!(
+        "CREATE TRIGGER {name} {} {} ON {target}\n  FOR EACH ROW{} EXECUTE FUNCTION {}()",
         trigger.timing,
         Vec::from_iter(events).join(" OR "),
-        qualified(&table.id),
         condition.unwrap_or_default(),
         qualified(&trigger.function)
-    )
+    )];
+    if trigger.is_disabled {
+        statements.push(format!("ALTER TABLE {target} DISABLE TRIGGER {name}"));
+    }
+    statements
 }
 
 fn argument(argument: &RoutineArgument) -> String {

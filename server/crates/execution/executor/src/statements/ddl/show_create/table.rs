@@ -139,6 +139,7 @@ fn column(def: &TableDef, column: &ColumnDef) -> String {
         start,
         identity: Some(identity),
     }) = def.options.sequences.get(&column.id)
+        && column.is_serial()
     {
         let kind = match identity {
             Identity::Always => "ALWAYS",
@@ -148,6 +149,9 @@ fn column(def: &TableDef, column: &ColumnDef) -> String {
             " GENERATED {kind} AS IDENTITY (SEQUENCE NAME {} START WITH {start})",
             identifier(name)
         );
+    } else if def.identity(column) == Some(Identity::Always) {
+        // Without options, a BIGINT identity generates snowflake ids.
+        sql += " GENERATED ALWAYS AS IDENTITY";
     } else if let Some(default) = column
         .default
         .as_ref()
