@@ -68,7 +68,7 @@ async fn accounts_that_need_a_review_are_named() {
         .await;
     node.rows(
         "CREATE POLICY closed_by_restore ON t AS RESTRICTIVE USING (false);
-        CREATE SHARED TABLE dropped (n INT PRIMARY KEY); CREATE VIEW v AS SELECT n FROM dropped; DROP TABLE dropped",
+        CREATE SHARED TABLE pairs (id INT PRIMARY KEY, n INT); CREATE VIEW v AS SELECT n FROM pairs; ALTER TABLE pairs DROP n",
     )
     .await;
     node.rows(

@@ -252,6 +252,32 @@ test("a query that the server closes loses its rows, and logs why", async () => 
   }
 });
 
+test("a query that a migration breaks recovers with its last step, also after a reconnect", async () => {
+  const log = vi.spyOn(console, "error").mockImplementation(() => {});
+  onTestFinished(() => log.mockRestore());
+  const [root, client] = [connect(), connect()];
+  await root.query(`CREATE SHARED TABLE migrated (id INT PRIMARY KEY, title TEXT);
+    INSERT INTO migrated VALUES (1, 'a')`);
+  const { reaches, last } = watch(
+    liveStore<Note>(client, "SELECT id, title FROM migrated"),
+  );
+  await reaches("live 1");
+  for (const [title, reconnects] of [
+    ["ab", false],
+    ["abb", true],
+  ] as const) {
+    await root.query(`ALTER TABLE migrated ADD title2 TEXT;
+      UPDATE migrated SET title2 = title || 'b'; ALTER TABLE migrated DROP title`);
+    await reaches("failed ");
+    expect(last().error).toMatchObject({ code: "INVALID_SQL" });
+    if (reconnects) await client.disconnect();
+    await root.query("ALTER TABLE migrated RENAME title2 TO title");
+    await client.connect();
+    await reaches("live 1");
+    expect(last()).toMatchObject({ rows: [{ title }], error: undefined });
+  }
+});
+
 test("a query that has failed with its connection stays shared, and a new subscriber reconnects", async () => {
   const { remote, setOffline } = await proxiedClient();
   const first = watch(fixed(remote, 2));

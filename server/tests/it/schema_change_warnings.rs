@@ -50,14 +50,6 @@ async fn a_schema_change_names_the_views_that_it_breaks() {
             "view `default.top` is broken: column not found: `id`",
         ),
         (
-            "DROP VIEW ids",
-            "view `default.top` is broken: `default.ids` was dropped",
-        ),
-        (
-            "DROP TABLE t",
-            "view `default.prices` is broken: `default.t` was dropped",
-        ),
-        (
             "DROP NAMESPACE other CASCADE",
             "view `default.far` is broken: `other.t` was dropped",
         ),

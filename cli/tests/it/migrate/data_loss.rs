@@ -83,7 +83,7 @@ fn only_a_drop_of_partly_copied_data_needs_the_flag() {
         ),
         (
             true,
-            "CREATE VIEW w AS SELECT * FROM u; INSERT INTO v SELECT * FROM w; DROP TABLE u",
+            "CREATE VIEW w AS SELECT * FROM u; INSERT INTO v SELECT * FROM w; DROP TABLE u CASCADE",
         ),
         (
             true,

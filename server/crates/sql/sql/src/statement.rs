@@ -395,8 +395,7 @@ pub enum ColumnSource {
 pub struct DropList {
     pub names: Vec<TableRef>,
     pub if_exists: IfExists,
-    /// Without a behaviour, dependent views stay and are broken.
-    pub behavior: Option<DropBehavior>,
+    pub behavior: DropBehavior,
 }
 
 /// The effect of a DROP on the objects that depend on the dropped object.

@@ -128,6 +128,51 @@ async fn a_dropped_table_ends_its_subscriptions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_subscription_that_waits_for_the_schema_starts_after_its_repair() {
+    let node = board().await;
+    post(&node, [1]).await;
+    let mut client = Client::open(&node, "root").await;
+    let queries = [
+        ("rows", "SELECT id, title FROM app.board"),
+        ("derived", "SELECT max(title) AS title FROM app.board"),
+    ];
+    for (id, sql) in queries {
+        let subscription = json!({"id": id, "sql": sql});
+        let message =
+            json!({"type": "subscribe", "subscription": subscription, "waits_for_schema": true});
+        client.send(message).await;
+    }
+    root(&node, "ALTER TABLE app.board DROP COLUMN n").await;
+    client.assert_quiet().await;
+    root(&node, "ALTER TABLE app.board RENAME body TO title").await;
+    for (id, _) in queries {
+        assert_eq!(client.load(id).await.column("title"), [json!("row 1")]);
+    }
+    // Once a subscription has started, its client learns of the next failure.
+    root(&node, "ALTER TABLE app.board DROP COLUMN title").await;
+    for (id, _) in queries {
+        assert_eq!(client.code_of(id).await, "INVALID_SQL");
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i16_a_rename_reveals_no_hidden_row() {
+    let node = board().await;
+    node.create_user("alice", "user").await;
+    post(&node, 1..=2).await;
+    root(&node, "CREATE POLICY p ON app.board USING (n < 2)").await;
+    let mut alice = Client::open(&node, "alice").await;
+    alice.subscribe("s", ALL).await;
+    root(&node, "ALTER TABLE app.board RENAME n TO level").await;
+    post(&node, [3]).await;
+    alice.next_typed("s", "resync").await;
+    assert_eq!(alice.load("s").await.column("level"), [json!(1)]);
+    alice.assert_quiet().await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn losing_permission_ends_the_subscription() {
     let node = board().await;
     node.create_user("alice", "user").await;

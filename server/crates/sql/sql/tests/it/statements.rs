@@ -98,7 +98,7 @@ fn tables_and_views() {
     check(
         "DROP TABLE t, ns.u CASCADE",
         Statement::DropTable {
-            tables: list(&["t", "ns.u"], fail, Some(DropBehavior::Cascade)),
+            tables: list(&["t", "ns.u"], fail, DropBehavior::Cascade),
             kind: None,
         },
     );
@@ -110,15 +110,18 @@ fn tables_and_views() {
         check(
             &format!("DROP {word} TABLE IF EXISTS ns.t"),
             Statement::DropTable {
-                tables: list(&["ns.t"], ignore, None),
+                tables: list(&["ns.t"], ignore, DropBehavior::Restrict),
                 kind: Some(kind),
             },
         );
     }
-    check("DROP VIEW v", Statement::DropView(list(&["v"], fail, None)));
+    check(
+        "DROP VIEW v",
+        Statement::DropView(list(&["v"], fail, DropBehavior::Restrict)),
+    );
     check(
         "DROP VIEW IF EXISTS ns.v RESTRICT",
-        Statement::DropView(list(&["ns.v"], ignore, Some(DropBehavior::Restrict))),
+        Statement::DropView(list(&["ns.v"], ignore, DropBehavior::Restrict)),
     );
     check("SHOW TABLES", Statement::ShowTables { namespace: None });
     check(

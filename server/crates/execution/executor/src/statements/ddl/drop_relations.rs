@@ -39,7 +39,7 @@ pub(crate) async fn tables(
     let catalog = env.state.engine.catalog();
     let views = cascaded_views(&catalog, &ids, list.behavior)?;
     let is_dropped = |table: &TableDef| ids.contains(&table.id);
-    let cascades = list.behavior == Some(DropBehavior::Cascade);
+    let cascades = list.behavior == DropBehavior::Cascade;
     if !cascades {
         constraints::check_unreferenced(&catalog, is_dropped)?;
         env.state
@@ -66,7 +66,7 @@ pub(crate) async fn tables(
     for table in found.values() {
         messages.push(drop_table(env, table, list.if_exists).await?);
     }
-    Ok(report(env, &messages, &ids).await)
+    Ok(env.message(messages.join(". ")))
 }
 
 pub(crate) async fn views(
@@ -93,7 +93,7 @@ pub(crate) async fn views(
     for view in &ids {
         messages.push(drop_view(env, view, list.if_exists).await?);
     }
-    Ok(report(env, &messages, &ids).await)
+    Ok(env.message(messages.join(". ")))
 }
 
 fn table_of_kind(
@@ -130,11 +130,8 @@ fn view_id(
 fn cascaded_views(
     catalog: &Catalog,
     dropped: &BTreeSet<TableId>,
-    behavior: Option<DropBehavior>,
+    behavior: DropBehavior,
 ) -> Result<Vec<TableId>, Error> {
-    let Some(behavior) = behavior else {
-        return Ok(Vec::new());
-    };
     let views = dependents::readers_of(catalog, dropped);
     match (behavior, views.last()) {
         (DropBehavior::Restrict, Some(view)) => Err(Error::NeededByView {
@@ -173,13 +170,4 @@ async fn drop_view(
         dropped => dropped?,
     }
     Ok(format!("View '{id}' dropped successfully"))
-}
-
-async fn report(
-    env: &StatementEnv<'_>,
-    messages: &[String],
-    dropped: &BTreeSet<TableId>,
-) -> StatementResult {
-    let result = env.message(messages.join(". "));
-    dependents::report(env, result, |id| dropped.contains(id)).await
 }

@@ -372,17 +372,11 @@ async fn views_cannot_read_themselves() {
         db.rows(&root, "SELECT * FROM b ORDER BY id").await,
         "[[1],[2]]"
     );
-    db.run(&root, "DROP TABLE t").await;
-    assert_eq!(
-        code(&db, &root, "SELECT * FROM b").await,
-        ErrorCode::TableNotFound
-    );
-    db.run(&root, "CREATE SHARED TABLE t (id INT PRIMARY KEY)")
-        .await;
-    assert_eq!(db.rows(&root, "SELECT * FROM b").await, "[]");
     // Dropping and re-creating a view cannot introduce a cycle either.
-    db.run(&root, "DROP VIEW a").await;
-    let cycle = code(&db, &root, "CREATE VIEW a AS SELECT id FROM b").await;
+    let orphan = "CREATE NAMESPACE n; CREATE VIEW n.a AS SELECT id FROM default.t;
+        CREATE OR REPLACE VIEW b AS SELECT id FROM n.a; DROP NAMESPACE n CASCADE; CREATE NAMESPACE n";
+    db.run(&root, orphan).await;
+    let cycle = code(&db, &root, "CREATE VIEW n.a AS SELECT id FROM default.b").await;
     assert!(
         matches!(cycle, ErrorCode::InvalidInput | ErrorCode::TableNotFound),
         "{cycle:?}"

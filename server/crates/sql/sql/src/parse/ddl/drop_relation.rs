@@ -28,9 +28,10 @@ fn drop_list(input: &mut TokenReader<'_>) -> Result<DropList, Error> {
     let names = input.comma_separated(|input| input.table("a name"))?;
     Error::check_count(names.len(), NAMES_MAX, "names in one DROP statement")?;
     let behavior = if input.eat("CASCADE") {
-        Some(DropBehavior::Cascade)
+        DropBehavior::Cascade
     } else {
-        input.eat("RESTRICT").then_some(DropBehavior::Restrict)
+        input.eat("RESTRICT");
+        DropBehavior::Restrict
     };
     if input.is("PURGE") {
         return Err(Error::unsupported("PURGE in DROP"));
