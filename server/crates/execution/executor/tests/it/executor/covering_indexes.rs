@@ -113,8 +113,8 @@ async fn entries_follow_changes_to_their_table() {
         db.rows(&root(), listed).await,
         r#"[["t_room_id_rank_body_idx","room, id","rank, content"]]"#
     );
-    let error = db.error(&root(), "ALTER TABLE t DROP COLUMN content").await;
-    assert!(error.message.contains("t_room_id_rank_body_idx"));
+    db.run(&root(), "ALTER TABLE t DROP COLUMN content").await;
+    assert_eq!(db.rows(&root(), listed).await, "[]");
 }
 
 #[tokio::test]
