@@ -3,6 +3,7 @@
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::Extension;
 use axum::body::Body;
@@ -21,6 +22,7 @@ use kalam_serving::accounts::Accounts;
 use kalam_serving::auth::credentials::{Authorization, authorization, toggle_signature};
 use kalam_serving::auth::jwt::IssuedToken;
 use kalam_serving::auth::rate_limit::RateLimit;
+use kalam_serving::auth::sign_in_log::SignInAttempt;
 use kalam_serving::auth::{Auth, Authenticated, Session};
 use kalam_serving::config::{Origins, Scheme};
 use kalam_serving::metrics::Metrics;
@@ -30,6 +32,7 @@ use serde_json::json as object;
 use utoipa::{IntoParams, ToSchema};
 
 use super::cors::{check_browser_origin, is_from_own_origin};
+use super::middleware::RequestId;
 use super::read_body::BodyLimits;
 use super::serve::Peer;
 use super::{Exposure, openapi};
@@ -132,6 +135,7 @@ pub(super) struct LoginRequest {
 ))]
 pub(crate) async fn login(
     State(state): State<AuthState>,
+    Extension(id): Extension<RequestId>,
     Extension(peer): Extension<Peer>,
     cookies: Cookies,
     request: Request,
@@ -142,12 +146,14 @@ pub(crate) async fn login(
     if let Err(failure) = state.check_origin(&parts.headers) {
         return failure.into_auth_response();
     }
+    let (mut name, mut started) = (None, Instant::now());
     let session = async {
         let LoginRequest {
             user,
             email,
             password,
         } = state.body_limits.json(&parts.headers, &mut body).await?;
+        (name, started) = (user.clone().or_else(|| email.clone()), Instant::now());
         let session = match (user, email) {
             (Some(user), _) => state.auth.login(&user, &password, peer.0.ip()).await,
             (None, Some(email)) => {
@@ -164,6 +170,13 @@ pub(crate) async fn login(
         state.accounts.admit(session?).await
     }
     .await;
+    let attempt = SignInAttempt {
+        name: name.as_deref(),
+        from: peer.0.ip(),
+        request_id: Some(id.as_str()),
+        started,
+    };
+    state.auth.log_sign_in(&attempt, session.as_ref().err());
     state.metrics.login(session.is_ok());
     session_response(&state, &cookies, session)
 }
@@ -178,6 +191,8 @@ pub(crate) async fn login(
 ))]
 pub(crate) async fn exchange(
     State(state): State<AuthState>,
+    Extension(id): Extension<RequestId>,
+    Extension(peer): Extension<Peer>,
     cookies: Cookies,
     headers: HeaderMap,
 ) -> Response {
@@ -185,6 +200,7 @@ pub(crate) async fn exchange(
     if let Err(failure) = state.check_origin(&headers) {
         return failure.into_auth_response();
     }
+    let started = Instant::now();
     let session = match authorization(&headers) {
         Some(Authorization::Bearer(token)) => {
             state.auth.exchange(token, state.rate.as_deref()).await
@@ -194,6 +210,13 @@ pub(crate) async fn exchange(
             "send the provider's token as `Authorization: Bearer <token>`",
         )),
     };
+    let attempt = SignInAttempt {
+        name: None,
+        from: peer.0.ip(),
+        request_id: Some(id.as_str()),
+        started,
+    };
+    state.auth.log_sign_in(&attempt, session.as_ref().err());
     state.metrics.login(session.is_ok());
     session_response(&state, &cookies, session)
 }

@@ -1,8 +1,9 @@
-//! `system.failed_statements` lists recent failures without their values.
+//! The log of failed and slow operations outlasts a restart, and has no values.
 
 use serde_json::{Value, json};
 
-use crate::harness::{PgClient, Protocol, TestNode, eventually};
+use crate::harness::{PgClient, Protocol, TestNode, TestResponse, eventually};
+use crate::ws::test_client::Client;
 
 const SCHEMA: &str = "CREATE TABLE notes (id TEXT PRIMARY KEY, n INT CHECK (n > 0));
     CREATE FUNCTION complain(said TEXT) RETURNS INT LANGUAGE plpgsql AS $$ BEGIN RAISE EXCEPTION 'bad: %', said; END $$";
@@ -70,24 +71,89 @@ async fn a_failure_on_the_postgres_listener_is_logged_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow"]
-async fn the_log_is_bounded_and_is_erased_with_its_user() {
+async fn a_request_id_finds_its_failure_after_a_restart() {
     let node = start().await;
-    for _ in 0..1_001 {
-        node.sql("bot", "SELECT 1 FROM nowhere").await;
+    let mut socket = Client::open(&node, "ann").await;
+    let sql = r#"SELECT * FROM notes WHERE id = "canary" OR id = 'canary'"#;
+    socket
+        .send(json!({"type": "query", "id": "1", "sql": sql}))
+        .await;
+    let result = socket
+        .next_where(|message| message["type"] == "query_result")
+        .await;
+    let query = &result["error"]["request_id"];
+    socket.request("s", sql, json!({})).await;
+    let subscription = socket.error_of("s").await["request_id"].take();
+    assert!(query.is_string() && subscription.is_string());
+    for (id, user) in [("known", "ann"), ("unknown", "canary")] {
+        let request = node.post("/v1/api/auth/login").header("x-request-id", id);
+        TestResponse::of(request.json(&json!({"user": user, "password": "canary-canary"}))).await;
     }
+    drop(socket);
+
+    let node = node.restart().await;
+    let logged = r#"SELECT * FROM notes WHERE id = "?" OR id = ?"#;
+    let expected = json!([
+        [query, "statement", "ann", logged, "INVALID_SQL"],
+        [subscription, "subscription", "ann", logged, "INVALID_SQL"],
+        ["known", "sign-in", "ann", null, "INVALID_CREDENTIALS"],
+        ["unknown", "sign-in", null, null, "INVALID_CREDENTIALS"],
+    ]);
+    assert_eq!(
+        log(&node, "request_id, operation, user_id, query, error_code").await,
+        expected
+    );
+    assert!(!log(&node, "*").await.to_string().contains("canary"));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_operations_are_listed_after_a_restart() {
+    let node = TestNode::start_with(&[("KALAMDB_LOG_SLOW_QUERY_MS", "1")]).await;
+    let rows = "CREATE SHARED TABLE t (id BIGINT PRIMARY KEY); INSERT INTO t SELECT value FROM range(20000)";
+    node.sql_ok("root", rows).await;
+    let mut socket = Client::open(&node, "root").await;
+    socket
+        .subscribe("a", "SELECT id FROM t WHERE id % 30000 = 7")
+        .await;
+    socket
+        .subscribe("b", "SELECT count(DISTINCT id % 7) AS n FROM t")
+        .await;
+    drop(socket);
+    let node = node.restart().await;
+    let sql = "SELECT DISTINCT operation FROM system.slow_statements WHERE duration_ms >= 1 AND query LIKE '%?%' ORDER BY 1";
+    let expected = json!([["re-execution"], ["statement"], ["subscription"]]);
+    assert_eq!(
+        node.sql_ok("root", sql).await["results"][0]["rows"],
+        expected
+    );
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_purge_erases_the_entries_of_its_user_from_the_file() {
+    let node = start().await;
+    node.sql("bot", "SELECT 1 FROM nowhere").await;
     node.sql("ann", "SELECT 1 FROM nowhere").await;
     let as_ann = "EXECUTE AS USER $1 (SELECT 1 FROM nowhere)";
     node.sql_params("bot", as_ann, json!(["ann"])).await;
+    let node = node.restart().await;
     let users = log(&node, "user_id, as_user").await;
-    let last = [json!(["ann", null]), json!(["bot", "ann"])];
-    assert_eq!(users.as_array().unwrap()[998..], last);
+    assert_eq!(users, json!([["bot", null], ["ann", null], ["bot", "ann"]]));
 
     node.sql_ok("root", "DROP USER 'ann' PURGE").await;
     eventually("the purge", async || {
-        let users = log(&node, "user_id, as_user").await;
-        (users == json!(vec![json!(["bot", null]); 998])).then_some(())
+        (log(&node, "user_id, as_user").await == json!([["bot", null]])).then_some(())
     })
     .await;
+    let node = node
+        .restart_after(|data| {
+            let saved = std::fs::read_to_string(data.join("db/statement-log.jsonl")).unwrap();
+            assert!(
+                saved.contains("\"bot\"") && !saved.contains("\"ann\""),
+                "{saved}"
+            );
+        })
+        .await;
     node.stop().await;
 }

@@ -379,7 +379,9 @@ async fn check_probes(client: &mut Client, when: &str) {
                 client
                     .request("probe", &probe.replace("{t}", table), options.clone())
                     .await;
-                let response = client.error_of("probe").await.to_string();
+                let mut error = client.error_of("probe").await;
+                error["request_id"].take();
+                let response = error.to_string();
                 assert!(!response.contains("CANARY"), "{when}: {probe}: {response}");
                 responses.push(response.replace(table, "{t}"));
             }

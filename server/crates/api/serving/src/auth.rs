@@ -15,13 +15,14 @@ pub mod oidc;
 pub mod rate_limit;
 pub mod requests_in_flight;
 mod self_service;
+pub mod sign_in_log;
 mod user_tokens;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use kalam_engine::{Engine, LAST_SEEN_RESOLUTION_MS};
@@ -188,7 +189,7 @@ impl Auth {
         let authenticated = match authorization {
             Some(Authorization::Bearer(token)) => self.bearer_unconfirmed(token).await,
             Some(Authorization::Basic { user, password }) => {
-                let user = Box::pin(self.verify_password(user, password, from)).await?;
+                let user = Box::pin(self.verify_and_log_password(user, password, from)).await?;
                 if self.has_sign_in_hook && user.is_self_registered && user.role == Role::User {
                     return Err(RequestError::new(
                         ErrorCode::InvalidCredentials,
@@ -373,6 +374,23 @@ impl Auth {
         self.revoked_sessions
             .write()
             .retain(|_, until| *until >= now);
+    }
+
+    async fn verify_and_log_password(
+        &self,
+        name: &str,
+        password: &str,
+        from: IpAddr,
+    ) -> Result<Arc<UserRecord>, RequestError> {
+        let attempt = sign_in_log::SignInAttempt {
+            name: Some(name),
+            from,
+            request_id: None,
+            started: Instant::now(),
+        };
+        let verified = self.verify_password(name, password, from).await;
+        self.log_sign_in(&attempt, verified.as_ref().err());
+        verified
     }
 
     async fn verify_password(

@@ -116,7 +116,7 @@ impl Executor {
         let ids = IdGenerator::new(Arc::clone(&engine));
         let unsent = UnsentResponses::new(limits.unsent_answers_bytes);
         let executor = Self {
-            slow_queries: SlowQueryLog::new(limits.slow_query_ms),
+            slow_queries: SlowQueryLog::new(&engine, limits.slow_query_ms),
             open_transactions: Arc::new(OpenTransactions::new(&limits, engine.store().workers())),
             request_memory: Arc::new(RequestMemory::new(&limits)),
             state: Arc::new(ExecutorState {
@@ -224,8 +224,10 @@ impl Executor {
             Err(error) => {
                 timer.fail(error.code());
                 let error = error.with_original_param_numbers(expanded.as_ref());
-                let (error, failed) = (error.to_server_error(), (&*request, timer.statements()));
-                self.log_failure((caller, meta.x_request_id), failed, &error);
+                let (mut error, failed) =
+                    (error.to_server_error(), (&*request, timer.statements()));
+                error.fields.request_id =
+                    self.log_failure((caller, meta.x_request_id), failed, &error);
                 Err(error)
             }
         }

@@ -44,6 +44,8 @@ mod users;
 
 pub use information_schema::type_name;
 
+use std::time::Duration;
+
 use kalam_link_core::{DataType, Value};
 use kalam_model::object_name::RESERVED_NAMESPACES;
 use kalam_model::{Caller, Field, Role, Timestamp};
@@ -128,6 +130,7 @@ const TABLES: &[SystemTable] = &[
     server_logs::TABLE,
     sessions::TABLE,
     settings::TABLE,
+    failed_statements::SLOW,
     stats::TABLE,
     storage_usage::TABLE,
     storages::TABLE,
@@ -241,6 +244,10 @@ const fn time(at: Timestamp) -> Value {
 
 fn optional_time(at: Option<Timestamp>) -> Value {
     at.map_or(Value::Null, time)
+}
+
+fn milliseconds(duration: Duration) -> Value {
+    Value::Double(duration.as_micros() as f64 / 1_000.0)
 }
 
 fn count(number: usize) -> Value {

@@ -7,10 +7,12 @@ mod result_columns;
 mod row_identity;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use kalam_engine::ReadView;
 use kalam_engine::cluster::BoxFuture;
 use kalam_engine::live::{DerivedFailure, DerivedQuery, FailureCause, QueryRows, QuerySources};
+use kalam_engine::statement_log::{LogEntry, Operation, redacted};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::message::LiveErrorCode;
 use kalam_model::{Caller, Change, Namespace};
@@ -135,7 +137,23 @@ impl DerivedQuery for ReExecutedQuery {
         caller: &'a Caller,
         snapshot: Snapshot,
     ) -> BoxFuture<'a, Result<QueryRows, DerivedFailure>> {
-        Box::pin(self.execute(caller, snapshot))
+        Box::pin(async move {
+            let started = Instant::now();
+            let result = self.execute(caller, snapshot).await;
+            let (engine, took) = (&self.state.engine, started.elapsed());
+            if engine.statement_log().is_slow(took) {
+                engine.statement_log().push(LogEntry {
+                    sql: Some(redacted(&self.sql)),
+                    code: result
+                        .as_ref()
+                        .err()
+                        .map(|failure| failure.code.as_str().to_owned()),
+                    slow: Some(took),
+                    ..LogEntry::new(Operation::ReExecution, Some(&caller.user))
+                });
+            }
+            result
+        })
     }
 
     fn update(&mut self, changes: &[Arc<Change>]) -> Option<QueryRows> {

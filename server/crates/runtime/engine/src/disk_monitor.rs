@@ -21,6 +21,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How often the accounts' counts are saved. A crash loses the changes since then.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The rate at which the log of failed statements may be written, however many statements fail.
+const LOG_BYTES_PER_SECOND: usize = 256 << 10;
+
 /// The first delay after a failed compaction, which RocksDB needs to clear its error. It doubles up to
 /// `RETRY_DELAY_MAX`, because each attempt may fill the disk for a moment.
 const RETRY_DELAY_FIRST: Duration = Duration::from_secs(6);
@@ -54,7 +57,8 @@ impl DiskMonitor {
                 tokio::join!(
                     watch(&engine),
                     free_space(&engine, &compaction),
-                    save_counts(&engine)
+                    save_counts(&engine),
+                    save_statement_log(&engine)
                 );
             }
         }));
@@ -98,6 +102,16 @@ async fn save_counts(engine: &Engine) {
     loop {
         sleep(SAVE_INTERVAL).await;
         kalam_live::outside_workers(|| engine.save_counts());
+    }
+}
+
+async fn save_statement_log(engine: &Engine) {
+    let mut pause = INTERVAL;
+    loop {
+        sleep(pause).await;
+        let bytes = kalam_live::outside_workers(|| engine.save_statement_log());
+        pause = Duration::from_secs((bytes / LOG_BYTES_PER_SECOND) as u64)
+            .clamp(INTERVAL, SAVE_INTERVAL);
     }
 }
 

@@ -4,6 +4,7 @@ mod admission;
 mod ddl;
 mod key_locks;
 mod packed_inserts;
+mod saved_statement_log;
 mod serial_blocks;
 mod snowflake_watermark;
 mod transaction_reads;
@@ -130,6 +131,7 @@ impl Engine {
         state.users.set_capacity(options.cached_accounts);
         (state.usage.retained).set_keep_hours(options.keep_replaced_hours);
         admission::saved_counts::load(&store, &state.usage.retained);
+        saved_statement_log::load(&store, &state.statement_log);
         applier.report_usage_to(Arc::clone(&state.usage));
         let live = Live::start(store.clone(), Arc::clone(&state))?;
         let reclaimer = Reclaimer::start(store.clone()).map_err(Error::Thread)?;
@@ -453,6 +455,7 @@ impl Engine {
         self.proposer.close();
         self.live.close();
         self.save_counts();
+        self.save_statement_log();
     }
 }
 

@@ -46,9 +46,9 @@ pub use kalam_jobs::{
 pub use kalam_live as live;
 pub use kalam_state::concurrency::{run_blocking, supervise};
 pub use kalam_state::{
-    Applier, Catalog, ConstraintChecks, Durability, EngineOptions, Error, FailedStatement,
-    ForeignKeyLink, ForeignKeys, InjectedBug, LAST_SEEN_RESOLUTION_MS, Overlay, Permissions,
-    PolicyCache, Table, cluster, first_stale_read, outdated_tables, recovery_warnings,
+    Applier, Catalog, ConstraintChecks, Durability, EngineOptions, Error, ForeignKeyLink,
+    ForeignKeys, InjectedBug, LAST_SEEN_RESOLUTION_MS, Overlay, Permissions, PolicyCache, Table,
+    cluster, first_stale_read, outdated_tables, recovery_warnings, statement_log,
 };
 
 pub use audit_scope::audited;

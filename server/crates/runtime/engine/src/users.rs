@@ -24,7 +24,7 @@ use kalam_model::{
     PrivilegeChange, Rejection, Role, Timestamp, UserId, UserRecord,
 };
 use kalam_sql::statement::AlterUser;
-use kalam_state::{Error, FailedStatement, NodeState, Proposer, expect_done, unexpected};
+use kalam_state::{Error, NodeState, Proposer, expect_done, unexpected};
 use kalam_store::{Store, system_records};
 
 pub use api_key::{NewApiKey, is_api_key};
@@ -145,22 +145,6 @@ impl Users {
             return Err(Error::NeedsImpersonationGrant("use a consumer group"));
         }
         Ok(())
-    }
-
-    /// Adds a statement to this node's log of failed statements.
-    pub fn log_failure(&self, failure: FailedStatement) {
-        // An account that cannot be read may be purged.
-        let is_kept = |id: &UserId| {
-            (self.get(id)).is_ok_and(|account| account.is_none_or(|user| user.purged_at.is_none()))
-        };
-        self.state
-            .failed_statements
-            .push(failure, |id| !is_kept(id));
-    }
-
-    /// Returns that log, with the id of each statement.
-    pub fn failed_statements(&self) -> Vec<(u64, FailedStatement)> {
-        self.state.failed_statements.all()
     }
 
     /// Returns up to `limit` accounts after `after`, ordered by name and including deleted ones.

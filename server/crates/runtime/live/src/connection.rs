@@ -460,7 +460,7 @@ impl Conn {
     fn error(&mut self, subscription_id: &str, code: LiveErrorCode, message: &str) {
         self.message(
             &SubscriptionFailure::new(code, message)
-                .to_message(SubscriptionId::new(subscription_id)),
+                .to_message(SubscriptionId::new(subscription_id), None),
         );
     }
 

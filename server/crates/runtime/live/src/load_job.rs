@@ -7,6 +7,7 @@ pub(crate) mod resume;
 mod resume_together;
 mod subscribe;
 mod subscribe_derived;
+mod subscribe_timer;
 
 use std::cell::Cell;
 use std::sync::{Arc, Weak};
@@ -202,6 +203,8 @@ pub(crate) struct SubscriptionFailure {
     message: String,
     hint: Option<String>,
     position: Option<Position>,
+    /// The loggable text of a query that could not start.
+    pub(crate) sql: Option<Box<str>>,
     /// Whether the query cannot be evaluated row by row, but may be valid for a derived feed.
     needs_re_execution: bool,
 }
@@ -213,13 +216,29 @@ impl SubscriptionFailure {
             message: ServerError::abridge(message.into()),
             hint: None,
             position: None,
+            sql: None,
             needs_re_execution: false,
         }
     }
 
-    pub(crate) fn to_message(&self, subscription_id: SubscriptionId) -> ServerMessage {
+    /// Returns the message if it names only objects and limits. Other messages can quote values.
+    pub(crate) fn loggable_reason(&self) -> Option<String> {
+        use LiveErrorCode as C;
+        matches!(
+            self.code,
+            C::NotFound | C::Unauthorized | C::SubscriptionLimitExceeded
+        )
+        .then(|| self.message.clone())
+    }
+
+    pub(crate) fn to_message(
+        &self,
+        subscription_id: SubscriptionId,
+        request_id: Option<String>,
+    ) -> ServerMessage {
         let mut error = LiveError::new(subscription_id, self.code, self.message.clone());
         (error.hint, error.position) = (self.hint.clone(), self.position);
+        error.request_id = request_id;
         ServerMessage::Error(error)
     }
 }
@@ -343,7 +362,11 @@ impl LoadJob {
     #[must_use]
     pub fn run_with(self, pause: &YieldFn<'_>, clock: &dyn Fn() -> Timestamp) -> LoadResult {
         let (queue, slot) = (Arc::clone(&self.client.queue), self.slot);
-        let outcome = self.work(pause, clock).unwrap_or_else(LoadOutcome::Failed);
+        let timer = self.start_timer();
+        let mut outcome = self.work(pause, clock).unwrap_or_else(LoadOutcome::Failed);
+        if let Some(timer) = timer {
+            timer.finish(&mut outcome);
+        }
         LoadResult::new(&queue, slot, outcome)
     }
 

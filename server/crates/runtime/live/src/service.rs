@@ -144,7 +144,7 @@ impl Live {
         self.state.users.clear();
         self.state.usage.clear();
         // The snapshot may cover the purge of any user.
-        self.state.failed_statements.erase(|_| group.is_main());
+        self.state.statement_log.recheck_users();
         self.state.consumers.wake_all();
         self.state.wake_jobs();
         // A recovered group may have lost its last commits.

@@ -17,6 +17,7 @@
 //! | `cluster` | The `Cluster` trait: linearizable reads, the leader, and calls to other nodes. |
 //! | `fresh_ids` | The values of `SNOWFLAKE_ID()` and the other functions that generate ids. |
 //! | `failpoint` | Random pauses with which the stress test widens races. |
+//! | `statement_log` | The log of failed and slow operations. |
 //! | `injected_bugs` | Bugs that tests inject to prove that they would detect them. |
 //! | `options` | The settings that an engine is opened with. |
 //! | `error` | The error type of this crate, `kalam-live`, `kalam-jobs` and `kalam-engine`. |
@@ -34,6 +35,7 @@ mod node_state;
 mod options;
 mod policies;
 mod propose;
+pub mod statement_log;
 pub mod usage_cache;
 
 pub use apply::{
@@ -46,8 +48,7 @@ pub use error::Error;
 pub use fresh_ids::FreshIds;
 pub use injected_bugs::{InjectedBug, InjectedBugs};
 pub use node_state::{
-    Activities, Activity, FailedStatement, LAST_SEEN_RESOLUTION_MS, NodeState, SLICES_MAX,
-    consumers, disk_reserve,
+    Activities, Activity, LAST_SEEN_RESOLUTION_MS, NodeState, SLICES_MAX, consumers, disk_reserve,
 };
 pub use options::{Durability, EngineOptions};
 pub use policies::{Permissions, PolicyCache, as_type};

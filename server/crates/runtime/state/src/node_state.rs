@@ -6,7 +6,6 @@ mod cold_tier_inbox;
 mod connector_activity;
 pub mod consumers;
 pub mod disk_reserve;
-mod failed_statements;
 mod user_cache;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,19 +21,18 @@ use tokio::sync::watch;
 pub use account_last_seen::LAST_SEEN_RESOLUTION_MS;
 pub use cold_tier_inbox::SLICES_MAX;
 pub use connector_activity::{Activities, Activity};
-pub use failed_statements::FailedStatement;
 
 use crate::apply::Effects;
 use crate::catalog::Catalog;
 use crate::clock_jumps::ExpiryClock;
 use crate::injected_bugs::InjectedBugs;
 use crate::policies::PolicyCache;
+use crate::statement_log::StatementLog;
 use crate::usage_cache::UsageCache;
 use account_last_seen::LastSeenTimes;
 use cold_tier_inbox::ColdTierInbox;
 use consumers::ConsumerRegistry;
 use disk_reserve::DiskReserve;
-use failed_statements::FailedStatements;
 use user_cache::UserCache;
 
 /// The shared in-memory state of a node. [`publish`](Self::publish) applies the effects of a commit to it.
@@ -50,7 +48,7 @@ pub struct NodeState {
     pub cold_tier_inbox: ColdTierInbox,
     pub consumers: ConsumerRegistry,
     pub disk: DiskReserve,
-    pub failed_statements: FailedStatements,
+    pub statement_log: StatementLog,
     pub expiry_clock: ExpiryClock,
     pub usage: Arc<UsageCache>,
     /// The signal of the index thread.
@@ -85,7 +83,7 @@ impl NodeState {
             cold_tier_inbox: ColdTierInbox::default(),
             consumers: ConsumerRegistry::default(),
             disk: DiskReserve::default(),
-            failed_statements: FailedStatements::default(),
+            statement_log: StatementLog::default(),
             expiry_clock: ExpiryClock::default(),
             usage: Arc::default(),
             indexer: Signal::default(),
@@ -212,7 +210,7 @@ impl NodeState {
             self.users.invalidate(user);
         }
         if !effects.purged_users.is_empty() {
-            (self.failed_statements).erase(|user| effects.purged_users.contains(user));
+            (self.statement_log).erase(|user| effects.purged_users.contains(user));
         }
         for (table, seq) in effects.streams {
             // Another Raft group may have higher seqs in the same table.

@@ -9,11 +9,14 @@ use crate::parser_dialect::KalamDialect;
 
 /// Returns the first `tokens_max` tokens of a statement on one line, with `?` for each literal. A list of literals
 /// becomes `?, …`. Returns `None` if the text cannot be tokenized.
+///
+/// A quoted name in the place of a value becomes `"?"`, because it may be a string in the wrong quotes.
 #[must_use]
 pub fn redact_literals(text: &str, tokens_max: usize) -> Option<String> {
     let tokens = KalamDialect::default().tokenize(text).ok()?;
     let (mut redacted, mut count, mut follows_space) = (String::new(), 0, false);
-    for TokenWithSpan { token, .. } in tokens {
+    let (mut tokens, mut is_value, mut is_in_list) = (tokens.into_iter().peekable(), false, false);
+    while let Some(TokenWithSpan { token, .. }) = tokens.next() {
         if matches!(token, Token::Whitespace(_)) {
             follows_space = count > 0;
             continue;
@@ -23,13 +26,33 @@ pub fn redact_literals(text: &str, tokens_max: usize) -> Option<String> {
             break;
         }
         let space = if follows_space { " " } else { "" };
+        let is_qualifier = tokens
+            .peek()
+            .is_some_and(|next| next.token == Token::Period);
+        let is_quoted = matches!(&token, Token::Word(word) if word.quote_style.is_some());
         match unless_literal(&token) {
+            Some(_) if is_value && is_quoted && !is_qualifier => redacted.extend([space, "\"?\""]),
             Some(shown) => redacted.extend([space, shown.as_str()]),
             None if redacted.ends_with("…,") => redacted.truncate(redacted.len() - 1),
             None if redacted.ends_with("?,") => redacted.push_str(" …"),
             None => redacted.extend([space, "?"]),
         }
         (count, follows_space) = (count + 1, false);
+        is_value = match &token {
+            Token::Word(word) => {
+                use Keyword as K;
+                match word.keyword {
+                    K::VALUES | K::IN => is_in_list = true,
+                    K::SELECT | K::ON | K::RETURNING | K::AS | K::AND | K::OR | K::BY => {
+                        is_in_list = false
+                    }
+                    _ => {}
+                }
+                matches!(word.keyword, K::LIKE | K::ILIKE)
+            }
+            Token::LParen | Token::Comma => is_in_list,
+            other => matches!(other, Token::Eq | Token::Neq | Token::StringConcat),
+        };
     }
     Some(redacted)
 }
@@ -63,6 +86,14 @@ mod tests {
                 "VALUES (?, …)",
             ),
             ("SELECT a -- note\rFROM t", "SELECT a FROM t"),
+            (
+                r#"INSERT INTO "t" ("a") VALUES ("x", "y") RETURNING "a", "b""#,
+                r#"INSERT INTO "t" ("a") VALUES ("?", "?") RETURNING "a", "b""#,
+            ),
+            (
+                r#"WHERE "a" = "x" OR b = "t"."c""#,
+                r#"WHERE "a" = "?" OR b = "t"."c""#,
+            ),
             ("SELECT 1, 2, 3, a, 4", "SELECT ?, …, a, ?"),
         ] {
             assert_eq!(redact_literals(sql, usize::MAX).unwrap(), expected);

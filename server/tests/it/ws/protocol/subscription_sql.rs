@@ -77,7 +77,7 @@ async fn unsupported_sql_is_rejected_and_the_socket_stays_open() {
     for sql in NOT_LIVE.iter().chain(NOT_SQL) {
         client.request("s", sql, json!({})).await;
         let mut error = client.error_of("s").await;
-        for optional in ["hint", "position"] {
+        for optional in ["hint", "position", "request_id"] {
             error.as_object_mut().unwrap().remove(optional);
         }
         assert_eq!(

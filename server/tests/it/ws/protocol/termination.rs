@@ -112,7 +112,10 @@ async fn a_dropped_table_ends_its_subscriptions() {
     root(&node, "DROP TABLE app.board").await;
     for client in [&mut client, &mut alice] {
         let error = client.error_of("board").await;
-        assert_eq!(keys(&error), ["code", "message", "subscription_id", "type"]);
+        assert_eq!(
+            keys(&error),
+            ["code", "message", "request_id", "subscription_id", "type"]
+        );
         assert_eq!(error["code"], "NOT_FOUND");
     }
     assert_eq!(client.code_of("loading").await, "NOT_FOUND");

@@ -1,28 +1,27 @@
 //! Records failed statements for `system.failed_statements`, without any literal or parameter value.
 
-use kalam_engine::FailedStatement;
+use kalam_engine::statement_log::{LogEntry, Operation, new_request_id};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::diagnostics::ErrorKind;
 use kalam_link_core::http::SqlRequest;
-use kalam_model::{Caller, ServerError, Timestamp, UserId};
+use kalam_model::{Caller, ServerError, UserId};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_sql::statement::ImpersonatedUser;
 
 use super::Executor;
 use super::slow_query_log::{Names, logged_text};
 
-/// The length at which the reason is truncated.
-const REASON_BYTES_MAX: usize = 512;
-
 impl Executor {
     /// Records the failure of a statement or a transaction. `statements` is empty if the request could not be parsed.
+    ///
+    /// A request id that is a number, as clients give to WebSocket queries, is not unique. It is replaced with the returned id.
     #[cold]
     pub(super) fn log_failure(
         &self,
         (caller, request_id): (&Caller, Option<&str>),
         (request, statements): (&SqlRequest, &[Prepared]),
         error: &ServerError,
-    ) {
+    ) -> Option<String> {
         let impersonated = statements.iter().find_map(|one| {
             UserId::new(match one.parsed.statement.properties().execute_as? {
                 ImpersonatedUser::Name(name) | ImpersonatedUser::RoleName(name) => name.as_str(),
@@ -32,23 +31,29 @@ impl Executor {
             })
         });
         let has_secrets = |one: &Prepared| one.parsed.statement.properties().has_secrets;
-        let reason = reason(error).filter(|_| !statements.iter().any(has_secrets));
-        self.state.engine.users().log_failure(FailedStatement {
-            at: Timestamp::now(),
-            user: caller.actor.as_ref().unwrap_or(&caller.user).clone(),
+        let sql = logged_text(&request.sql, statements, Names::Shown);
+        let is_number = |id: &&str| id.bytes().all(|byte| byte.is_ascii_digit());
+        let new_id = request_id.filter(is_number).and_then(|_| new_request_id());
+        let user = caller.actor.as_ref().unwrap_or(&caller.user);
+        self.state.engine.statement_log().push(LogEntry {
             as_user: impersonated.or_else(|| caller.actor.as_ref().map(|_| caller.user.clone())),
-            sql: logged_text(&request.sql, statements, Names::Shown),
-            code: error.code,
-            reason: reason
-                .map(|text| text[..text.floor_char_boundary(REASON_BYTES_MAX)].to_owned()),
-            request_id: request_id.map(str::to_owned),
+            code: Some(error.code.as_str().to_owned()),
+            reason: reason(error, &sql).filter(|_| !statements.iter().any(has_secrets)),
+            sql: Some(sql),
+            request_id: new_id.clone().or_else(|| request_id.map(str::to_owned)),
+            ..LogEntry::new(Operation::Statement, Some(user))
         });
+        new_id
     }
 }
 
 /// Returns the message if it names only objects and limits. Other messages can quote values, so they are replaced with the
 /// violated constraint or the name of the condition.
-fn reason(error: &ServerError) -> Option<String> {
+fn reason(error: &ServerError, logged_sql: &str) -> Option<String> {
+    // An unknown column that the logged SQL lacks is a string in the wrong quotes.
+    let column = (error.fields.subject.as_deref()).and_then(|name| name.rsplit('.').next());
+    let shows_column =
+        || !logged_sql.contains("\"?\"") || column.is_some_and(|name| logged_sql.contains(name));
     let names_objects = matches!(
         error.code,
         ErrorCode::PermissionDenied
@@ -57,10 +62,10 @@ fn reason(error: &ServerError) -> Option<String> {
             | ErrorCode::QuotaExceeded
             | ErrorCode::StatementTimeout
             | ErrorCode::ResultTooLarge
-    ) || matches!(
+    ) || (matches!(
         error.fields.kind,
         Some(ErrorKind::UndefinedColumn | ErrorKind::AmbiguousColumn)
-    );
+    ) && shows_column());
     let condition = || {
         Some(
             serde_json::to_value(error.fields.kind?)

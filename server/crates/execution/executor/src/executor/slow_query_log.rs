@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 use arrow::record_batch::RecordBatch;
 use futures::stream::{self, BoxStream, StreamExt as _};
+use kalam_engine::Engine;
+use kalam_engine::statement_log::{LogEntry, NOT_PARSED, Operation, SQL_BYTES_MAX, truncated_sql};
 use kalam_link_core::ErrorCode;
 use kalam_model::{ServerError, UserId};
 use kalam_query::prepared::statement_cache::{Prepared, Script};
@@ -17,25 +19,21 @@ use kalam_query::request::statement_env::FallbackNote;
 use kalam_sql::redact_literals;
 use kalam_sql::statement::{Statement, StatementKind};
 
-/// The length at which a logged statement is truncated.
-const SQL_BYTES_MAX: usize = 2_048;
-
-/// The text that is logged for SQL that the parser did not understand. A password could be anywhere in such SQL, even
-/// without quotes.
-const NOT_PARSED: &str = "(not parsed)";
-
 /// The slow-query log of a server. Clones share the count.
 #[derive(Clone)]
 pub(super) struct SlowQueryLog {
-    /// `None` if the log is turned off.
-    threshold: Option<Duration>,
+    engine: Arc<Engine>,
     logged: Arc<AtomicU64>,
 }
 
 impl SlowQueryLog {
-    pub fn new(threshold_ms: u64) -> Self {
+    pub fn new(engine: &Arc<Engine>, threshold_ms: u64) -> Self {
+        if threshold_ms > 0 {
+            let threshold = Duration::from_millis(threshold_ms);
+            engine.statement_log().set_slow_threshold(threshold);
+        }
         Self {
-            threshold: (threshold_ms > 0).then(|| Duration::from_millis(threshold_ms)),
+            engine: Arc::clone(engine),
             logged: Arc::default(),
         }
     }
@@ -141,8 +139,7 @@ impl<'a> StatementTimer<'a> {
     fn end(&mut self, ending: Ending) {
         self.pause();
         self.take_note();
-        let threshold = self.request.log.threshold;
-        if self.is_running && threshold.is_some_and(|threshold| self.took >= threshold) {
+        if self.is_running && self.request.log.engine.statement_log().is_slow(self.took) {
             self.log(ending);
         }
         self.is_running = false;
@@ -186,6 +183,13 @@ impl<'a> StatementTimer<'a> {
             sql = sql.as_str(),
             "slow query"
         );
+        request.log.engine.statement_log().push(LogEntry {
+            sql: Some(sql),
+            code: (!matches!(ending, Ending::Success)).then(|| result.to_owned()),
+            request_id: request.request_id.as_deref().map(str::to_owned),
+            slow: Some(self.took),
+            ..LogEntry::new(Operation::Statement, Some(&*request.user))
+        });
     }
 
     /// Continues to time a streamed result. Like the statement timeout, it excludes the time that the reader takes.
@@ -268,14 +272,7 @@ pub(super) fn logged_text(sql: &str, statements: &[Prepared], names: Names) -> S
         let redacted = redact_literals(written, tokens_shown(&one.parsed.statement, names));
         text.push_str(redacted.as_deref().unwrap_or(NOT_PARSED));
     }
-    if text.len() > SQL_BYTES_MAX {
-        text.truncate(text.floor_char_boundary(SQL_BYTES_MAX));
-        text.push('…');
-    }
-    if text.is_empty() {
-        text.push_str(NOT_PARSED);
-    }
-    text
+    truncated_sql(if text.is_empty() { NOT_PARSED } else { &text })
 }
 
 /// Returns how many tokens of a statement may be logged.

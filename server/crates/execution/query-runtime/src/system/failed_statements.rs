@@ -1,10 +1,10 @@
-//! `system.failed_statements`: the most recent statements that have failed on each node.
+//! `system.failed_statements` and `system.slow_statements`: the two parts of each node's log of statements, subscriptions and
+//! sign-ins.
 
-use kalam_engine::FailedStatement;
-use kalam_link_core::{DataType, Value};
+use kalam_link_core::{DataType, UserId, Value};
 
 use super::per_node_rows::NodeContext;
-use super::{Rows, SYSTEM, SystemTable, optional_text, text, time, unsigned};
+use super::{Rows, SYSTEM, SystemTable, milliseconds, optional_text, text, time, unsigned};
 use crate::cluster::node_ids::own_id;
 use crate::error::Error;
 
@@ -21,24 +21,67 @@ pub(super) const TABLE: SystemTable = SystemTable {
         ("request_id", DataType::Text),
         ("failure_id", DataType::BigInt),
         ("node_id", DataType::Text),
+        ("operation", DataType::Text),
+        ("ip_address", DataType::Text),
     ],
-    rows: Rows::PerNode(rows),
+    rows: Rows::PerNode(failed_rows),
 };
 
-fn rows(context: &NodeContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
-    let row = |(id, failure): (u64, FailedStatement)| {
-        vec![
-            time(failure.at),
-            text(failure.user.as_str()),
-            optional_text(failure.as_user.as_ref().map(|user| user.as_str())),
-            text(failure.sql),
-            text(failure.code.as_str()),
-            optional_text(failure.reason),
-            optional_text(failure.request_id),
-            unsigned(id),
+pub(super) const SLOW: SystemTable = SystemTable {
+    namespace: SYSTEM,
+    name: "slow_statements",
+    columns: &[
+        ("finished_at", DataType::DateTime),
+        ("user_id", DataType::Text),
+        ("operation", DataType::Text),
+        ("query", DataType::Text),
+        ("duration_ms", DataType::Double),
+        ("error_code", DataType::Text),
+        ("request_id", DataType::Text),
+        ("entry_id", DataType::BigInt),
+        ("node_id", DataType::Text),
+    ],
+    rows: Rows::PerNode(slow_rows),
+};
+
+fn failed_rows(context: &NodeContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+    let entries = context.engine.logged_statements();
+    let rows = entries
+        .iter()
+        .filter(|entry| entry.slow.is_none())
+        .map(|entry| {
+            vec![
+                time(entry.at),
+                optional_text(entry.user.as_ref().map(UserId::as_str)),
+                optional_text(entry.as_user.as_ref().map(UserId::as_str)),
+                optional_text(entry.sql.as_deref()),
+                optional_text(entry.code.as_deref()),
+                optional_text(entry.reason.as_deref()),
+                optional_text(entry.request_id.as_deref()),
+                unsigned(entry.id),
+                text(own_id(context.engine).to_string()),
+                text(entry.operation.as_str()),
+                optional_text(entry.address.map(|address| address.to_string())),
+            ]
+        });
+    Ok(rows.collect())
+}
+
+fn slow_rows(context: &NodeContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
+    let entries = context.engine.logged_statements();
+    let rows = entries.iter().filter_map(|entry| {
+        let took = entry.slow?;
+        Some(vec![
+            time(entry.at),
+            optional_text(entry.user.as_ref().map(UserId::as_str)),
+            text(entry.operation.as_str()),
+            optional_text(entry.sql.as_deref()),
+            milliseconds(took),
+            optional_text(entry.code.as_deref()),
+            optional_text(entry.request_id.as_deref()),
+            unsigned(entry.id),
             text(own_id(context.engine).to_string()),
-        ]
-    };
-    let failures = context.engine.users().failed_statements();
-    Ok(failures.into_iter().map(row).collect())
+        ])
+    });
+    Ok(rows.collect())
 }

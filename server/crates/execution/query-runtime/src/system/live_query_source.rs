@@ -44,6 +44,7 @@ const KEYS: &[(&str, &[&str])] = &[
     ("server_logs", &["log_id"]),
     ("sessions", &["session_id"]),
     ("settings", &["name"]),
+    ("slow_statements", &["node_id", "entry_id"]),
     ("stats", &["metric_name"]),
     ("storage_usage", &["user_id"]),
     ("storages", &["storage_id"]),

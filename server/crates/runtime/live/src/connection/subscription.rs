@@ -10,6 +10,7 @@
 
 mod change_buffer;
 mod derived;
+mod log_failure;
 mod progress;
 mod suspension;
 
@@ -232,8 +233,8 @@ impl Conn {
                 "a connection can have at most {} subscriptions",
                 self.options.subscriptions_max
             );
-            return self.error(
-                id.as_str(),
+            return self.reject_subscription(
+                id,
                 LiveErrorCode::SubscriptionLimitExceeded,
                 &message,
             );
@@ -253,7 +254,7 @@ impl Conn {
         let mut charge = self.queue.charge(Memory::Subscriptions);
         if let Err(limit) = charge.try_resize(SUBSCRIPTION_BYTES + request.sql.len()) {
             let code = LiveErrorCode::SubscriptionLimitExceeded;
-            return self.error(request.id.as_str(), code, &limit.to_string());
+            return self.reject_subscription(request.id, code, &limit.to_string());
         }
         let slot = self.subscriptions.begin(request.id.clone(), resync, charge);
         if request.waits_for_schema && resync.is_none() {
@@ -342,7 +343,7 @@ impl Conn {
             .access_error(&registration.feed, self.auth.caller())
         {
             Some((code, message)) if !request.waits_for_schema => {
-                self.error(request.id.as_str(), code, &message)
+                self.reject_subscription(request.id, code, &message)
             }
             _ => self.begin(request, resync, now),
         }
@@ -354,7 +355,7 @@ impl Conn {
         let registration = sub.registration?;
         let Ok(params) = registration.feed.params() else {
             let message = "a parameter has too many levels of nesting";
-            self.error(sub.id.as_str(), LiveErrorCode::InvalidSql, message);
+            self.reject_subscription(sub.id, LiveErrorCode::InvalidSql, message);
             return None;
         };
         let request = SubscribeRequest {
@@ -394,7 +395,8 @@ impl Conn {
             return;
         }
         if let Some(sub) = self.subscriptions.remove(slot) {
-            self.message(&failure.to_message(sub.id));
+            let sql = sub.loggable_sql();
+            self.send_failure(sub.id, failure, sql);
         }
     }
 

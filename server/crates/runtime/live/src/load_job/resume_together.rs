@@ -59,6 +59,7 @@ impl LoadJob {
                 rest.push(job);
                 continue;
             }
+            let timer = job.start_timer();
             let outcome = registration.and_then(|registration| {
                 let context = job.context(pause, clock);
                 // Every subscription has joined its feed by now (I6).
@@ -74,7 +75,12 @@ impl LoadJob {
                 }
             });
             let result = match outcome {
-                Some(outcome) => LoadResult::new(&job.client.queue, job.slot, outcome),
+                Some(mut outcome) => {
+                    if let Some(timer) = timer {
+                        timer.finish(&mut outcome);
+                    }
+                    LoadResult::new(&job.client.queue, job.slot, outcome)
+                }
                 None => job.run_with(pause, clock),
             };
             if let LoadOutcome::Subscribed { frames, .. } = &result.outcome {

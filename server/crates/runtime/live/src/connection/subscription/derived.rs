@@ -20,7 +20,7 @@ use crate::routing::derived::{
 
 /// The state of a subscription to a derived feed.
 pub(super) struct DerivedSubscription {
-    start: DerivedStart,
+    pub(super) start: DerivedStart,
     /// The result that the client has, or is loading.
     sent: Option<Arc<DerivedResult>>,
     /// The memberships that must be unchanged for `unsent` to be sent.

@@ -1,0 +1,55 @@
+//! Times the start of a subscription, and prepares its query for the log of failed and slow operations.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use kalam_model::UserId;
+use kalam_sql::LiveSelect;
+use kalam_state::statement_log::{LogEntry, NOT_PARSED, Operation, redacted};
+
+use super::{LoadJob, LoadOutcome};
+use crate::service::Live;
+
+/// The facts about a starting subscription that outlive its job.
+pub(super) struct SubscribeTimer {
+    live: Arc<Live>,
+    user: UserId,
+    sql: Box<str>,
+    started: Instant,
+}
+
+impl LoadJob {
+    /// Returns `None` unless the job starts a subscription.
+    pub(super) fn start_timer(&self) -> Option<SubscribeTimer> {
+        let (sql, _) = self.query()?;
+        Some(SubscribeTimer {
+            live: Arc::clone(&self.live),
+            user: self.user().clone(),
+            sql: sql.into(),
+            started: Instant::now(),
+        })
+    }
+}
+
+impl SubscribeTimer {
+    pub(super) fn finish(self, outcome: &mut LoadOutcome) {
+        let (state, took) = (&self.live.state, self.started.elapsed());
+        if state.statement_log.is_slow(took) {
+            state.statement_log.push(LogEntry {
+                sql: Some(self.loggable_sql()),
+                slow: Some(took),
+                ..LogEntry::new(Operation::Subscription, Some(&self.user))
+            });
+        }
+        if let LoadOutcome::Failed(failure) = outcome {
+            failure.sql = Some(self.loggable_sql().into());
+        }
+    }
+
+    fn loggable_sql(&self) -> String {
+        match LiveSelect::parse(&self.sql, self.live.catalog().public_schema()) {
+            Ok(_) => redacted(&self.sql),
+            Err(_) => NOT_PARSED.to_owned(),
+        }
+    }
+}
