@@ -112,7 +112,7 @@ async fn status(
     format: Format,
 ) -> Result<(), Error> {
     const COLUMNS: [(&str, DataType); 6] = [
-        ("version", DataType::Int),
+        ("version", DataType::BigInt),
         ("file", DataType::Text),
         ("state", DataType::Text),
         ("statements", DataType::Int),

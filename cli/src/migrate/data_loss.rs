@@ -19,7 +19,7 @@ use effects::{ALL_COLUMNS, Effect, TableName, Write};
 use routines::Routines;
 
 /// The data that steps delete without a complete copy, by file version and step number.
-pub struct DataLossCheck(BTreeMap<(u32, usize), Vec<Risk>>);
+pub struct DataLossCheck(BTreeMap<(i64, usize), Vec<Risk>>);
 
 /// A table or column that is deleted after the write at the place `copy` has read it for one user.
 struct Risk {

@@ -14,7 +14,7 @@ pub enum MigrateError {
     #[error("`{first}` and `{second}` have the same number")]
     Duplicate { first: String, second: String },
     #[error("migration {version} is missing: the next file is `{next}`")]
-    Gap { version: u32, next: String },
+    Gap { version: i64, next: String },
     #[error("`{file}` has no statements to apply")]
     Empty { file: String },
     #[error("{place}: {what} is not closed")]
@@ -26,7 +26,7 @@ pub enum MigrateError {
     #[error("{place}: this statement was added after the file was applied")]
     Extended { place: String },
     #[error("migration {version} was applied to this server, but the directory has no such file")]
-    NoFile { version: u32 },
+    NoFile { version: i64 },
     #[error(
         "{place}: an earlier run started this statement, and it is unknown whether it took effect"
     )]
@@ -60,13 +60,13 @@ impl MigrateError {
                 "create the first file with `kalam migrate new NAME`, or pass `--dir`"
             }
             Self::FileName { .. } => {
-                "use a name such as `0001_add_rooms.sql`, numbered from 1, or move the file elsewhere"
+                "use a name such as `20270109120000_add_rooms.sql`, or move the file elsewhere"
             }
             Self::Duplicate { .. } => {
-                "give the next free number to the file that has not been applied anywhere"
+                "move the SQL of the file that has not been applied anywhere into a new file from `kalam migrate new NAME`"
             }
             Self::Gap { .. } => {
-                "files are numbered 1, 2, 3 and so on: restore the missing file, or renumber the files that have not \
+                "numbers that are not times count 1, 2, 3 and so on: restore the missing file, or renumber the files that have not \
                  been applied anywhere"
             }
             Self::Empty { .. } => {

@@ -1,4 +1,4 @@
-//! The migration directory: files named `NUMBER_name.sql`, numbered from 1 without gaps.
+//! The migration directory: files named `NUMBER_name.sql`, whose number is a time, or counts from 1 without gaps.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -9,11 +9,13 @@ use crate::error::Error;
 use crate::sql_file;
 
 const NAME_CHARS_MAX: usize = 60;
+/// The lowest number that is a time. A date such as `20270109` has eight digits.
+const TIME_VERSION_MIN: i64 = 10_000_000;
 
 /// One migration file.
 #[derive(Debug)]
 pub struct Migration {
-    pub version: u32,
+    pub version: i64,
     /// The file name, without the directory.
     pub name: String,
     pub path: String,
@@ -31,7 +33,7 @@ impl Migration {
 
 /// Reads every migration, in the order of their numbers.
 pub fn read_all(directory: &Path) -> Result<Vec<Migration>, Error> {
-    let read = |(version, name): (u32, String)| -> Result<Migration, Error> {
+    let read = |(version, name): (i64, String)| -> Result<Migration, Error> {
         let path = directory.join(&name);
         let bytes = std::fs::read(&path).map_err(Error::reading(&path))?;
         // Git converts line endings per platform. They must change neither a checksum nor a stored string.
@@ -54,7 +56,8 @@ pub fn read_all(directory: &Path) -> Result<Vec<Migration>, Error> {
     list(directory)?.into_iter().map(read).collect()
 }
 
-/// Creates the file with the next number, and the directory if necessary.
+/// Creates a file that is named after the current time, so that two branches get different numbers. Creates the directory if
+/// necessary.
 pub fn create_next(directory: &Path, title: &str) -> Result<PathBuf, Error> {
     let title = title.strip_suffix(".sql").unwrap_or(title).to_lowercase();
     let words = title.split(|c: char| !c.is_alphanumeric());
@@ -64,8 +67,12 @@ pub fn create_next(directory: &Path, title: &str) -> Result<PathBuf, Error> {
         return Err(MigrateError::Name { max }.into());
     }
     std::fs::create_dir_all(directory).map_err(Error::writing(directory))?;
-    let version = list(directory)?.len() + 1;
-    let path = directory.join(format!("{version:04}_{name}.sql"));
+    let now = chrono::Utc::now().format("%Y%m%d%H%M%S").to_string();
+    let now: i64 = now.parse().expect("the format has only digits");
+    // The new file must come last, even in the same second or after a file from a fast clock.
+    let last = list(directory)?.last().map_or(0, |(version, _)| *version);
+    let version = now.max(last.saturating_add(1));
+    let path = directory.join(format!("{version}_{name}.sql"));
     std::fs::File::create_new(&path)
         .and_then(|mut file| writeln!(file, "-- {}", name.replace('_', " ")))
         .map_err(Error::writing(&path))?;
@@ -73,7 +80,7 @@ pub fn create_next(directory: &Path, title: &str) -> Result<PathBuf, Error> {
 }
 
 /// Returns the number and name of each migration file, in order.
-fn list(directory: &Path) -> Result<Vec<(u32, String)>, Error> {
+fn list(directory: &Path) -> Result<Vec<(i64, String)>, Error> {
     let failed = |source: io::Error| match source.kind() {
         io::ErrorKind::NotFound => Error::from(MigrateError::NoDirectory {
             directory: directory.display().to_string(),
@@ -101,7 +108,8 @@ fn list(directory: &Path) -> Result<Vec<(u32, String)>, Error> {
         let (first, second) = (first.clone(), second.clone());
         return Err(MigrateError::Duplicate { first, second }.into());
     }
-    if let Some((version, (_, next))) = (1_u32..).zip(&files).find(|(n, file)| *n != file.0) {
+    let counted = files.iter().take_while(|file| file.0 < TIME_VERSION_MIN);
+    if let Some((version, (_, next))) = (1_i64..).zip(counted).find(|(n, file)| *n != file.0) {
         let next = next.clone();
         return Err(MigrateError::Gap { version, next }.into());
     }
@@ -109,7 +117,7 @@ fn list(directory: &Path) -> Result<Vec<(u32, String)>, Error> {
 }
 
 /// Returns the number of a migration file, or `None` for a file that is not SQL, such as a README or an editor's backup.
-fn version_of(name: &str) -> Result<Option<u32>, MigrateError> {
+fn version_of(name: &str) -> Result<Option<i64>, MigrateError> {
     let lower = name.to_ascii_lowercase();
     // Notepad appends `.txt`, and Windows hides it. Ignoring such a file would silently skip a migration.
     let is_misnamed = lower.ends_with(".sql.txt");
@@ -117,7 +125,7 @@ fn version_of(name: &str) -> Result<Option<u32>, MigrateError> {
         return Ok(None);
     }
     let number = name.split(['_', '-', ' ', '.']).next().unwrap_or_default();
-    match number.parse::<u32>() {
+    match number.parse::<i64>() {
         Ok(version @ 1..) if !is_misnamed => Ok(Some(version)),
         _ => Err(MigrateError::FileName {
             file: name.to_owned(),

@@ -24,7 +24,7 @@ pub struct History<'a> {
 
 /// The recorded progress of every migration that has been started, by version.
 #[derive(Debug, Default)]
-pub struct Records(BTreeMap<u32, Progress>);
+pub struct Records(BTreeMap<i64, Progress>);
 
 /// The recorded progress of one migration. Times are in microseconds since 1970, by the server's clock.
 #[derive(Debug, Default)]
@@ -84,31 +84,52 @@ impl<'a> History<'a> {
              CREATE SHARED TABLE IF NOT EXISTS {namespace}.lock (
                id INT PRIMARY KEY, runner TEXT NOT NULL, expires_at TIMESTAMP NOT NULL);
              CREATE SHARED TABLE IF NOT EXISTS {namespace}.statements (
-               version INT, number INT, checksum TEXT NOT NULL, runner TEXT NOT NULL,
+               version BIGINT, number INT, checksum TEXT NOT NULL, runner TEXT NOT NULL,
                started_at TIMESTAMP NOT NULL DEFAULT NOW(), applied_at TIMESTAMP, PRIMARY KEY (version, number));
              CREATE SHARED TABLE IF NOT EXISTS {namespace}.files (
-               version INT PRIMARY KEY, name TEXT NOT NULL, applied_by TEXT NOT NULL DEFAULT CURRENT_USER(),
+               version BIGINT PRIMARY KEY, name TEXT NOT NULL, applied_by TEXT NOT NULL DEFAULT CURRENT_USER(),
                applied_at TIMESTAMP NOT NULL DEFAULT NOW())"
         );
         self.client.query(sql, &[]).await?;
         Ok(())
     }
 
+    /// Converts the INT versions of an earlier release's history, if a file's number needs BIGINT.
+    pub async fn widen_versions(&self, migrations: &[Migration]) -> Result<(), Error> {
+        if migrations
+            .iter()
+            .all(|one| one.version <= i64::from(i32::MAX))
+        {
+            return Ok(());
+        }
+        let namespace = &self.namespace;
+        let narrow = format!(
+            "SELECT table_name FROM information_schema.columns WHERE table_schema = '{namespace}' \
+             AND table_name IN ('files', 'statements') AND column_name = 'version' AND data_type <> 'BIGINT'"
+        );
+        for (table,) in self.rows::<(String,)>(&narrow).await? {
+            let sql = format!("ALTER TABLE {namespace}.{table} ALTER COLUMN version TYPE BIGINT");
+            self.client.query(sql, &[]).await?;
+        }
+        Ok(())
+    }
+
     pub async fn read(&self) -> Result<Records, Error> {
         let namespace = &self.namespace;
-        let mut records = BTreeMap::<u32, Progress>::new();
+        let mut records = BTreeMap::<i64, Progress>::new();
+        let parse = |version: String| version.parse::<i64>().map_err(|_| self.invalid());
         // Files are read first, so that a completed file has all of its steps even while a runner is working.
-        let files = format!("SELECT version, applied_at FROM {namespace}.files");
-        for (version, applied_at) in self.rows::<(u32, i64)>(&files).await? {
-            records.entry(version).or_default().applied_at = Some(applied_at);
+        let files = format!("SELECT version::TEXT AS digits, applied_at FROM {namespace}.files");
+        for (version, applied_at) in self.rows::<(String, i64)>(&files).await? {
+            records.entry(parse(version)?).or_default().applied_at = Some(applied_at);
         }
         let steps = format!(
-            "SELECT version, number, checksum, started_at, applied_at FROM {namespace}.statements \
+            "SELECT version::TEXT AS digits, number, checksum, started_at, applied_at FROM {namespace}.statements \
              ORDER BY version, number"
         );
-        let steps: Vec<(u32, usize, String, i64, Option<i64>)> = self.rows(&steps).await?;
+        let steps: Vec<(String, usize, String, i64, Option<i64>)> = self.rows(&steps).await?;
         for (version, number, checksum, started_at, applied_at) in steps {
-            let progress = records.entry(version).or_default();
+            let progress = records.entry(parse(version)?).or_default();
             if number != progress.checksums.len() + 1 {
                 return Err(self.invalid());
             }
@@ -149,8 +170,8 @@ impl Records {
         for migration in migrations {
             self.of(migration).check(migration)?;
         }
-        let last = migrations.last().map_or(0, |migration| migration.version);
-        match self.0.keys().find(|version| **version > last) {
+        let has_file = |version: i64| migrations.iter().any(|one| one.version == version);
+        match self.0.keys().find(|version| !has_file(**version)) {
             Some(&version) => Err(MigrateError::NoFile { version }),
             None => Ok(()),
         }

@@ -158,6 +158,7 @@ impl Runner<'_> {
             let file = empty.path.clone();
             return Err(MigrateError::Empty { file }.into());
         }
+        self.history.widen_versions(migrations).await?;
         for migration in migrations {
             let progress = records.of(migration);
             if progress.includes_down(migration) {

@@ -4,6 +4,7 @@ mod data_loss;
 mod down_sections;
 mod routines;
 mod runners;
+mod team;
 
 use std::process::Command;
 
@@ -48,6 +49,16 @@ impl Project {
         assert!(text.contains(part), "expected `{part}` in:\n{text}");
     }
 
+    /// Runs `kalam migrate new`, and returns the name of the file.
+    fn create(&self, title: &str) -> String {
+        let output = self.command(&format!("new {title}")).output().unwrap();
+        let path = String::from_utf8(output.stdout).unwrap();
+        path.trim_end()
+            .strip_prefix("migrations/")
+            .unwrap()
+            .to_owned()
+    }
+
     fn sql(&self, sql: &str) -> String {
         self.server.out(&["-Atc", sql]).trim_end().to_owned()
     }
@@ -83,12 +94,10 @@ fn a_backfill_reaches_other_users_only_with_execute_for_all_users() {
 #[ignore = "slow"]
 fn a_corrected_file_resumes_where_it_failed() {
     let project = Project::start();
-    project.check(
-        "new Add the-counter",
-        0,
-        "migrations/0001_add_the_counter.sql\n",
-    );
+    let created = project.create("Add the-counter");
+    assert!(created.ends_with("_add_the_counter.sql"), "{created}");
     project.check("up", 1, "has no statements");
+    project.remove(&created);
     let write = |last: &str| {
         let first = "CREATE NAMESPACE app;\nUSE app;\nCREATE SHARED TABLE counter (id INT PRIMARY KEY, n INT);\n\
             INSERT INTO counter VALUES (1, 0);\nUPDATE counter SET n = n + 1; -- once\n";
@@ -125,7 +134,7 @@ fn a_corrected_file_resumes_where_it_failed() {
     project.check("up", 0, "No migrations to apply.");
     project.check("status -F csv", 0, "2,0002_it's_later.sql,applied,1,1,20");
     assert_eq!(project.sql("SELECT n FROM app.counter"), "111");
-    project.check("new next", 0, "0003_next.sql");
+    project.check("new next", 0, "_next.sql");
     project.check("status --project other -F csv", 0, "later.sql,pending");
 }
 

@@ -206,7 +206,9 @@ test("the tutorial builds a chat with history, resume and Stop", async () => {
   await bob.close();
 
   // Add a column
-  expect(await tutorial.run()).toBe(tutorial.save().path);
+  const migration = await tutorial.run();
+  expect(migration).toMatch(/^migrations\/\d{14}_pins\.sql$/);
+  project.write(migration, tutorial.next("pgsql"));
   await tutorial.prints();
 
   // List the conversations
