@@ -2,7 +2,8 @@
 //!
 //! `files` reads the directory, and `steps` splits each file into the units that are applied and recorded. `history`
 //! stores those records on the server. `runner` holds the `lock`, and sends a `step_request` for each missing step.
-//! `down_sections` and `data_loss` keep a file from deleting data that its author meant to keep.
+//! `down_sections` and `data_loss` keep a file from deleting data that its author meant to keep. `record_files`
+//! changes only the history.
 
 mod data_loss;
 mod down_sections;
@@ -12,6 +13,7 @@ mod history;
 mod lock;
 mod private_rows;
 mod queued_writes;
+mod record_files;
 mod runner;
 mod step_request;
 mod steps;
@@ -63,6 +65,16 @@ enum Action {
         #[arg(long, short = 'F', value_enum, default_value = "table")]
         format: Format,
     },
+    /// Record the migrations that an existing schema already has, without running them
+    Baseline {
+        /// Name or number of the last such file
+        file: PathBuf,
+    },
+    /// Accept an applied file that has been corrected, without running it
+    Repair {
+        /// Name or number of the file
+        file: PathBuf,
+    },
 }
 
 pub async fn run(args: Args, connection: &ConnectionArgs, color: Color) -> Result<ExitCode, Error> {
@@ -78,6 +90,16 @@ pub async fn run(args: Args, connection: &ConnectionArgs, color: Color) -> Resul
         Action::Status { format } => {
             let migrations = files::read_all(&args.dir)?;
             status(&connect(connection).await?, project, &migrations, format).await?;
+        }
+        Action::Baseline { file } => {
+            let migrations = files::read_all(&args.dir)?;
+            let client = connect(connection).await?;
+            record_files::baseline(&History::new(&client, project), &migrations, &file).await?;
+        }
+        Action::Repair { file } => {
+            let migrations = files::read_all(&args.dir)?;
+            let client = connect(connection).await?;
+            record_files::repair(&History::new(&client, project), &migrations, &file).await?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -119,11 +141,7 @@ async fn status(
         ("applied", DataType::Int),
         ("applied_at", DataType::Timestamp),
     ];
-    let history = History::new(client, project);
-    let mut records = history::Records::default();
-    if history.exists().await? {
-        records = history.read().await?;
-    }
+    let records = History::new(client, project).read_if_exists().await?;
     let field = |(index, (name, data_type)): (usize, (&str, DataType))| Field {
         name: name.to_owned(),
         data_type,

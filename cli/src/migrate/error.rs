@@ -39,6 +39,12 @@ pub enum MigrateError {
         table: String,
         copy: String,
     },
+    #[error("the migration directory has no file `{file}`")]
+    UnknownFile { file: String },
+    #[error("this server already has a migration history")]
+    HasHistory,
+    #[error("`{file}` has not been completely applied to this server")]
+    NotApplied { file: String },
     #[error("another runner still holds the migration lock after {seconds} s")]
     Locked { seconds: u64 },
     #[error("migrations require the role `dba` or `system`")]
@@ -73,7 +79,8 @@ impl MigrateError {
                 "write the migration outside any down section, or delete the file"
             }
             Self::Changed { .. } | Self::Shortened { .. } | Self::Extended { .. } => {
-                "restore the applied statements, and put the change into a new file with `kalam migrate new NAME`"
+                "restore the applied statements, and put the change into a new file with `kalam migrate new NAME`, or accept \
+                 a correction with `kalam migrate repair FILE`"
             }
             Self::NoFile { .. } => {
                 "update your copy of the directory, or pass `--project` if it belongs to another application"
@@ -85,6 +92,12 @@ impl MigrateError {
             Self::DataLoss { .. } => {
                 "a write reaches only one user's rows of a USER table: repeat it inside EXECUTE FOR ALL USERS (…) before \
                  this statement, or pass `--allow-data-loss`"
+            }
+            Self::UnknownFile { .. } | Self::HasHistory => {
+                "`kalam migrate status` lists the files and their state"
+            }
+            Self::NotApplied { .. } => {
+                "keep its applied statements unchanged, and finish it with `kalam migrate up`"
             }
             Self::Locked { .. } => "try again later, or pass a longer `--wait`",
             Self::Name { .. }

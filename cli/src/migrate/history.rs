@@ -114,6 +114,13 @@ impl<'a> History<'a> {
         Ok(())
     }
 
+    pub async fn read_if_exists(&self) -> Result<Records, Error> {
+        match self.exists().await? {
+            true => self.read().await,
+            false => Ok(Records::default()),
+        }
+    }
+
     pub async fn read(&self) -> Result<Records, Error> {
         let namespace = &self.namespace;
         let mut records = BTreeMap::<i64, Progress>::new();
@@ -156,6 +163,10 @@ impl<'a> History<'a> {
 }
 
 impl Records {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub fn of(&self, migration: &Migration) -> &Progress {
         static PENDING: Progress = Progress {
             checksums: Vec::new(),

@@ -339,6 +339,6 @@ impl Runner<'_> {
     }
 }
 
-fn print(message: &str) {
+pub fn print(message: &str) {
     let _ = writeln!(io::stderr(), "{}", escape_for_terminal(message));
 }

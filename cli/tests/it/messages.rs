@@ -34,7 +34,7 @@ fn transcript(server: &Server, runs: &[&[&str]]) -> String {
     all
 }
 
-const SUBCOMMANDS: [&[&str]; 25] = [
+const SUBCOMMANDS: [&[&str]; 27] = [
     &[],
     &["init"],
     &["dev"],
@@ -48,6 +48,8 @@ const SUBCOMMANDS: [&[&str]; 25] = [
     &["migrate", "new"],
     &["migrate", "up"],
     &["migrate", "status"],
+    &["migrate", "baseline"],
+    &["migrate", "repair"],
     &["dump"],
     &["bench"],
     &["bench", "run"],

@@ -47,3 +47,46 @@ fn two_branches_merge_on_the_history_of_an_earlier_release() {
         "migration 20270108120000 was applied to this server",
     );
 }
+
+#[test]
+fn a_baseline_adopts_an_existing_schema() {
+    let project = Project::start();
+    let schema = "CREATE SHARED TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1)";
+    project.sql(schema);
+    project.write("0001_t.sql", schema);
+    project.write("20270108120000_old.sql", "INSERT INTO t VALUES (2)");
+    project.write("20270109120000_new.sql", "INSERT INTO t VALUES (3)");
+    project.check("baseline 2", 1, "has no file `2`");
+    project.check("baseline 20270108120000", 0, "Recorded 2 migrations");
+    project.check(
+        "baseline 20270109120000_new.sql",
+        1,
+        "already has a migration history",
+    );
+    project.check("up", 0, "Applied 1 migration.");
+    assert_eq!(project.sql("SELECT id FROM t ORDER BY id"), "1\n3");
+    project.write("0001_t.sql", "SELECT 1");
+    project.check("up", 1, "statement 1 differs");
+}
+
+#[test]
+fn a_repair_accepts_a_corrected_file_without_running_it() {
+    let project = Project::start();
+    let table = "CREATE SHARED TABLE t (id INT PRIMARY KEY);";
+    project.write("1.sql", table);
+    project.check("repair 1.sql", 1, "has not been completely applied");
+    project.check("up", 0, "Applied 1 migration.");
+    project.write("1.sql", format!("{table}\nINSERT INTO t VALUES (1);"));
+    project.write("2.sql", "INSERT INTO t VALUES (2); SELECT oops");
+    project.check("up", 1, "kalam migrate repair");
+    project.check(
+        "repair migrations/1.sql",
+        0,
+        "1.sql:2: this statement has not run",
+    );
+    project.check("up", 1, "Statement 2 of 2 had no effect");
+    project.check("repair 2", 1, "has not been completely applied");
+    project.write("2.sql", "INSERT INTO t VALUES (2)");
+    project.check("up", 0, "Applied 1 migration.");
+    assert_eq!(project.sql("SELECT id FROM t"), "2");
+}
