@@ -6,6 +6,7 @@ mod local_database;
 mod mailbox;
 pub mod process_group;
 mod python_packages;
+mod seed;
 mod service_key;
 mod worker;
 
@@ -50,6 +51,8 @@ pub enum ProjectError {
     },
     #[error("the local server rejects the password of root in {}", path.display())]
     OutdatedCredential { path: PathBuf },
+    #[error("`{}` was not loaded completely", seed::SEED)]
+    Seed,
     #[error("`kalam dev` is already running in this project")]
     AlreadyRunning,
     #[error("there is no home directory for the local database")]
@@ -84,6 +87,7 @@ impl SubcommandError for ProjectError {
             Self::NoPackage | Self::NoPythonModule { .. } => "build it with `make build`",
             Self::NoProject { .. } => "create one with `kalam init` in an empty directory",
             Self::OutdatedCredential { .. } => "write root's current password into that file",
+            Self::Seed => "correct it, and empty a local database with `kalam dev --reset`",
             Self::NoHome => "set `HOME`",
             Self::NoNpm => "install Node.js 26 or later",
             Self::Port { option, .. } => return Some(format!("choose another with `{option}`")),

@@ -21,6 +21,8 @@ import { ServerProcess } from "./testing/server-process.js";
 export interface TestServerOptions {
   /** The directory of the migrations to apply. By default, the database is empty. */
   migrations?: string;
+  /** A SQL file, such as the project's `seed.sql`, that `root` runs after the migrations. */
+  seed?: string;
   /** A configuration file. The server overrides its address, data directory and root password, and writes mail to files. It schedules no backups and joins no cluster. */
   config?: string;
   /** Settings as environment variables. The server does not inherit `KALAMDB_*` variables, which could be those of production. */
@@ -71,7 +73,7 @@ export interface TestServer extends AsyncDisposable {
 
 /**
  * Starts an installed `kalamdb-server` on a free port, with a temporary data directory. It rejects with `UNSUPPORTED` if
- * KalamDB is not installed, and with `INVALID_INPUT` if the configuration or a migration fails.
+ * KalamDB is not installed, and with `INVALID_INPUT` if the configuration, a migration or the seed file fails.
  *
  * @example
  * ```ts

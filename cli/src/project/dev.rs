@@ -17,7 +17,7 @@ use super::process_group::ProcessGroup;
 use super::python_packages::install_python_packages;
 use super::worker::Worker;
 use super::{
-    CONFIG, MANIFEST, MIGRATIONS, ProjectError, local_database, mailbox, print, read_json,
+    CONFIG, MANIFEST, MIGRATIONS, ProjectError, local_database, mailbox, print, read_json, seed,
     service_key,
 };
 use crate::codegen::{self, BigInts, Language, Timestamps, TypeScript, Values};
@@ -76,6 +76,13 @@ struct Settings {
     service: Option<String>,
 }
 
+/// Root's connection to the project's server.
+struct LocalDatabase {
+    client: Client,
+    connection: ConnectionArgs,
+    data: PathBuf,
+}
+
 pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
     check_files()?;
     let mut stop = Box::pin(stop_signal().map_err(Error::Terminal)?);
@@ -120,9 +127,9 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
         started = start => started?,
         () = &mut stop => return Err(Error::Interrupted),
     };
-    let client = connect_as_root(&data, &url).await?;
+    let database = connect_as_root(&data, &url).await?;
     let mut attempted = Sources::read();
-    update_or_report(&client, Some(notices), color).await;
+    update_or_report(&database, Some(notices), color).await;
     print(&format!(
         "\nWeb app:  {app_url}\nAdmin UI: {url}/ui (the password of root is in {})\n\
          Mail appears here instead of being sent. Press Ctrl-C to stop.",
@@ -130,12 +137,12 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
     ));
     drop(reservation);
     let mut worker = match &manifest.kalam.worker {
-        Some(account) => Some(Worker::new(&npm, &client, account).await?),
+        Some(account) => Some(Worker::new(&npm, &database.client, account).await?),
         None => None,
     };
     let mut command = app_command(&npm, &manifest, app_port, &url);
     if let Some(account) = &manifest.kalam.service {
-        command.envs(service_key::create(&client, account, APP_API_KEY).await?);
+        command.envs(service_key::create(&database.client, account, APP_API_KEY).await?);
     }
     let mut app = ProcessGroup::spawn("npm run dev", &mut command)?;
 
@@ -154,7 +161,7 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
         if sources != attempted && sources == previous {
             let notices = (sources.schema != attempted.schema).then_some(Notices::Show);
             attempted = previous;
-            update_or_report(&client, notices, color).await;
+            update_or_report(&database, notices, color).await;
             let accounts = |kalam: &Settings| (kalam.worker.clone(), kalam.service.clone());
             if notices.is_some()
                 && read_manifest()
@@ -175,8 +182,8 @@ async fn check(color: Color) -> Result<(), Error> {
     let directory = tempfile::tempdir().map_err(Error::writing(&std::env::temp_dir()))?;
     let data = directory.path().join("data");
     let (_server, url) = start_server(&data, 0, "http://localhost/", ("error", |_| ())).await?;
-    let client = connect_as_root(&data, &url).await?;
-    update(&client, Some(Notices::Hide), color).await
+    let database = connect_as_root(&data, &url).await?;
+    update(&database, Some(Notices::Hide), color).await
 }
 
 fn check_files() -> Result<(), Error> {
@@ -279,13 +286,14 @@ async fn start_server(
         .env_remove("KALAMDB_MAIL_SMTP_URL")
         .env_remove("KALAMDB_ROOT_PASSWORD")
         .stdout(Stdio::piped());
+    seed::mark_if_new(data)?;
     let mut server = ProcessGroup::spawn("kalamdb-server", &mut command)?;
     let url = server.wait_until_ready(print).await?;
     Ok((server, url))
 }
 
 /// Ignores `KALAM_URL` and the other connection variables, which could select a production server.
-async fn connect_as_root(data: &Path, url: &str) -> Result<Client, Error> {
+async fn connect_as_root(data: &Path, url: &str) -> Result<LocalDatabase, Error> {
     let path = data.join(ROOT_CREDENTIAL);
     let password = fs::read_to_string(&path).ok();
     let is_stored = password.is_some();
@@ -301,11 +309,16 @@ async fn connect_as_root(data: &Path, url: &str) -> Result<Client, Error> {
         client.query("SHOW NAMESPACES", &[]).await?;
         Ok::<_, Error>(client)
     };
-    match sign_in.await {
+    let signed_in = sign_in.await;
+    match signed_in {
         Err(Error::Link(kalam_link::Error::SignIn { status: 401, .. })) if is_stored => {
             Err(ProjectError::OutdatedCredential { path }.into())
         }
-        result => result,
+        result => Ok(LocalDatabase {
+            client: result?,
+            connection,
+            data: data.to_owned(),
+        }),
     }
 }
 
@@ -379,10 +392,16 @@ impl Sources {
     }
 }
 
-/// Generates the types. With `notices`, it applies the migrations first.
-async fn update(client: &Client, notices: Option<Notices>, color: Color) -> Result<(), Error> {
+/// Generates the types. With `notices`, it applies the migrations and the seed file first.
+async fn update(
+    database: &LocalDatabase,
+    notices: Option<Notices>,
+    color: Color,
+) -> Result<(), Error> {
+    let client = &database.client;
     if let Some(notices) = notices {
         migrate::apply_written(client, Path::new(MIGRATIONS), notices, color).await?;
+        seed::load_if_new(&database.data, &database.connection, color).await?;
     }
     let Settings {
         types,
@@ -414,13 +433,14 @@ async fn update(client: &Client, notices: Option<Notices>, color: Color) -> Resu
 }
 
 /// Only prints an error, so that the user can correct the file.
-async fn update_or_report(client: &Client, notices: Option<Notices>, color: Color) {
-    if let Err(error) = update(client, notices, color).await {
+async fn update_or_report(database: &LocalDatabase, notices: Option<Notices>, color: Color) {
+    if let Err(error) = update(database, notices, color).await {
         print_error(&error, color);
         if !matches!(
             error.downcast_ref(),
             Some(codegen::Error::InvalidSql { .. })
-        ) {
+        ) && !matches!(error.downcast_ref(), Some(ProjectError::Seed))
+        {
             print(
                 "Save a correction to try again. `kalam dev --reset` starts from an empty database.",
             );

@@ -17,6 +17,37 @@ fn check_error(home: &Path, args: &[&str], expected: &str) {
     assert!(errors.contains(expected), "{args:?}: {errors}");
 }
 
+/// Runs `kalam dev --check` in a project with a migration and one other file. Returns whether it succeeded, and its output.
+fn dev_check(migration: &str, (name, text): (&str, &str)) -> (bool, String) {
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path();
+    let manifest =
+        r#"{"kalam": {"types": {"default": "schema.ts"}, "statements": "statements.d.ts"}}"#;
+    fs::create_dir(home.join("migrations")).unwrap();
+    fs::write(home.join("package.json"), manifest).unwrap();
+    fs::write(home.join("server.toml"), "").unwrap();
+    fs::write(home.join("migrations/1.sql"), migration).unwrap();
+    fs::write(home.join(name), text).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_kalam"));
+    isolate(&mut command, home);
+    let output = command
+        .current_dir(home)
+        .args(["dev", "--check"])
+        .output()
+        .unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.success(), text)
+}
+
+#[test]
+fn a_check_loads_the_seed_file_after_the_migrations() {
+    let table = "CREATE SHARED TABLE t (id INT PRIMARY KEY)";
+    let (succeeds, output) = dev_check(table, ("seed.sql", "INSERT INTO t VALUES (1);"));
+    assert!(succeeds && output.contains("Loaded seed.sql."), "{output}");
+    let (succeeds, output) = dev_check(table, ("seed.sql", "\nINSERT INTO wrong VALUES (1);"));
+    assert!(!succeeds && output.contains("seed.sql:2"), "{output}");
+}
+
 #[test]
 fn init_overwrites_nothing() {
     for name in ["package.json", ".gitignore"] {

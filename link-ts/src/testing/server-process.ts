@@ -1,4 +1,4 @@
-// Runs `kalamdb-server` and `kalam migrate` in a temporary directory.
+// Runs `kalamdb-server` and `kalam` in a temporary directory.
 import { type ChildProcess, spawn } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
 import { createRequire } from "node:module";
@@ -28,12 +28,15 @@ export class ServerProcess {
     this.#password = password;
   }
 
-  /** Starts the server, applies the migrations and returns the URL. A failure leaves nothing behind. */
+  /** Starts the server, applies the migrations and the seed file, and returns the URL. A failure leaves nothing behind. */
   async start(): Promise<string> {
     process.on("exit", this.#removeNow);
     try {
       const url = await this.#listen();
-      await this.#migrate(url);
+      const { migrations, seed } = this.#options;
+      if (migrations !== undefined)
+        await this.#kalam(url, "migrate", "up", "--dir", migrations);
+      if (seed !== undefined) await this.#kalam(url, "--quiet", "--file", seed);
       return url;
     } catch (error) {
       await this.stop();
@@ -91,10 +94,7 @@ export class ServerProcess {
     });
   }
 
-  async #migrate(url: string): Promise<void> {
-    const { migrations } = this.#options;
-    if (migrations === undefined) return;
-    const args = ["migrate", "up", "--dir", migrations];
+  async #kalam(url: string, ...args: string[]): Promise<void> {
     const error = await this.#run("kalam", args, {
       KALAM_URL: url,
       KALAM_USER: "root",

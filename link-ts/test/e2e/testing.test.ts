@@ -100,6 +100,25 @@ test("a test server stays out of the configured backups and cluster", async () =
   ]);
 });
 
+test("the seed file runs after the migrations", async () => {
+  const migrations = temporaryDirectory({
+    "0001_tags.sql": "CREATE SHARED TABLE tags (name TEXT PRIMARY KEY);",
+  });
+  const seeds = temporaryDirectory({
+    "seed.sql": "INSERT INTO tags VALUES ('news');",
+  });
+  const seed = join(seeds, "seed.sql");
+  const server = await startServer({ binaryDirectory, migrations, seed });
+  onTestFinished(server.stop);
+  const root = await server.clientFor("root");
+  expect(await root.queryOne("SELECT name FROM tags")).toEqual({
+    name: "news",
+  });
+  await expect(startServer({ binaryDirectory, seed })).rejects.toThrow(
+    /seed\.sql.*tags/s,
+  );
+});
+
 test("a failed start explains its cause, and leaves no directory", async () => {
   const migrations = temporaryDirectory({
     "0001_bad.sql": "DELETE FROM nothing;",
