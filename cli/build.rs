@@ -27,7 +27,7 @@ fn main() -> io::Result<()> {
     let code = format!(
         "const TEMPLATES: &[&str] = &{TEMPLATES:?};
          static FILES: &[(&str, &[u8])] = &[{files}];
-         static PACKAGE: Option<&[u8]> = {package};"
+         pub(super) static PACKAGE: Option<&[u8]> = {package};"
     );
     let output = env::var_os("OUT_DIR").expect("cargo sets the output directory");
     fs::write(Path::new(&output).join("templates.rs"), code)?;

@@ -4,6 +4,7 @@ pub mod dev;
 pub mod init;
 mod local_database;
 mod mailbox;
+mod npm_packages;
 pub mod process_group;
 mod python_packages;
 mod seed;

@@ -13,6 +13,7 @@ use kalam_cli_common::stop_signal::stop_signal;
 use kalam_link::Client;
 use serde::Deserialize;
 
+use super::npm_packages::install_npm_packages;
 use super::process_group::ProcessGroup;
 use super::python_packages::install_python_packages;
 use super::worker::Worker;
@@ -114,7 +115,7 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
         Notices::Hide
     };
     let start = async {
-        install_packages(&npm).await?;
+        install_npm_packages(&npm).await?;
         if manifest.kalam.worker.is_some() {
             install_python_packages().await?;
         }
@@ -247,19 +248,6 @@ fn reserve(port: u16, option: &'static str) -> Result<(TcpListener, u16), Projec
     let listener = TcpListener::bind((HOST, port)).map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
     Ok((listener, address.port()))
-}
-
-async fn install_packages(npm: &Path) -> Result<(), Error> {
-    // npm creates this directory last, so an interrupted installation is repeated.
-    if Path::new("node_modules/.bin").exists() {
-        return Ok(());
-    }
-    print("Installing the npm packages.");
-    let mut command = Command::new(npm);
-    command.args(["install", "--include=dev", "--no-audit", "--no-fund"]);
-    ProcessGroup::spawn("npm install", &mut command)?
-        .wait()
-        .await
 }
 
 /// Returns the server and its URL once it is ready. `print` gets its earlier output.

@@ -16,7 +16,7 @@ use existing_app::{ExistingApp, Framework};
 include!(concat!(env!("OUT_DIR"), "/templates.rs"));
 
 /// The project's copy of `kalam-link`. It always matches the server, even in a build that no registry has.
-const PACKAGE_PATH: &str = "vendor/kalam-link.tgz";
+pub(super) const PACKAGE_PATH: &str = "vendor/kalam-link.tgz";
 const GITIGNORE: &str = ".env\n.env.*\n.kalam\n__pycache__\ndist\nnode_modules\n";
 /// The files of every new project, unless its template has its own.
 const DEFAULT_FILES: [(&str, &str); 3] = [

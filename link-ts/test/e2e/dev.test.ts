@@ -33,3 +33,20 @@ test("the seed file is loaded once into each new database", async () => {
     await project.stop();
   }
 });
+
+test("the client of an earlier version is replaced", async () => {
+  const project = createProject();
+  const client = () => project.read("node_modules/kalam-link/package.json");
+  const old = { name: "kalam-link", version: "0.1.0", description: "Outdated" };
+  project.write(".old/package/package.json", JSON.stringify(old));
+  project.run("tar", "-czf", "vendor/kalam-link.tgz", "-C", ".old", "package");
+  project.run("npm", "install", "--no-audit");
+  project.run("mkdir", "-p", "node_modules/.bin");
+  expect(client()).toContain("Outdated");
+
+  await project.start();
+  expect(client()).not.toContain("Outdated");
+  await project.stop();
+  project.run("npm", "ci", "--no-audit");
+  expect(client()).not.toContain("Outdated");
+});
