@@ -145,6 +145,44 @@ async fn parameters_and_columns_have_their_declared_types() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_statement_that_always_fails_is_an_error() {
+    let node = node().await;
+    let setup = "CREATE FUNCTION one() RETURNS INT RETURN 1; CREATE TABLE filled (id INT PRIMARY KEY, n INT NOT NULL);
+        CREATE FUNCTION fill() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.n := 1; RETURN NEW; END $$;
+        CREATE TRIGGER fill BEFORE INSERT ON filled FOR EACH ROW EXECUTE FUNCTION fill()";
+    node.sql_ok("root", setup).await;
+    for (sql, expected) in [
+        ("SELECT id FROM a WHERE mood = 'okk' AND id = $1", "okk"),
+        ("SELECT id FROM a WHERE mood < 'okk'", "okk"),
+        ("DELETE FROM a WHERE mood IN ('ok', 'okk')", "okk"),
+        ("UPDATE a SET mood = 'okk'", "okk"),
+        (
+            "INSERT INTO a (id, name, mood) VALUES ($1, $2, 'okk')",
+            "okk",
+        ),
+        ("INSERT INTO a (id) VALUES ($1)", "name"),
+        ("INSERT INTO a (id) VALUES (one())", "name"),
+        ("INSERT INTO a (id) SELECT a FROM b", "name"),
+        (
+            "SUBSCRIBE TO SELECT id FROM b WHERE at > now()",
+            "subscription",
+        ),
+        ("SUBSCRIBE TO SELECT id FROM b WHERE a = one()", "one"),
+        // These can succeed.
+        ("SELECT id FROM a WHERE mood = $1", " -> "),
+        ("INSERT INTO filled (id) VALUES ($1)", " -> "),
+        (
+            "SUBSCRIBE TO SELECT id FROM a WHERE mood = $1 ORDER BY id LIMIT $2",
+            " -> ",
+        ),
+    ] {
+        let message = signature(&node, sql).await;
+        assert!(message.contains(expected), "{sql}: {message}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_misspelt_name_is_an_error() {
     let node = node().await;
     for sql in [

@@ -170,7 +170,7 @@ impl<'a> NameScope<'a> {
             .bind_plan(plan)
             .and_then(|plan| {
                 if self.has_enums {
-                    order_enums(plan)
+                    order_enums(plan, &self.task.context.params)
                 } else {
                     Ok(plan)
                 }

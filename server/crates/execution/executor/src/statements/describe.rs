@@ -11,6 +11,7 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::context::statement_context::CteResult;
 use kalam_query_runtime::output::result;
+use kalam_sql::LiveSelect;
 use kalam_sql::statement::{ImpersonatedUser, ResultColumns, Statement, Write};
 
 use super::{api_keys, backups, cluster, cold_tier, live_queries, routines, topics, user_data};
@@ -27,6 +28,9 @@ pub(crate) async fn parameters(
     use kalam_sql::statement::StatementKind as K;
     if let Statement::ExecuteForAllUsers(write) = statement {
         return Box::pin(parameters(env, write, types)).await;
+    }
+    if let Statement::Subscribe(select) = statement {
+        return Box::pin(types.infer(env, &select.query)).await;
     }
     if let Some(ImpersonatedUser::Parameter(index) | ImpersonatedUser::RoleParameter(index)) =
         statement.properties().execute_as
@@ -99,7 +103,8 @@ pub(crate) async fn columns(
     }
 }
 
-/// Works like [`columns`], but also checks the names in a write, and finds the computed columns that are never NULL.
+/// Works like [`columns`], but also checks a write's names and values and a subscription's restrictions, and finds the computed
+/// columns that are never NULL.
 pub(crate) async fn checked_columns(
     env: &StatementEnv<'_>,
     statement: &Statement,
@@ -108,6 +113,11 @@ pub(crate) async fn checked_columns(
         write.check_names(env).await?;
     }
     let mut fields = columns(env, statement).await?;
+    match statement {
+        Statement::Subscribe(select) => Box::pin(check_subscription(env, select)).await?,
+        Statement::Call(call) => Box::pin(routines::describe::check_values(env, call)).await?,
+        other => check_values(env, other)?,
+    }
     // The sample of a parameter is a constant, but any parameter can be NULL.
     let nulls = vec![serde_json::Value::Null; env.params.len()];
     let with_nulls = StatementEnv {
@@ -125,6 +135,32 @@ pub(crate) async fn checked_columns(
         non_null::mark(&with_nulls, query, &mut fields).await;
     }
     Ok(fields)
+}
+
+/// Runs [`WriteProbe::check_values`] for each write of a statement.
+pub(crate) fn check_values(env: &StatementEnv<'_>, statement: &Statement) -> Result<(), Error> {
+    if let Statement::CteWrites(writes) = statement {
+        for part in &writes.parts {
+            check_values(env, part)?;
+        }
+    }
+    WriteProbe::of(env, statement)?.map_or(Ok(()), |write| write.check_values())
+}
+
+async fn check_subscription(env: &StatementEnv<'_>, select: &LiveSelect) -> Result<(), Error> {
+    if live_queries::subscribe(env, select).await.is_ok() {
+        return Ok(());
+    }
+    // The sample of a string may be the only problem, as it is for an enum.
+    let mut params = env.params.to_vec();
+    for param in params.iter_mut().filter(|param| param.is_string()) {
+        param.take();
+    }
+    let env = StatementEnv {
+        params: &params,
+        ..env.clone()
+    };
+    live_queries::subscribe(&env, select).await.map(drop)
 }
 
 #[deny(clippy::wildcard_enum_match_arm)]

@@ -6,6 +6,7 @@
 
 mod citext;
 
+use std::cell::RefCell;
 use std::mem::take;
 use std::sync::Arc;
 
@@ -54,8 +55,20 @@ pub(super) const SELECTORS: [&str; 11] = [
 ];
 
 /// Rewrites a plan whose parameters are bound, and marks the result columns that are enums.
-pub fn order_enums(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let (plan, types) = Scope::default().node(plan)?;
+///
+/// An unknown label in the statement's text is an error, as in PostgreSQL. One that may come from `params` fails only when it is
+/// evaluated, because a statement is described with arbitrary parameters.
+pub fn order_enums(plan: LogicalPlan, params: &[serde_json::Value]) -> Result<LogicalPlan> {
+    let mut scope = Scope::default();
+    let (plan, types) = scope.node(plan)?;
+    for (text, error) in scope.unknown_labels.into_inner() {
+        let has_text = |param: &serde_json::Value| {
+            param.as_str() == Some(text.as_str()) || param.to_string().contains(&text)
+        };
+        if !params.iter().any(has_text) {
+            return Err(sql_error(error));
+        }
+    }
     project(plan, |index, column, field| {
         (field.data_type().is_string() && of_field(field) != types[index]).then(|| {
             let declared = serde_json::json!(types[index].clone().map(DeclaredType::Enum));
@@ -82,6 +95,8 @@ struct Scope {
     subqueries: Vec<(Arc<LogicalPlan>, Enum)>,
     /// The first terms of the enclosing recursive CTEs, by name.
     recursions: Vec<(String, usize)>,
+    /// The constants that are compared with an enum which has no such label.
+    unknown_labels: RefCell<Vec<(String, kalam_sql::Error)>>,
 }
 
 impl Scope {
@@ -345,6 +360,7 @@ impl Scope {
             {
                 return unordered();
             }
+            self.note_unknown_label(&of, operand);
             *operand = match take(operand).unalias() {
                 value if of.is_citext() => citext::lower(value),
                 value => scalar_function(&ENUM_POSITION).call(vec![value, lit(of.encode())]),
@@ -353,15 +369,26 @@ impl Scope {
         Ok(Some(of))
     }
 
-    /// Makes a comparison with an unknown label fail when it runs. A statement is described with arbitrary parameters, so
-    /// planning must succeed.
+    /// Records the operand if it is a string that is not a label, and returns whether it is.
+    fn note_unknown_label(&self, of: &EnumType, operand: &Expr) -> bool {
+        if let Some(text) = operand.as_literal().and_then(|value| value.try_as_str()?)
+            && let Err(error) = find_label(of, text)
+        {
+            self.unknown_labels
+                .borrow_mut()
+                .push((text.to_owned(), error));
+            return true;
+        }
+        false
+    }
+
+    /// Makes a comparison with an unknown label fail.
     fn check_labels(&self, operands: Vec<&mut Expr>) {
         if let Some(of) = self.first(operands.iter().map(|operand| &**operand))
             && !operands.iter().any(|one| self.is_array(one))
         {
             for operand in operands {
-                let text = operand.as_literal().and_then(|value| value.try_as_str()?);
-                if text.is_some_and(|text| find_label(&of, text).is_err()) {
+                if self.note_unknown_label(&of, operand) {
                     *operand = EnumCast(Arc::clone(&of)).call(vec![take(operand)]);
                 }
             }

@@ -5,13 +5,16 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_link_core::quote;
-use kalam_model::{DataType, Field};
+use kalam_model::{DataType, Field, TriggerDef, TriggerEvent, TriggerTiming};
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::names::table_lookup;
 use kalam_sql::ast::{self, Expr, SelectItem};
-use kalam_sql::statement::{Assignment, Cell, ConflictAction, InsertSource, Statement, Write};
+use kalam_sql::functions::enums::find_label;
+use kalam_sql::statement::{
+    Assignment, Cell, ConflictAction, Insert, InsertSource, Statement, Write,
+};
 use kalam_sql::{Limit, ParameterType, fold, highest_parameter, walk};
 
 use super::ParameterTypes;
@@ -99,6 +102,76 @@ impl<'a> WriteProbe<'a> {
             runner.logical_fields(env.caller, &query, &context).await?;
         }
         self.check_query(env).await
+    }
+
+    /// Fails if the statement could write no row, whatever its parameters are.
+    pub fn check_values(&self) -> Result<(), Error> {
+        let mut assignments: &[Assignment] = &[];
+        if let Statement::Insert(insert) = self.statement {
+            self.check_inserted(insert)?;
+            if let Some(ConflictAction::Update {
+                assignments: own, ..
+            }) = insert.conflict.as_ref().map(|conflict| &conflict.action)
+            {
+                assignments = own;
+            }
+        } else if let Statement::Update(update) = self.statement {
+            assignments = &update.assignments;
+        }
+        assignments.iter().try_for_each(|one| {
+            self.check_cell(&one.value, dml_plan::column(&one.column, &self.table)?)
+        })
+    }
+
+    fn check_inserted(&self, insert: &Insert) -> Result<(), Error> {
+        let targets = dml_plan::targets(&insert.columns, &self.table)?;
+        let InsertSource::Values(rows) = &insert.source else {
+            return self.check_required(&targets);
+        };
+        for row in rows {
+            let mut given = Vec::new();
+            for (cell, &column) in row.iter().zip(&targets) {
+                self.check_cell(cell, column)?;
+                given.extend(matches!(cell, Cell::Expr(_)).then_some(column));
+            }
+            self.check_required(&given)?;
+        }
+        Ok(())
+    }
+
+    /// Fails unless `given` has every NOT NULL column that neither a default nor a trigger can fill.
+    fn check_required(&self, given: &[usize]) -> Result<(), Error> {
+        let def = &self.table.def;
+        let may_fill = |trigger: &TriggerDef| {
+            trigger.timing == TriggerTiming::Before && trigger.fires_on(TriggerEvent::Insert)
+        };
+        let mut columns = def.visible_columns().iter().enumerate();
+        let missing = columns.find(|(index, column)| {
+            !def.accepts_null(column) && column.default.is_none() && !given.contains(index)
+        });
+        match missing {
+            Some((_, column)) if !def.triggers.iter().any(may_fill) => Err(Error::NullColumn {
+                column: column.name.clone(),
+                row: None,
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails for a value of a generated column, and for a string that is not a label of the column's enum.
+    fn check_cell(&self, cell: &Cell, column: usize) -> Result<(), Error> {
+        let column = &self.table.def.columns[column];
+        let Cell::Expr(expr) = cell else {
+            return Ok(());
+        };
+        dml_plan::check_not_generated(column)?;
+        if let (Some(of), DataType::Text, Expr::Value(literal)) =
+            (column.enum_type(), column.data_type, expr)
+            && let ast::Value::SingleQuotedString(text) = &literal.value
+        {
+            find_label(of, text)?;
+        }
+        Ok(())
     }
 
     /// Returns the columns of RETURNING.

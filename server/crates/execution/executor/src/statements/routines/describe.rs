@@ -1,4 +1,4 @@
-//! Finds the parameter types and the result columns of a call without running it, and the names that a body lacks.
+//! Finds the parameter types and the result columns of a call without running it, and the statements of a body that cannot run.
 
 use kalam_model::routine::RoutineDef;
 use kalam_model::routine::ValueType;
@@ -9,11 +9,10 @@ use kalam_query_runtime::context::statement_context::CteResult;
 use kalam_routines::conditions::{Failure, sqlstate_of};
 use kalam_routines::fragment::{CallSite, Fragment, FragmentKind, RoutineCall};
 use kalam_routines::frame::Frame;
-use kalam_routines::program::Instruction;
-use kalam_routines::program::Program;
-use kalam_routines::values::Rows;
+use kalam_routines::program::{Instruction, NEW, OLD, Program};
+use kalam_routines::values::{Column, Columns, Datum, Rows};
 use kalam_sql::ParameterType;
-use kalam_sql::parse::call::Call;
+use kalam_sql::parse::call::{Call, CallForm};
 use kalam_sql::statement::Statement;
 
 use super::calls::body_env;
@@ -21,6 +20,16 @@ use super::calls::{find, match_arguments, result_columns};
 use super::host::{Host, Writes};
 use super::interpreter::Interpreter;
 use crate::statements::describe::{self, ParameterTypes};
+
+/// The errors for which `validate` rejects a routine. Others can be caused by the NULLs that stand for its variables.
+const DEFECTS: [&str; 6] = [
+    "undefined_table",
+    "undefined_column",
+    "undefined_function",
+    "invalid_text_representation",
+    "not_null_violation",
+    "generated_always",
+];
 
 pub(crate) async fn parameters(
     env: &StatementEnv<'_>,
@@ -42,7 +51,7 @@ pub(crate) async fn parameters(
             }
         }
         if fragment.parameters > 0 {
-            let (query, cte_results) = &without_calls(env, program, fragment)?;
+            let (query, cte_results) = &without_calls(env, Frame::new(program), fragment)?;
             describe::parameters(
                 &StatementEnv {
                     cte_results,
@@ -65,7 +74,7 @@ pub(crate) async fn columns(env: &StatementEnv<'_>, call: &Call) -> Result<Vec<F
     if let Some(call) = statement.only_call() {
         return fields(env, call);
     }
-    let (query, cte_results) = &without_calls(env, program, statement)?;
+    let (query, cte_results) = &without_calls(env, Frame::new(program), statement)?;
     describe::columns(
         &StatementEnv {
             cte_results,
@@ -76,8 +85,20 @@ pub(crate) async fn columns(env: &StatementEnv<'_>, call: &Call) -> Result<Vec<F
     .await
 }
 
-/// Fails if a statement of a routine's body names a table, a column or a function that does not exist. A statement that reads a
-/// record is skipped, because the fields of a record are known only when the body runs.
+/// Checks the values of a client's write that calls a routine.
+pub(crate) async fn check_values(env: &StatementEnv<'_>, call: &Call) -> Result<(), Error> {
+    if call.form != CallForm::Write {
+        return Ok(());
+    }
+    let program = &super::compile(env, None, call).await?.program;
+    let Some(write) = program.client_statement() else {
+        return Ok(());
+    };
+    describe::check_values(env, &without_calls(env, Frame::new(program), write)?.0)
+}
+
+/// Fails if a statement of a routine's body has one of the [`DEFECTS`]. NEW and OLD have the columns of each table whose trigger runs the
+/// routine. A statement that reads another record is skipped, because the fields of a record are known only when the body runs.
 pub(crate) async fn validate(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<(), Error> {
     let (routine, caller) = (
         env.state.routines.routine(&env.catalog(), &def.id)?,
@@ -90,36 +111,76 @@ pub(crate) async fn validate(env: &StatementEnv<'_>, def: &RoutineDef) -> Result
         .calls
         .iter()
         .try_for_each(|id| env.state.routines.routine(&catalog, id).map(drop))?;
-    for (line, instruction) in &program.instructions {
-        let (Instruction::Run(fragment, _)
-        | Instruction::Assign(_, Some(fragment))
-        | Instruction::JumpUnless(fragment, _)
-        | Instruction::Return(Some(fragment))) = instruction
-        else {
-            continue;
-        };
-        let Ok((statement, cte_results)) = &without_calls(env, program, fragment) else {
-            continue;
-        };
-        let env = &StatementEnv {
-            cte_results,
-            ..env.clone()
-        };
-        let binding = async {
-            describe::parameters(env, statement, &mut ParameterTypes(Vec::new())).await?;
-            describe::columns(env, statement).await
-        };
-        if let Err(error) = binding.await {
-            let failure = Failure::at(error, program.name.as_deref().unwrap_or_default(), *line);
-            if ["undefined_table", "undefined_column", "undefined_function"]
-                .iter()
-                .any(|name| sqlstate_of(name).is_ok_and(|code| failure.matches(code)))
-            {
-                return Err(failure.into());
-            }
+    let mut tables = Vec::new();
+    for table in catalog.tables() {
+        if table.def.triggers.iter().any(|one| one.function == def.id) {
+            tables.push(Some(Column::of_table(&table.def)));
         }
     }
+    if tables.is_empty() {
+        tables.push(None);
+    }
+    let (name, mut is_conditional) = (program.name.as_deref().unwrap_or_default(), false);
+    for (line, instruction) in &program.instructions {
+        let mut failures = Vec::new();
+        for columns in &tables {
+            let checked = check_instruction(env, program, columns.as_ref(), instruction).await;
+            let failure = checked.err().map(|error| Failure::at(error, name, *line));
+            failures.extend(failure.filter(is_defect));
+        }
+        // A condition, such as one on TG_TABLE_NAME, can keep a statement from the tables that it does not fit.
+        if (!is_conditional || failures.len() == tables.len())
+            && let Some(failure) = failures.pop()
+        {
+            return Err(failure.into());
+        }
+        is_conditional |= matches!(
+            instruction,
+            Instruction::JumpUnless(..) | Instruction::Protect { .. }
+        );
+    }
     Ok(())
+}
+
+fn is_defect(failure: &Failure) -> bool {
+    DEFECTS
+        .iter()
+        .any(|name| sqlstate_of(name).is_ok_and(|code| failure.matches(code)))
+}
+
+async fn check_instruction(
+    env: &StatementEnv<'_>,
+    program: &Program,
+    trigger_columns: Option<&Columns>,
+    instruction: &Instruction,
+) -> Result<(), Error> {
+    let frame = || Frame {
+        trigger_columns,
+        ..Frame::new(program)
+    };
+    if let Instruction::Assign(target, _) = instruction
+        && matches!(target.slot, NEW | OLD)
+        && target.field.is_some()
+        && trigger_columns.is_some()
+    {
+        frame().assign(target, Datum::NULL)?;
+    }
+    let (Instruction::Run(fragment, _)
+    | Instruction::Assign(_, Some(fragment))
+    | Instruction::JumpUnless(fragment, _)
+    | Instruction::Return(Some(fragment))) = instruction
+    else {
+        return Ok(());
+    };
+    let (statement, cte_results) = &without_calls(env, frame(), fragment)?;
+    let env = &StatementEnv {
+        cte_results,
+        ..env.clone()
+    };
+    describe::parameters(env, statement, &mut ParameterTypes(Vec::new())).await?;
+    Box::pin(describe::checked_columns(env, statement))
+        .await
+        .map(drop)
 }
 
 fn parameter_type(declared: &ValueType) -> ParameterType {
@@ -143,13 +204,14 @@ fn fields(env: &StatementEnv<'_>, call: &RoutineCall) -> Result<Vec<Field>, Erro
 /// Replaces each call with a NULL or an empty table of its result type.
 fn without_calls(
     env: &StatementEnv<'_>,
-    program: &Program,
+    frame: Frame<'_>,
     fragment: &Fragment,
 ) -> Result<(Statement, Vec<CteResult>), Error> {
-    let inputs = Interpreter::new(env, Frame::new(program), &mut Host::new(Writes::Forbidden))
-        .inputs(fragment)?;
+    let public = frame.program.public;
+    let inputs =
+        Interpreter::new(env, frame, &mut Host::new(Writes::Forbidden)).inputs(fragment)?;
     let sql = fragment.to_sql(&inputs, |_| "NULL".to_owned());
-    let parsed = kalam_sql::parse_with(&sql, &[], program.public)?.pop();
+    let parsed = kalam_sql::parse_with(&sql, &[], public)?.pop();
     let query = parsed.ok_or(kalam_sql::Error::Empty)?.statement;
     if let Statement::Call(_) = query {
         return Err(Error::unsupported(
