@@ -1,5 +1,6 @@
 //! Web app projects. `init` writes one from a template, and `dev` runs it with a local server.
 
+mod check_definitions;
 pub mod dev;
 pub mod init;
 mod local_database;
@@ -54,6 +55,8 @@ pub enum ProjectError {
     OutdatedCredential { path: PathBuf },
     #[error("`{}` was not loaded completely", seed::SEED)]
     Seed,
+    #[error("the migrations create definitions that cannot run:\n{}", .errors.join("\n"))]
+    InvalidDefinitions { errors: Vec<String> },
     #[error("`kalam dev` is already running in this project")]
     AlreadyRunning,
     #[error("there is no home directory for the local database")]
@@ -98,7 +101,10 @@ impl SubcommandError for ProjectError {
                     "set `{variable}` instead, or add `{CONFIG}` to Vite's `server.fs.deny`"
                 ));
             }
-            Self::AlreadyRunning | Self::NoServer | Self::Exited { .. } => return None,
+            Self::InvalidDefinitions { .. }
+            | Self::AlreadyRunning
+            | Self::NoServer
+            | Self::Exited { .. } => return None,
         };
         Some(hint.to_owned())
     }

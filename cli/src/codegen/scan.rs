@@ -12,16 +12,16 @@ const EXTENSIONS: [&str; 9] = [
 const SKIPPED_DIRECTORIES: [&str; 5] = ["node_modules", "dist", "build", "coverage", "vendor"];
 
 /// The functions and methods that take SQL, each with the index of that argument.
-const CALLS: [(&str, usize); 9] = [
-    ("query", 0),
-    ("queryOne", 0),
-    ("live", 0),
-    ("follow", 0),
-    ("useLiveQuery", 0),
-    ("useQuery", 0),
-    ("subscribeWithSql", 0),
-    ("transaction", 0),
-    ("liveStore", 1),
+const CALLS: [(&str, usize, Usage); 9] = [
+    ("query", 0, Usage::Once),
+    ("queryOne", 0, Usage::Once),
+    ("live", 0, Usage::Live),
+    ("follow", 0, Usage::Live),
+    ("useLiveQuery", 0, Usage::Live),
+    ("useQuery", 0, Usage::Once),
+    ("subscribeWithSql", 0, Usage::Live),
+    ("transaction", 0, Usage::Once),
+    ("liveStore", 1, Usage::Live),
 ];
 
 /// The functions of Vue that wrap a value or a getter.
@@ -42,6 +42,14 @@ pub struct Found {
     pub sql: String,
     pub path: PathBuf,
     pub line: usize,
+    pub usage: Usage,
+}
+
+/// The way in which a call runs its SQL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Usage {
+    Once,
+    Live,
 }
 
 /// Returns the source files below a directory. It follows symbolic links, but visits each directory once.
@@ -84,7 +92,7 @@ pub fn scan(sources: &Sources) -> Vec<Found> {
         let lines = Vec::from_iter(text.lines());
         let has_comment = |index: usize| lines.get(index).is_some_and(|own| own.contains(IGNORE));
         for (index, token) in file.tokens.iter().enumerate() {
-            let Some(argument) = sql_argument(&file.tokens[index..]) else {
+            let Some((argument, usage)) = sql_argument(&file.tokens[index..]) else {
                 continue;
             };
             if (token.line.saturating_sub(2)..token.line).any(has_comment) {
@@ -99,6 +107,7 @@ pub fn scan(sources: &Sources) -> Vec<Found> {
                     sql,
                     path: file.path.to_owned(),
                     line: operand.line,
+                    usage,
                 }));
             }
         }
@@ -140,16 +149,16 @@ fn is_word(token: &Token, word: &str) -> bool {
 }
 
 /// Returns the SQL argument, if the tokens start with a call that has one.
-fn sql_argument(tokens: &[Token]) -> Option<&[Token]> {
+fn sql_argument(tokens: &[Token]) -> Option<(&[Token], Usage)> {
     let (name, mut rest) = tokens.split_first()?;
-    let (_, index) = CALLS.iter().find(|(own, _)| is_word(name, own))?;
+    let (_, index, usage) = CALLS.iter().find(|(own, ..)| is_word(name, own))?;
     if is_symbol(rest.first()?, '<') {
         rest = &rest[rest.iter().position(|token| is_symbol(token, '('))?..];
     }
     let (_, list) = rest
         .split_first()
         .filter(|(open, _)| is_symbol(open, '('))?;
-    split(list, &[',']).get(*index).copied()
+    Some((*split(list, &[',']).get(*index)?, *usage))
 }
 
 /// Splits tokens at the separators outside brackets, up to the first bracket that they close without having opened it.

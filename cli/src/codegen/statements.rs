@@ -9,10 +9,11 @@ use kalam_link::core::http::StatementDescription;
 use kalam_link::{Client, Outcome};
 
 use super::formats::options_type;
-use super::scan::{Sources, scan, source_paths};
+use super::scan::{Sources, Usage, scan, source_paths};
 use super::typescript::{property, string_literal, types};
 use super::{Column, Error, TypeScript};
 use crate::output::distinct_names;
+use crate::script_parser::starts_with;
 
 const CONCURRENT_REQUESTS: usize = 4;
 
@@ -49,13 +50,23 @@ impl Statements {
             };
             entries += &format!("    {}: {{\n{fields}    }};\n", string_literal(sql));
         }
-        let errors = found.iter().filter_map(|own| match &verdicts[&*own.sql] {
-            Verdict::Invalid(message) => {
-                Some(format!("{}:{}: {message}", own.path.display(), own.line))
+        let mut errors = Vec::new();
+        for own in &found {
+            let mut checked = &verdicts[&*own.sql];
+            // The result is not part of the types, because another call can run the same string once.
+            let as_live;
+            if own.usage == Usage::Live
+                && !matches!(checked, Verdict::Invalid(_))
+                && starts_with(&own.sql, &["SELECT", "WITH"])
+            {
+                let sql = format!("SUBSCRIBE TO {}", own.sql);
+                as_live = verdict(client, &sql, &options.namespace).await?;
+                checked = &as_live;
             }
-            Verdict::Valid(_) | Verdict::Untyped => None,
-        });
-        let errors = errors.collect();
+            if let Verdict::Invalid(message) = checked {
+                errors.push(format!("{}:{}: {message}", own.path.display(), own.line));
+            }
+        }
         Ok(Self { entries, errors })
     }
 

@@ -13,6 +13,7 @@ use kalam_cli_common::stop_signal::stop_signal;
 use kalam_link::Client;
 use serde::Deserialize;
 
+use super::check_definitions::check_definitions;
 use super::npm_packages::install_npm_packages;
 use super::process_group::ProcessGroup;
 use super::python_packages::install_python_packages;
@@ -184,7 +185,8 @@ async fn check(color: Color) -> Result<(), Error> {
     let data = directory.path().join("data");
     let (_server, url) = start_server(&data, 0, "http://localhost/", ("error", |_| ())).await?;
     let database = connect_as_root(&data, &url).await?;
-    update(&database, Some(Notices::Hide), color).await
+    update(&database, Some(Notices::Hide), color).await?;
+    check_definitions(&database.client).await
 }
 
 fn check_files() -> Result<(), Error> {

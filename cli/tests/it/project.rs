@@ -135,3 +135,71 @@ fn a_project_uses_only_its_own_server() {
     );
     assert!(!run(&[]).status.success(), "a copy has no server");
 }
+
+const DEALS: &str = "CREATE TYPE stage AS ENUM ('open', 'won');
+    CREATE SHARED TABLE deals (id INT PRIMARY KEY, title TEXT NOT NULL, stage stage, due TIMESTAMP);
+    CREATE FUNCTION twice(n INT) RETURNS INT RETURN n * 2;";
+
+#[test]
+fn a_check_validates_each_statement_as_its_call_runs_it() {
+    let source = r#"db.query("SELECT id FROM deals WHERE due < now()");
+        db.live("SELECT id FROM deals WHERE due < now()");
+        db.live("SELECT id FROM deals WHERE id = twice(1)");
+        db.query("SELECT id FROM deals WHERE stage = 'wonn'");
+        db.query("INSERT INTO deals (id) VALUES ($1)");
+        db.live("SELECT id FROM deals WHERE stage = $1 AND due < $2");"#;
+    let (succeeds, output) = dev_check(DEALS, ("app.ts", source));
+    let failed = Vec::from_iter((1..=6).filter(|line| output.contains(&format!("app.ts:{line}:"))));
+    assert!(!succeeds && failed == [2, 3, 4, 5], "{output}");
+}
+
+#[test]
+fn a_check_validates_routines_and_triggers() {
+    let definitions = "CREATE PROCEDURE misspelt() LANGUAGE plpgsql AS $$ BEGIN DELETE FROM deals WHERE titel = ''; END $$;
+        CREATE PROCEDURE win() LANGUAGE plpgsql AS $$ BEGIN UPDATE deals SET stage = 'wonn'; END $$;
+        CREATE PROCEDURE untitled() LANGUAGE plpgsql AS $$ BEGIN INSERT INTO deals (id) VALUES (1); END $$;
+        CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.changed := now(); RETURN NEW; END $$;
+        CREATE TRIGGER touch BEFORE UPDATE ON deals FOR EACH ROW EXECUTE FUNCTION touch();
+        CREATE SHARED TABLE tags (id INT PRIMARY KEY);
+        CREATE FUNCTION guarded() RETURNS trigger LANGUAGE plpgsql AS $$
+        BEGIN IF TG_TABLE_NAME = 'deals' THEN NEW.title := lower(NEW.title); END IF; RETURN NEW; END $$;
+        CREATE TRIGGER guarded BEFORE UPDATE ON deals FOR EACH ROW EXECUTE FUNCTION guarded();
+        CREATE TRIGGER guarded BEFORE UPDATE ON tags FOR EACH ROW EXECUTE FUNCTION guarded();";
+    let (succeeds, output) = dev_check(DEALS, ("migrations/2.sql", definitions));
+    assert!(!succeeds, "{output}");
+    for part in ["titel", "wonn", "untitled", "has no field `changed`"] {
+        assert!(output.contains(part), "{part}: {output}");
+    }
+    assert!(
+        !output.contains("guarded") && !output.contains("twice"),
+        "{output}"
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn every_template_passes_the_check() {
+    for template in ["chat", "notes", "editor", "sensors", "assistant"] {
+        let (home, project) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let source = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("templates")
+            .join(template);
+        // The check writes the generated types, so it runs in a copy.
+        let copy = "tar -chf - --exclude node_modules -C \"$0\" . | tar -xf - -C \"$1\"";
+        let copied = Command::new("sh")
+            .args(["-c", copy])
+            .arg(source)
+            .arg(project.path())
+            .status();
+        assert!(copied.unwrap().success());
+        let mut command = Command::new(env!("CARGO_BIN_EXE_kalam"));
+        isolate(&mut command, home.path());
+        let output = command
+            .current_dir(project.path())
+            .args(["dev", "--check"])
+            .output()
+            .unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{template}: {errors}");
+    }
+}
