@@ -61,6 +61,10 @@ pub enum Command {
         /// Also undo the purges, password changes and other revocations that followed the restored state.
         #[arg(long)]
         revive_accounts: bool,
+        /// Remove all passwords, external identities, API keys, sessions and server keys, for a staging copy. The first
+        /// start gives root a new password.
+        #[arg(long, conflicts_with = "revive_accounts")]
+        without_credentials: bool,
     },
     /// Check every file of the backups against its checksum, and exit.
     Verify(BackupArgs),

@@ -42,6 +42,7 @@ pub fn run(command: &Command, config: &Config, print: impl Fn(&str)) -> Result<(
             time,
             history,
             revive_accounts,
+            without_credentials,
             ..
         } => {
             let history =
@@ -50,6 +51,8 @@ pub fn run(command: &Command, config: &Config, print: impl Fn(&str)) -> Result<(
                 (args.backup.as_deref()).map_or(RestoreBase::History(history), RestoreBase::Backup);
             let accounts = if *revive_accounts {
                 RestoredAccounts::Revived
+            } else if *without_credentials {
+                RestoredAccounts::WithoutCredentials
             } else {
                 RestoredAccounts::Newest
             };

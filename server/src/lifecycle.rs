@@ -383,10 +383,10 @@ async fn hand_over_leadership(engine: &Engine) {
     }
 }
 
-/// Creates the root account if it does not exist. A generated password is written to its file before the account is
-/// created, so that a crash in between cannot leave an account with an unknown password.
+/// Gives root its first password, and creates the account if necessary. A generated password is written to its file first,
+/// so that a crash in between cannot leave an account with an unknown password.
 async fn first_start(engine: &Engine, config: &Config) -> Result<Option<FirstPassword>, Error> {
-    if engine.users().has_root().map_err(Error::Engine)? {
+    if engine.users().can_root_sign_in().map_err(Error::Engine)? {
         return Ok(None);
     }
     let (password, first) = match &config.root.password {

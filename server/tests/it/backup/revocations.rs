@@ -143,6 +143,65 @@ async fn the_restore_command_keeps_the_revocations_in_the_commit_log() {
 }
 
 #[tokio::test]
+async fn a_staging_copy_accepts_no_credential_and_runs_no_connector() {
+    let (server, dir) = (ServerProcess::start(&[]).await, tempdir().unwrap());
+    let credentials = set_up(&server).await;
+    let tokens: Value = sign_in(&server, "kept", OLD).await.json().await.unwrap();
+    let receiver = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let sql = format!(
+        "CREATE TOPIC events; CREATE SINK hook FROM TOPIC events TO WEBHOOK 'http://{}/hook'
+          WITH (SECRET = 'MDEyMzQ1Njc4OTAxMjM0NTY3ODkwMTIz', ALLOW_HTTP = true);
+        ALTER USER 'root' SET PASSWORD '{OLD}'",
+        receiver.local_addr().unwrap()
+    );
+    server.sql_ok(&sql).await;
+    let root: Value = sign_in(&server, "root", OLD).await.json().await.unwrap();
+    let request = server.client().post(format!("{}/v1/api/sql", server.url()));
+    let request = request.bearer_auth(root["access_token"].as_str().unwrap());
+    let body = json!({"sql": format!("BACKUP DATABASE TO {}", quoted(dir.path()))});
+    assert!(
+        request
+            .json(&body)
+            .send()
+            .await
+            .unwrap()
+            .status()
+            .is_success()
+    );
+
+    let source = [dir.path().to_str().unwrap(), "--without-credentials"];
+    let copy = restored(&source, &Vec::new()).await;
+    for user in ["root", "kept"] {
+        assert_eq!(sign_in(&copy, user, OLD).await.status(), 401, "{user}");
+    }
+    for token in [
+        credentials.kept_key.as_str(),
+        tokens["access_token"].as_str().unwrap(),
+    ] {
+        let request = copy.client().get(format!("{}/v1/api/auth/me", copy.url()));
+        assert_eq!(
+            request.bearer_auth(token).send().await.unwrap().status(),
+            401
+        );
+    }
+    let refreshed = post(&copy, "refresh", &credentials.refresh_token, json!({})).await;
+    assert_eq!(refreshed.status(), 401);
+    for key in ["jwt-secret", "storage-key"] {
+        let read = |of: &ServerProcess| std::fs::read(of.data().join(key)).unwrap();
+        assert_ne!(read(&server), read(&copy), "{key}");
+    }
+    let states = rows(&copy.session(), "SELECT state FROM system.connectors").await;
+    assert_eq!(states, json!([["stopped"]]));
+
+    copy.sql_ok(&format!("ALTER USER 'kept' SET PASSWORD '{NEW}'"))
+        .await;
+    let copy = copy.start_again().await;
+    assert!(sign_in(&copy, "kept", NEW).await.status().is_success());
+    let count = "SELECT count(*)::INT FROM all_users('notes')";
+    assert_eq!(rows(&copy.session(), count).await, json!([[4]]));
+}
+
+#[tokio::test]
 async fn a_restore_keeps_the_later_restrictions_of_tables_and_routines() {
     let (server, dir) = (ServerProcess::start(&[]).await, tempdir().unwrap());
     let mut sql = "CREATE USER ada WITH INTERNAL; CREATE FUNCTION f() RETURNS INT RETURN 1;

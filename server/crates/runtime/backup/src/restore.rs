@@ -133,7 +133,10 @@ pub(crate) fn stage(
         store.flush()?;
         drop(store);
         download.storage(&detached, &logged_files)?;
-        download.keys()?;
+        // New keys invalidate the original's signed links, and keep its connectors' secrets unreadable.
+        if accounts != RestoredAccounts::WithoutCredentials {
+            download.keys()?;
+        }
         transfer.check_running()?;
         Ok(Restored {
             backup: manifest.info.clone(),
@@ -299,6 +302,7 @@ impl Download<'_> {
                 }
             }
         }
+        later.removes_credentials = accounts == RestoredAccounts::WithoutCredentials;
         later.write(self.target)?;
         warnings.extend(later.describe());
         Ok(warnings)

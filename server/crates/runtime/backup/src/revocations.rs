@@ -46,6 +46,9 @@ pub(crate) struct Revocations {
     /// The ids of the revoked refresh token families.
     sessions: BTreeSet<String>,
     restrictions: Restrictions,
+    /// Whether every account loses its credentials, as in a staging copy.
+    #[serde(default)]
+    pub removes_credentials: bool,
 }
 
 /// Applies the revocations of a restore, if the data directory has any. Idempotent. Blocks.
@@ -174,12 +177,40 @@ impl Revocations {
         run_all(released.map(|account| put_account(engine, account)))?;
         run_all((self.changed_accounts()).map(|account| put_account(engine, account.clone())))?;
         run_all(self.sessions.iter().map(|id| users.revoke_refresh(id)))?;
-        run_all(self.api_keys.iter().cloned().map(|id| async move {
+        let mut api_keys = self.api_keys.clone();
+        if self.removes_credentials {
+            remove_credentials(engine)?;
+            api_keys.extend(
+                API_KEYS
+                    .all(&engine.snapshot())?
+                    .into_iter()
+                    .map(|key| key.id),
+            );
+        }
+        run_all(api_keys.into_iter().map(|id| async move {
             // The only rejection is that a purge or an earlier start has dropped the key.
             let command = Command::Meta(MetaCommand::DropApiKey { id });
             engine.propose(GroupId::Meta, command).await.map(drop)
         }))
     }
+}
+
+/// Removes every password and external identity, and revokes every token. The server then gives `root` a new password.
+fn remove_credentials(engine: &Engine) -> Result<(), kalam_engine::Error> {
+    let (snapshot, mut cursor) = (engine.snapshot(), Vec::new());
+    while let page = USERS.next_page(&snapshot, &mut cursor, PAGE_RECORDS)?
+        && !page.is_empty()
+    {
+        let accounts = page.into_iter().filter(|one| one.purged_at.is_none());
+        run_all(accounts.map(|mut account| {
+            if account.authentication != Authentication::Guest {
+                account.authentication = Authentication::Internal;
+            }
+            account.version += 1;
+            put_account(engine, account)
+        }))?;
+    }
+    Ok(())
 }
 
 fn run_all(

@@ -152,14 +152,14 @@ impl Users {
         Ok(system_records::USERS.page(&self.store.snapshot(), after, limit)?)
     }
 
-    /// Creates `root` if it does not exist. If no password is given, generates one and returns it. It cannot be
-    /// retrieved later.
+    /// Creates `root` if it does not exist, or gives it a password if it has no credential. If no password is given,
+    /// generates one and returns it. It cannot be retrieved later.
     pub async fn first_start(
         &self,
         password: Option<String>,
         now: Timestamp,
     ) -> Result<Option<String>, Error> {
-        if self.has_root()? {
+        if self.can_root_sign_in()? {
             return Ok(None);
         }
         let generated = if password.is_none() {
@@ -167,8 +167,13 @@ impl Users {
         } else {
             None
         };
-        let credential =
-            Credential::Password(password.or_else(|| generated.clone()).unwrap_or_default());
+        let password = password.or_else(|| generated.clone()).unwrap_or_default();
+        if self.get(&root())?.is_some() {
+            self.alter(&root(), AlterUser::Password(password), now)
+                .await?;
+            return Ok(generated);
+        }
+        let credential = Credential::Password(password);
         self.create(
             NewUser {
                 id: root(),
@@ -182,9 +187,10 @@ impl Users {
         Ok(generated)
     }
 
-    /// Returns false before the first start, and in a database that was recovered from its segments.
-    pub fn has_root(&self) -> Result<bool, Error> {
-        Ok(self.get(&root())?.is_some())
+    /// Returns false before the first start, and in a database that was recovered from its segments or restored without credentials.
+    pub fn can_root_sign_in(&self) -> Result<bool, Error> {
+        let account = self.get(&root())?;
+        Ok(account.is_some_and(|account| account.authentication != Authentication::Internal))
     }
 
     /// Creates an account. Fails if the name is taken, even by a deleted account.

@@ -30,6 +30,8 @@ pub enum RestoredAccounts {
     Newest,
     /// REVIVE ACCOUNTS: the restore undoes them.
     Revived,
+    /// Like `Newest`, but none of the original's credentials works. Only the restore command offers this.
+    WithoutCredentials,
 }
 
 /// Parses a backup statement. Returns `None` for any other statement, without consuming a token.
