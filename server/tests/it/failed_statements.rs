@@ -157,3 +157,45 @@ async fn a_purge_erases_the_entries_of_its_user_from_the_file() {
         .await;
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn successful_statements_and_live_queries_have_totals() {
+    let node = start().await;
+    for id in ["canary1", "canary2", "canary2"] {
+        let sql = format!("BEGIN; INSERT INTO notes VALUES ('{id}', 1); COMMIT");
+        node.sql("ann", &sql).await;
+        node.sql_ok("ann", "SELECT n FROM notes").await;
+    }
+    let mut socket = Client::open(&node, "ann").await;
+    socket
+        .subscribe("a", "SELECT id FROM notes WHERE id = 'canary1'")
+        .await;
+    socket
+        .subscribe("b", "SELECT id FROM notes WHERE id = 'canary2'")
+        .await;
+    socket
+        .subscribe("c", "SELECT count(*) AS n FROM notes")
+        .await;
+    let sql = "SELECT operation, query, calls::INT, row_count::INT FROM system.statements
+        WHERE query LIKE '%notes%' AND total_ms >= max_ms ORDER BY 1, 2";
+    let expected = json!([
+        ["re-execution", "SELECT count(*) AS n FROM notes", 1, 1],
+        [
+            "statement",
+            "BEGIN; INSERT INTO notes VALUES (?, …); COMMIT",
+            2,
+            2
+        ],
+        ["statement", "SELECT n FROM notes", 3, 5],
+        ["subscription", "SELECT count(*) AS n FROM notes", 1, null],
+        ["subscription", "SELECT id FROM notes WHERE id = ?", 2, null],
+    ]);
+    assert_eq!(
+        node.sql_ok("root", sql).await["results"][0]["rows"],
+        expected
+    );
+    let denied = node.sql("bot", "SELECT * FROM system.statements").await;
+    assert_eq!(denied["error"]["code"], "TABLE_NOT_FOUND");
+    drop(socket);
+    node.stop().await;
+}

@@ -32,6 +32,7 @@ mod server_logs;
 pub mod sessions;
 mod settings;
 mod standard_constraints;
+mod statements;
 mod stats;
 mod storage_usage;
 mod storages;
@@ -131,6 +132,7 @@ const TABLES: &[SystemTable] = &[
     sessions::TABLE,
     settings::TABLE,
     failed_statements::SLOW,
+    statements::TABLE,
     stats::TABLE,
     storage_usage::TABLE,
     storages::TABLE,

@@ -141,6 +141,12 @@ impl DerivedQuery for ReExecutedQuery {
             let started = Instant::now();
             let result = self.execute(caller, snapshot).await;
             let (engine, took) = (&self.state.engine, started.elapsed());
+            if let Ok(QueryRows { rows, .. }) = &result {
+                let totals = engine
+                    .statement_totals()
+                    .of(Operation::ReExecution, &self.sql);
+                totals.add(took, rows.len() as u64);
+            }
             if engine.statement_log().is_slow(took) {
                 engine.statement_log().push(LogEntry {
                     sql: Some(redacted(&self.sql)),

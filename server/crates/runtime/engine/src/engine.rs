@@ -25,6 +25,7 @@ use kalam_model::{
 };
 use kalam_state::cluster::{Cluster, UserRows};
 use kalam_state::concurrency::KeyedSemaphore;
+use kalam_state::statement_totals::StatementTotals;
 use kalam_state::{
     Applier, Catalog, EngineOptions, Error, InjectedBugs, NodeState, PolicyCache, Proposer,
     merge_groups, reconcile_schemas,
@@ -252,6 +253,11 @@ impl Engine {
             Some(cluster) => cluster.catch_up_with(rows, age_max).await,
             None => Ok(Duration::ZERO),
         }
+    }
+
+    #[must_use]
+    pub fn statement_totals(&self) -> &StatementTotals {
+        &self.state.statement_totals
     }
 
     /// Returns the cache of policy filters for recently active users.

@@ -48,7 +48,7 @@ pub use kalam_state::concurrency::{run_blocking, supervise};
 pub use kalam_state::{
     Applier, Catalog, ConstraintChecks, Durability, EngineOptions, Error, ForeignKeyLink,
     ForeignKeys, InjectedBug, LAST_SEEN_RESOLUTION_MS, Overlay, Permissions, PolicyCache, Table,
-    cluster, first_stale_read, outdated_tables, recovery_warnings, statement_log,
+    cluster, first_stale_read, outdated_tables, recovery_warnings, statement_log, statement_totals,
 };
 
 pub use audit_scope::audited;

@@ -17,7 +17,7 @@
 //! | `cluster` | The `Cluster` trait: linearizable reads, the leader, and calls to other nodes. |
 //! | `fresh_ids` | The values of `SNOWFLAKE_ID()` and the other functions that generate ids. |
 //! | `failpoint` | Random pauses with which the stress test widens races. |
-//! | `statement_log` | The log of failed and slow operations. |
+//! | `statement_log`, `statement_totals` | The log of failed and slow operations, and the totals per statement. |
 //! | `injected_bugs` | Bugs that tests inject to prove that they would detect them. |
 //! | `options` | The settings that an engine is opened with. |
 //! | `error` | The error type of this crate, `kalam-live`, `kalam-jobs` and `kalam-engine`. |
@@ -36,6 +36,7 @@ mod options;
 mod policies;
 mod propose;
 pub mod statement_log;
+pub mod statement_totals;
 pub mod usage_cache;
 
 pub use apply::{

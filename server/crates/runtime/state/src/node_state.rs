@@ -28,6 +28,7 @@ use crate::clock_jumps::ExpiryClock;
 use crate::injected_bugs::InjectedBugs;
 use crate::policies::PolicyCache;
 use crate::statement_log::StatementLog;
+use crate::statement_totals::StatementTotals;
 use crate::usage_cache::UsageCache;
 use account_last_seen::LastSeenTimes;
 use cold_tier_inbox::ColdTierInbox;
@@ -49,6 +50,7 @@ pub struct NodeState {
     pub consumers: ConsumerRegistry,
     pub disk: DiskReserve,
     pub statement_log: StatementLog,
+    pub statement_totals: StatementTotals,
     pub expiry_clock: ExpiryClock,
     pub usage: Arc<UsageCache>,
     /// The signal of the index thread.
@@ -84,6 +86,7 @@ impl NodeState {
             consumers: ConsumerRegistry::default(),
             disk: DiskReserve::default(),
             statement_log: StatementLog::default(),
+            statement_totals: StatementTotals::new(),
             expiry_clock: ExpiryClock::default(),
             usage: Arc::default(),
             indexer: Signal::default(),

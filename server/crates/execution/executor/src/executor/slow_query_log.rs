@@ -1,6 +1,7 @@
-//! Logs the statements that take longer than a threshold, without their literals and parameter values.
+//! Times statements for their totals, and logs those that take longer than a threshold, without their literals and parameter
+//! values.
 //!
-//! A fast statement only reads the clock. All work on the SQL text happens after a statement has proved slow.
+//! A fast statement from the cache only reads the clock and adds to its totals.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use kalam_model::{ServerError, UserId};
 use kalam_query::prepared::statement_cache::{Prepared, Script};
 use kalam_query::request::statement_env::FallbackNote;
 use kalam_sql::redact_literals;
-use kalam_sql::statement::{Statement, StatementKind};
+use kalam_sql::statement::Statement;
 
 /// The slow-query log of a server. Clones share the count.
 #[derive(Clone)]
@@ -117,6 +118,32 @@ impl<'a> StatementTimer<'a> {
     /// Ends the current statement, which returned or changed `rows` more rows.
     pub fn succeed(&mut self, rows: u64) {
         self.rows += rows;
+        self.pause();
+        if self.is_running
+            && let Some((script, index)) = &self.current
+        {
+            let request = &self.request;
+            script.count_call(
+                *index,
+                (&*request.log.engine, &*request.sql),
+                self.took,
+                self.rows,
+            );
+        }
+        self.end(Ending::Success);
+    }
+
+    /// Ends statements that have committed together, each with its text and its number of rows. They share the time equally.
+    pub fn succeed_together<'s>(
+        &mut self,
+        statements: impl ExactSizeIterator<Item = (&'s Script, &'s str, u64)>,
+    ) {
+        self.pause();
+        let share = self.took / u32::try_from(statements.len().max(1)).unwrap_or(u32::MAX);
+        for (script, sql, rows) in statements {
+            script.count_call(0, (&*self.request.log.engine, sql), share, rows);
+            self.rows += rows;
+        }
         self.end(Ending::Success);
     }
 
@@ -150,7 +177,7 @@ impl<'a> StatementTimer<'a> {
     /// Returns the current statement or transaction, which is empty during parsing.
     pub fn statements(&self) -> &[Prepared] {
         match &self.current {
-            Some((script, index)) => first_unit(&script.statements[*index..]),
+            Some((script, index)) => script.unit(*index),
             None => &[],
         }
     }
@@ -237,18 +264,6 @@ impl Drop for StatementTimer<'_> {
     fn drop(&mut self) {
         self.end(Ending::Cancelled);
     }
-}
-
-/// Returns the first statement, or the whole transaction that it begins.
-fn first_unit(statements: &[Prepared]) -> &[Prepared] {
-    let is_transaction = statements
-        .first()
-        .is_some_and(|first| matches!(first.parsed.statement, Statement::Begin(_)));
-    let is_last = |one: &Prepared| {
-        !is_transaction || matches!(one.parsed.statement.kind(), StatementKind::End)
-    };
-    let mut units = statements.split_inclusive(is_last);
-    units.next().unwrap_or_default()
 }
 
 /// Whether a logged statement has its names, or only its first keyword.

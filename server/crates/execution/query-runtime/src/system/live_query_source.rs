@@ -45,6 +45,7 @@ const KEYS: &[(&str, &[&str])] = &[
     ("sessions", &["session_id"]),
     ("settings", &["name"]),
     ("slow_statements", &["node_id", "entry_id"]),
+    ("statements", &["node_id", "statement_id"]),
     ("stats", &["metric_name"]),
     ("storage_usage", &["user_id"]),
     ("storages", &["storage_id"]),

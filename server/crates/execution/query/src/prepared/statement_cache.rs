@@ -6,9 +6,12 @@
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use kalam_engine::live::QuerySources;
-use kalam_engine::{Catalog, Table};
+use kalam_engine::statement_log::Operation;
+use kalam_engine::statement_totals::Totals;
+use kalam_engine::{Catalog, Engine, Table};
 use kalam_model::{Namespace, TableId};
 use kalam_query_runtime::names::visibility::{named_relations, views_with_calls};
 use kalam_query_runtime::names::{query_sources, table_lookup};
@@ -39,6 +42,55 @@ pub struct Script {
 }
 
 impl Script {
+    /// Adds a successful call to the totals of the statement or transaction at `index`. `sql` is the script's text.
+    #[inline]
+    pub fn count_call(
+        &self,
+        index: usize,
+        (engine, sql): (&Engine, &str),
+        took: Duration,
+        rows: u64,
+    ) {
+        match &*self.statements[index].totals.read() {
+            Some(totals) if totals.is_listed() => return totals.add(took, rows),
+            _ => {}
+        }
+        self.count_first_call(index, (engine, sql), took, rows);
+    }
+
+    #[inline(never)]
+    fn count_first_call(
+        &self,
+        index: usize,
+        (engine, sql): (&Engine, &str),
+        took: Duration,
+        rows: u64,
+    ) {
+        let unit = self.unit(index);
+        // Other statements can have a secret outside a literal.
+        if unit.iter().all(|one| is_cacheable(&one.parsed.statement))
+            && let Some((first, last)) = unit.first().zip(unit.last())
+        {
+            let text = &sql[first.parsed.range.start..last.parsed.range.end];
+            let totals = engine.statement_totals().of(Operation::Statement, text);
+            totals.add(took, rows);
+            *first.totals.write() = Some(totals);
+        }
+    }
+
+    /// Returns the statement at `index`, or the whole transaction that it begins.
+    pub fn unit(&self, index: usize) -> &[Prepared] {
+        let statements = &self.statements[index..];
+        let is_transaction = statements
+            .first()
+            .is_some_and(|first| matches!(first.parsed.statement, Statement::Begin(_)));
+        let is_last = |one: &Prepared| {
+            !is_transaction || matches!(one.parsed.statement.kind(), StatementKind::End)
+        };
+        let mut units = statements.split_inclusive(is_last);
+        units.next().unwrap_or_default()
+    }
+
     /// Returns the script's namespace, if the cache would return this script for the arguments.
     #[inline]
     pub fn namespace_if_cached_as(
@@ -102,6 +154,8 @@ pub struct Prepared {
     cte_parts: OnceLock<Vec<Prepared>>,
     /// The program of a call, for one version of the catalog.
     call: RwLock<Option<Arc<CompiledCall>>>,
+    /// The totals of the statement, or of the transaction that it begins.
+    totals: RwLock<Option<Arc<Totals>>>,
 }
 
 impl Prepared {
@@ -115,6 +169,7 @@ impl Prepared {
             uses_private_rows: RwLock::new(None),
             cte_parts: OnceLock::new(),
             call: RwLock::new(None),
+            totals: RwLock::new(None),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Times the start of a subscription, and prepares its query for the log of failed and slow operations.
+//! Adds the start of a subscription to its totals, and prepares its query for the log of failed and slow operations.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -41,8 +41,12 @@ impl SubscribeTimer {
                 ..LogEntry::new(Operation::Subscription, Some(&self.user))
             });
         }
-        if let LoadOutcome::Failed(failure) = outcome {
-            failure.sql = Some(self.loggable_sql().into());
+        match outcome {
+            LoadOutcome::Failed(failure) => failure.sql = Some(self.loggable_sql().into()),
+            _ => (state
+                .statement_totals
+                .of(Operation::Subscription, &self.sql))
+            .add(took, 0),
         }
     }
 

@@ -106,7 +106,10 @@ impl BatchRun<'_> {
         let bytes = steps.iter().map(|step| step.env.input_bytes()).sum();
         let committed = long_polls::write(bytes, Box::pin(running)).await;
         let mut results = committed.inspect_err(|error| timer.fail(error.code()))?;
-        timer.succeed(results.iter().map(|result| result.row_count).sum());
+        let ran = candidates.iter().zip(&results);
+        timer.succeed_together(
+            ran.map(|(one, result)| (&*one.script, one.env.sql, result.row_count)),
+        );
         for result in &mut results {
             result::reserve_unsent(result, &env.state.unsent);
         }
