@@ -146,7 +146,7 @@ export type SubscriptionCoreEvent = { id: string } & (
   | { type: "resync"; reason: string }
   | ({ type: "suspended" | "ended"; retryable: boolean } & Pick<
       KalamErrorInit,
-      "code" | "message" | "hint" | "position"
+      "code" | "message" | "hint" | "position" | "request_id"
     >)
   | {
       type: "rows";

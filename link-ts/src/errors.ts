@@ -28,6 +28,9 @@ export interface KalamErrorInit {
   reason?: string | undefined;
   sqlstate?: string | undefined;
   context?: string | undefined;
+  requestId?: string | undefined;
+  /** The name that `requestId` has in the server's errors. It takes precedence. */
+  request_id?: string | undefined;
 }
 
 /** The mark of a {@link KalamError}. Each entry point has its own copy of the class. */
@@ -104,6 +107,11 @@ export class KalamError extends Error {
   readonly sqlstate?: string | undefined;
   /** The routine and the line in which the error occurred. */
   readonly context?: string | undefined;
+  /**
+   * The id with which an administrator finds the failure in `system.failed_statements`. It is unrelated to the `requestId`
+   * option of an idempotent write.
+   */
+  readonly requestId?: string | undefined;
 
   constructor(init: KalamErrorInit) {
     super(init.message, { cause: init.cause });
@@ -126,6 +134,7 @@ export class KalamError extends Error {
     this.reason = init.reason;
     this.sqlstate = init.sqlstate;
     this.context = init.context;
+    this.requestId = init.request_id ?? init.requestId;
   }
 
   /** @internal */

@@ -32,6 +32,8 @@ export interface RawResponse {
   status: number;
   text: string;
   json?: object | undefined;
+  /** The `X-Request-ID` header. */
+  requestId?: string | undefined;
 }
 
 /** The error codes that Node reports when it cannot connect. */
@@ -204,7 +206,8 @@ export class Servers {
     if (request.isDownload && status === 200)
       return { base, status, text: "", unread: response };
     const text = await response.text();
-    return { base, status, text, json: parse(text) };
+    const requestId = headers?.get("x-request-id") ?? undefined;
+    return { base, status, text, json: parse(text), requestId };
   }
 }
 

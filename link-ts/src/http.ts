@@ -32,6 +32,12 @@ export interface LoginResponse {
   refresh_token: string;
 }
 
+/** The HTTP response that has an error. */
+interface Origin {
+  status: number | undefined;
+  requestId?: string | undefined;
+}
+
 interface ErrorBody {
   error?: unknown;
   message?: unknown;
@@ -151,14 +157,14 @@ export function errorOf(response: RawResponse): KalamError {
   const { error, results } = (response.json ?? {}) as Partial<Envelope>;
   results?.forEach(decodeBytes);
   return error?.code
-    ? toError(error, response.status, results)
+    ? toError(error, response, results)
     : responseError(response);
 }
 
 /** Decodes the results of a response, and throws its error if it has one. */
-export function checkEnvelope(envelope: Envelope, status?: number): Envelope {
+export function checkEnvelope(envelope: Envelope, origin?: Origin): Envelope {
   envelope.results?.forEach(decodeBytes);
-  if (envelope.error) throw toError(envelope.error, status, envelope.results);
+  if (envelope.error) throw toError(envelope.error, origin, envelope.results);
   return envelope;
 }
 
@@ -174,19 +180,21 @@ function decodeBytes({ schema = [], rows = [] }: StatementResult): void {
 /** Converts a server error to a {@link KalamError}. */
 export function toError(
   error: NonNullable<Envelope["error"]>,
-  status?: number,
+  origin?: Origin,
   results?: StatementResult[],
 ): KalamError {
   return new KalamError({
     ...error,
     details: error.details ?? undefined,
     results,
-    status,
+    status: origin?.status,
+    requestId: origin?.requestId,
   });
 }
 
 /** Builds the error for a response that has no SQL envelope: a rejected request, or a response from a proxy. */
-export function responseError({ status, text, json }: RawResponse): KalamError {
+export function responseError(response: RawResponse): KalamError {
+  const { status, text, json, requestId } = response;
   const { error, message } = (json ?? {}) as ErrorBody;
   const isRejection = status === UNAUTHORIZED && error === "unauthorized";
   // Any other 401 comes from a gateway, and says nothing about the credentials.
@@ -199,6 +207,7 @@ export function responseError({ status, text, json }: RawResponse): KalamError {
       message,
       retryable,
       status,
+      requestId,
     });
   return new KalamError({
     code: "PROTOCOL",

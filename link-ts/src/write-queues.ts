@@ -177,9 +177,9 @@ function outcomeOf(response: RawResponse, index: number): Envelope {
   const { outcomes, took } = (response.json ?? {}) as BatchResponse;
   const outcome = outcomes?.[index];
   if (!outcome) return envelopeOf(response);
-  const { text } = response;
+  const { text, requestId } = response;
   return checkEnvelope(
     { ...outcome, status: "success", took, text, outcome: index },
-    outcome.http_status,
+    { status: outcome.http_status, requestId },
   );
 }

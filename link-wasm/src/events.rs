@@ -246,7 +246,7 @@ fn change(change: &Change, object: &mut Object) {
 fn ended(error: &SubscriptionError, session: &Session, object: &mut Object) {
     let (code, message) = match error {
         SubscriptionError::Server { code, message } => {
-            for name in ["hint", "position"] {
+            for name in ["hint", "position", "request_id"] {
                 if let Some(value) = field(session.last_error(), name) {
                     object.raw(name, value);
                 }

@@ -68,10 +68,18 @@ impl Reply {
 
     pub fn error(&self, error: ReplyError) -> Error {
         match error {
-            ReplyError::Sql { error, response } => Error::Server {
-                error,
-                completed: response.results,
-            },
+            ReplyError::Sql {
+                mut error,
+                response,
+            } => {
+                if error.fields.request_id.is_none() {
+                    error.fields.request_id.clone_from(&self.request_id);
+                }
+                Error::Server {
+                    error,
+                    completed: response.results,
+                }
+            }
             ReplyError::Auth { status, error } => Error::SignIn {
                 status,
                 reason: error.error,

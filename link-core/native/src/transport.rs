@@ -49,6 +49,8 @@ pub(crate) struct HttpTransport {
 pub(crate) struct Reply {
     pub address: String,
     pub status: u16,
+    /// The `X-Request-ID` header.
+    pub request_id: Option<String>,
     /// Empty if there is a `stream`.
     pub body: Vec<u8>,
     /// The unread response, if it has the requested streaming format.
@@ -256,6 +258,8 @@ impl HttpTransport {
             (Some(Streaming::File), _) => status == StatusCode::OK,
             _ => false,
         };
+        let request_id = (response.headers().get("x-request-id"))
+            .and_then(|id| Some(id.to_str().ok()?.to_owned()));
         let (body, stream) = if is_stream && status.is_success() {
             (Vec::new(), Some(response))
         } else {
@@ -264,6 +268,7 @@ impl HttpTransport {
         Ok(Reply {
             address: address.to_owned(),
             status: status.as_u16(),
+            request_id,
             body,
             stream,
             earlier: None,

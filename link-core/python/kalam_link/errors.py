@@ -8,6 +8,9 @@ class KalamError(Exception):
 
     `outcome` says how a failed write can be retried: freely after `not_applied`, only with the same `request_id` after
     `unknown`, and not at all after `final`.
+
+    The attribute `request_id` is unrelated to that option. With it, an administrator finds a failed statement in
+    `system.failed_statements`.
     """
 
     def __init__(
@@ -18,8 +21,10 @@ class KalamError(Exception):
         details: str | None = None,
         retryable: bool = False,
         outcome: Literal["not_applied", "unknown", "final"] = "final",
+        request_id: str | None = None,
     ) -> None:
-        super().__init__(code, message, hint, details, retryable, outcome)
+        super().__init__(code, message, hint, details, retryable, outcome, request_id)
+        self.request_id = request_id
         self.outcome = outcome
         self.code = code
         self.message = message

@@ -92,9 +92,9 @@ pub(crate) fn exception(error: Error) -> PyErr {
         ),
         other => (other.code().unwrap_or("PROTOCOL"), false),
     };
-    let details = match &error {
-        Error::Server { error, .. } => error.details.clone(),
-        _ => None,
+    let (details, request_id) = match &error {
+        Error::Server { error, .. } => (error.details.clone(), error.fields.request_id.clone()),
+        _ => (None, None),
     };
     let causes = std::iter::successors(error.source(), |&cause| cause.source());
     let message = match causes.last() {
@@ -109,5 +109,6 @@ pub(crate) fn exception(error: Error) -> PyErr {
         details,
         is_retryable,
         error.outcome().as_str(),
+        request_id,
     ))
 }

@@ -129,6 +129,13 @@ def test_a_stream_joins_surrogate_pairs_and_stores_the_text_before_an_error(serv
         assert root.query("SELECT body FROM notes").rows == [{"body": stored}]
 
 
+def test_an_error_has_the_id_of_its_log_entry(root):
+    with pytest.raises(KalamError) as raised:
+        root.query("SELECT * FROM nothing")
+    sql = f"SELECT query FROM system.failed_statements WHERE request_id = '{raised.value.request_id}'"
+    assert root.query(sql) == [{"query": "SELECT * FROM nothing"}]
+
+
 def test_errors_have_codes(server, root):
     for call, code in [
         (lambda: root.query("SELECT * FROM nothing"), "TABLE_NOT_FOUND"),

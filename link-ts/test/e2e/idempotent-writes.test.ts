@@ -26,6 +26,21 @@ test("reusing a request id for another statement is not retryable", async () => 
   ).rejects.toMatchObject({ code: "CONFLICT", retryable: false });
 });
 
+test("an error has the id that finds it in the server's log", async () => {
+  const client = connect();
+  await using live = client.live("SELECT * FROM nowhere");
+  for (const call of [
+    () => live.ready(),
+    () => client.query("SELECT * FROM nowhere"),
+    () => client.insert("nowhere", { id: 1 }),
+    () => client.transaction((tx) => tx.query("SELECT * FROM nowhere")),
+  ]) {
+    const id = await call().catch((error) => error.requestId);
+    const sql = `SELECT query FROM system.failed_statements WHERE request_id = '${id}'`;
+    expect(server.shell("-c", sql)).toContain("nowhere");
+  }
+});
+
 test("a TanStack DB insert waits for the network, and is stored once", async () => {
   const [client, { remote, proxy, setOffline }] = [
     connect(),
