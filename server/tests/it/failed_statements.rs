@@ -199,3 +199,24 @@ async fn successful_statements_and_live_queries_have_totals() {
     drop(socket);
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_log_names_a_policy_that_raises_an_error() {
+    let node = start().await;
+    let schema = "CREATE SHARED TABLE docs (id INT PRIMARY KEY, org TEXT);
+        CREATE POLICY small ON docs FOR INSERT WITH CHECK (org::INT < 10)";
+    node.sql_ok("root", schema).await;
+    let rejected = node.sql("ann", "INSERT INTO docs VALUES (1, '11')").await;
+    let failed = node
+        .sql("ann", "INSERT INTO docs VALUES (1, 'canary')")
+        .await;
+    assert_eq!(rejected["error"], failed["error"]);
+    let expected = json!([
+        [rejected["error"]["message"]],
+        [
+            "policy 'small' of `default.docs` raised an error for the new row: InvalidTextRepresentation"
+        ],
+    ]);
+    assert_eq!(log(&node, "error").await, expected);
+    node.stop().await;
+}

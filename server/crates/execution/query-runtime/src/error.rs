@@ -111,6 +111,8 @@ pub enum Error {
         hint: Option<&'static str>,
         /// The 1-based number of a rejected row of an INSERT.
         row: Option<u64>,
+        /// The description of a policy that has raised an error. It is only for the log, because users may not read policies.
+        failed_policy: Option<Box<str>>,
     },
 
     // Definitions.

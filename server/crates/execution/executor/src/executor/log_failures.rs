@@ -6,12 +6,29 @@ use kalam_link_core::diagnostics::ErrorKind;
 use kalam_link_core::http::SqlRequest;
 use kalam_model::{Caller, ServerError, UserId};
 use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query_runtime::Error;
 use kalam_sql::statement::ImpersonatedUser;
 
 use super::Executor;
 use super::slow_query_log::{Names, logged_text};
 
 impl Executor {
+    /// Works like [`log_failure`](Self::log_failure), and returns the error for the client.
+    #[cold]
+    pub(super) fn report_failure(
+        &self,
+        origin: (&Caller, Option<&str>),
+        failed: (&SqlRequest, &[Prepared]),
+        error: &Error,
+    ) -> ServerError {
+        let mut sent = error.to_server_error();
+        let logged = error
+            .failed_policy()
+            .map(|cause| ServerError::new(sent.code, cause));
+        sent.fields.request_id = self.log_failure(origin, failed, logged.as_ref().unwrap_or(&sent));
+        sent
+    }
+
     /// Records the failure of a statement or a transaction. `statements` is empty if the request could not be parsed.
     ///
     /// A request id that is a number, as clients give to WebSocket queries, is not unique. It is replaced with the returned id.

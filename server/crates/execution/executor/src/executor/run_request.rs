@@ -58,9 +58,8 @@ impl Executor {
         if let Err(error) = ran {
             timer.fail(error.code());
             let error = error.with_original_param_numbers(expanded.as_ref());
-            let (mut error, failed) = (error.to_server_error(), (&*request, timer.statements()));
-            error.fields.request_id = self.log_failure((caller, meta.x_request_id), failed, &error);
-            outcome.error = Some(error);
+            let failed = (&*request, timer.statements());
+            outcome.error = Some(self.report_failure((caller, meta.x_request_id), failed, &error));
         }
         outcome
     }

@@ -90,7 +90,8 @@ pub(crate) async fn evaluate(
         && !(transaction.is_autocommit() && is_single_call(&compiled.program))
     {
         return Err(Error::PolicyViolation {
-row: None,
+            failed_policy: None,
+            row: None,
             reason: "a SECURITY DEFINER routine that writes must be a whole statement, outside a transaction".to_owned(),
             hint: Some("send CALL in autocommit mode"),
         });

@@ -51,6 +51,16 @@ impl Error {
         fields
     }
 
+    /// Returns the description of the policy whose error has caused a rejection. It is for administrators only.
+    #[must_use]
+    pub fn failed_policy(&self) -> Option<&str> {
+        match self {
+            Self::PolicyViolation { failed_policy, .. } => failed_policy.as_deref(),
+            Self::Statement { source, .. } => source.failed_policy(),
+            _ => None,
+        }
+    }
+
     fn own_kind(&self) -> Option<ErrorKind> {
         use ErrorKind as K;
         Some(match self {

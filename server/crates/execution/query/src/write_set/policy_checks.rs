@@ -4,8 +4,14 @@
 use std::sync::Arc;
 
 use kalam_engine::Table;
-use kalam_model::{PolicyFilter, PolicyPurpose, Row, TableDef, Value, user_column};
+use kalam_link_core::diagnostics::ErrorFields;
+use kalam_model::{
+    Conjunction, PolicyFilter, PolicyPurpose, Row, RowFilter, SeqId, TableDef, Timestamp, UserId,
+    Value, user_column,
+};
 use kalam_query_runtime::Error;
+use kalam_sql::Predicate;
+use kalam_sql::parse::policy::with_email;
 
 use crate::request::statement_env::StatementEnv;
 
@@ -21,6 +27,8 @@ pub struct RequiredPolicies {
     filters: Vec<(PolicyPurpose, Arc<PolicyFilter>)>,
     /// The position of the owner column and the caller's value in it, if the caller may delete only their own rows.
     owner: Option<(usize, Option<Value>)>,
+    /// The user and the time for which `filters` were built.
+    built_for: Option<(UserId, Timestamp)>,
 }
 
 /// The write that produces a new row.
@@ -51,6 +59,7 @@ impl RequiredPolicies {
         Ok(Self {
             filters,
             owner: None,
+            built_for: Some((env.caller.user.clone(), env.now)),
         })
     }
 
@@ -66,6 +75,7 @@ impl RequiredPolicies {
                     table.id
                 ),
                 hint: Some("give the table an OWNER_COLUMN, or policies"),
+                failed_policy: None,
                 row: None,
             });
         };
@@ -73,6 +83,7 @@ impl RequiredPolicies {
         Ok(Self {
             filters: Vec::new(),
             owner: Some((position, own)),
+            built_for: None,
         })
     }
 
@@ -96,6 +107,7 @@ impl RequiredPolicies {
             }
             _ => ("new row", None),
         };
+        let failed_policy = self.failed_policy(&table.def, purpose, row);
         let (command, table) = (purpose.command(), &table.def.id);
         let policy = filter.rejecting_policy(&row.0);
         let reason = match policy.map_err(kalam_store::Error::from)? {
@@ -110,6 +122,7 @@ impl RequiredPolicies {
         Err(Error::PolicyViolation {
             reason,
             hint,
+            failed_policy,
             row: None,
         })
     }
@@ -133,6 +146,7 @@ impl RequiredPolicies {
             row: None,
             reason: format!("the {command} policies of `{table}` do not allow the conflicting row"),
             hint: None,
+            failed_policy: None,
         })
     }
 
@@ -144,6 +158,42 @@ impl RequiredPolicies {
                 .any(|(_, filter)| filter.columns().contains(&column))
     }
 
+    /// Describes a policy that raises an error for the row. A filter only rejects such a row, so the policies are evaluated again.
+    #[cold]
+    fn failed_policy(
+        &self,
+        table: &TableDef,
+        purpose: PolicyPurpose,
+        row: &Row,
+    ) -> Option<Box<str>> {
+        let (user, now) = self.built_for.as_ref()?;
+        let evaluate = |filter: &RowFilter| -> Result<bool, kalam_sql::Error> {
+            let expr = with_email(kalam_sql::parse_expr(&filter.sql)?, None);
+            Predicate::bind_policy(&expr, table, None, user, Some(*now))?
+                .matches(&row.0, SeqId::ZERO)
+        };
+        let (name, error) = table.each_policy().find_map(|policy| {
+            let filters = row_filters(&policy.condition(purpose)?.root);
+            Some((
+                &policy.name,
+                filters.into_iter().find_map(|one| evaluate(one).err())?,
+            ))
+        })?;
+        // The error's message can quote a value.
+        let mut fields = ErrorFields::default();
+        error.fill(&mut fields);
+        let cause = fields
+            .kind
+            .map_or_else(|| error.code().to_string(), |kind| format!("{kind:?}"));
+        Some(
+            format!(
+                "policy '{name}' of `{}` raised an error for the new row: {cause}",
+                table.id
+            )
+            .into(),
+        )
+    }
+
     fn first_rejecting(&self, row: &Row) -> Result<Option<(PolicyPurpose, &PolicyFilter)>, Error> {
         for (purpose, filter) in &self.filters {
             if !filter.allows(&row.0).map_err(kalam_store::Error::from)? {
@@ -152,6 +202,15 @@ impl RequiredPolicies {
         }
         Ok(None)
     }
+}
+
+fn row_filters(condition: &Conjunction) -> Vec<&RowFilter> {
+    let nested = condition
+        .alternatives
+        .iter()
+        .flatten()
+        .flat_map(row_filters);
+    condition.filter.iter().chain(nested).collect()
 }
 
 /// The policies for the old and the new row of UPDATE and ON CONFLICT DO UPDATE.

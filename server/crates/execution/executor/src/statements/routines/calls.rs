@@ -295,6 +295,7 @@ pub(super) fn check_grant(env: &StatementEnv<'_>, def: &RoutineDef) -> Result<()
         return Ok(());
     }
     Err(Error::PolicyViolation {
+        failed_policy: None,
         row: None,
         reason: format!("the role `{}` may not call `{}`", env.caller.role, def.id),
         hint: Some("an administrator can allow it with GRANT EXECUTE"),
