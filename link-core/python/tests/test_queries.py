@@ -133,7 +133,7 @@ def test_an_error_has_the_id_of_its_log_entry(root):
     with pytest.raises(KalamError) as raised:
         root.query("SELECT * FROM nothing")
     sql = f"SELECT query FROM system.failed_statements WHERE request_id = '{raised.value.request_id}'"
-    assert root.query(sql) == [{"query": "SELECT * FROM nothing"}]
+    assert root.query(sql).rows == [{"query": "SELECT * FROM nothing"}]
 
 
 def test_errors_have_codes(server, root):
