@@ -34,6 +34,12 @@ test("leads from an email address to the user's usage, failed statements, sessio
     .toEqual([[EMAIL, "TABLE_NOT_FOUND"]]);
   await root.sees("SELECT * FROM ai.trns WHERE answer = $1");
   await root.inspect("failed-statements");
+  await root.fill({ "Search the log": "ai.turns" });
+  await root.press("Totals");
+  await root.sees("SELECT id FROM ai.turns");
+  await root.fill({ "Search the log": "no such statement" });
+  await root.press("Slow statements");
+  await root.sees("No log entries");
 
   await root.goTo("Users");
   await root.press(EMAIL, "link");

@@ -20,7 +20,7 @@ const WORKER_RECORD = `action IN ('EXECUTE_AS', 'ISSUE_TOKEN', 'ISSUE_AGENT_TOKE
 const LOGS = {
   "Audit log": {
     table: "audit_log",
-    time: "timestamp",
+    sortedBy: "timestamp",
     users: ["actor_user_id", "target", "as_user"],
     columns:
       "actor_user_id, action, target, result, as_user, ip_address, request_id",
@@ -30,16 +30,33 @@ const LOGS = {
   },
   "Failed statements": {
     table: "failed_statements",
-    time: "failed_at",
+    sortedBy: "failed_at",
     users: ["user_id", "as_user"],
-    columns: "user_id, error_code, error, query, as_user, request_id",
-    problems: "TRUE",
+    columns:
+      "user_id, error_code, error, query, operation, as_user, ip_address, request_id",
+    problems: undefined,
     about:
-      "The latest failed statements of each node appear here, without their values.",
+      "Failed statements, subscriptions and sign-ins appear here, without their values.",
+  },
+  "Slow statements": {
+    table: "slow_statements",
+    sortedBy: "finished_at",
+    users: ["user_id"],
+    columns: "user_id, duration_ms, query, operation, error_code, request_id",
+    problems: undefined,
+    about: "The log.slow_query_ms setting controls which statements are slow.",
+  },
+  Totals: {
+    table: "statements",
+    sortedBy: "total_ms",
+    users: [],
+    columns: "calls, mean_ms, max_ms, query, operation, row_count, node_id",
+    problems: undefined,
+    about: "The calls and time of each statement and live query appear here.",
   },
   "Server log": {
     table: "server_logs",
-    time: "timestamp",
+    sortedBy: "timestamp",
     users: [],
     columns: "level, message, target, thread",
     problems: "level IN ('WARN', 'ERROR')",
@@ -57,30 +74,30 @@ export function Page(): ReactNode {
     onlyProblems: false,
     showsWorkers: false,
   });
-  const { table, time, users, columns, problems, about } = LOGS[log];
+  const { table, sortedBy, users, columns, problems, about } = LOGS[log];
   const matching = useUserSearch(search);
   const shown =
     log === "Audit log" && !showsWorkers ? `NOT (${WORKER_RECORD})` : "TRUE";
   const lines = useRowSet(
-    `SELECT ${time}, ${columns} FROM system.${table} WHERE ${matching(columns, ...users)} AND ${onlyProblems ? problems : shown} ORDER BY ${time} DESC LIMIT ${LINES_MAX}`,
+    `SELECT ${sortedBy}, ${columns} FROM system.${table} WHERE ${matching(columns, ...users)} AND ${(onlyProblems && problems) || shown} ORDER BY ${sortedBy} DESC LIMIT ${LINES_MAX}`,
     { params: [search], everyMs: 5_000 },
   );
   return (
     <>
       <PageHeader
         title="Logs"
-        about="Audit events, failed statements and server messages"
+        about="Audit events, statements and server messages"
       >
         {log === "Server log" && <NodeBadge />}
         <Switcher
           label="Log"
-          options={["Audit log", "Failed statements", "Server log"]}
+          options={Object.keys(LOGS) as (keyof typeof LOGS)[]}
           {...bind("log")}
         />
       </PageHeader>
       <div className="bar">
         <SearchField label="Search the log" {...bind("search")} />
-        {log !== "Failed statements" && (
+        {problems && (
           <CheckField label="Only problems" {...bind("onlyProblems")} />
         )}
         {log === "Audit log" && (
@@ -94,7 +111,7 @@ export function Page(): ReactNode {
         {(set) =>
           set.rows.length === 0 ? (
             <Empty icon={ScrollText} title="No log entries">
-              {search || onlyProblems
+              {search || (onlyProblems && problems)
                 ? "Nothing matches. Try a broader search."
                 : about}
             </Empty>
@@ -102,7 +119,8 @@ export function Page(): ReactNode {
             <>
               <UserGrid key={log} label={log} set={set} columns={users} />
               <footer className="bar">
-                {set.rows.length === LINES_MAX && "Latest "}
+                {set.rows.length === LINES_MAX &&
+                  (log === "Totals" ? "Top " : "Latest ")}
                 {plural(set.rows.length, "line")}
                 <ExportButtons set={set} name={table} />
               </footer>
