@@ -119,7 +119,8 @@ impl<'a> WriteProbe<'a> {
             assignments = &update.assignments;
         }
         assignments.iter().try_for_each(|one| {
-            self.check_cell(&one.value, dml_plan::column(&one.column, &self.table)?)
+            let column = dml_plan::column(&one.column, &self.table)?;
+            self.check_cell(&one.value, column, false)
         })
     }
 
@@ -131,7 +132,7 @@ impl<'a> WriteProbe<'a> {
         for row in rows {
             let mut given = Vec::new();
             for (cell, &column) in row.iter().zip(&targets) {
-                self.check_cell(cell, column)?;
+                self.check_cell(cell, column, insert.overrides_identity)?;
                 given.extend(matches!(cell, Cell::Expr(_)).then_some(column));
             }
             self.check_required(&given)?;
@@ -159,12 +160,12 @@ impl<'a> WriteProbe<'a> {
     }
 
     /// Fails for a value of a generated column, and for a string that is not a label of the column's enum.
-    fn check_cell(&self, cell: &Cell, column: usize) -> Result<(), Error> {
-        let column = &self.table.def.columns[column];
+    fn check_cell(&self, cell: &Cell, index: usize, overrides_identity: bool) -> Result<(), Error> {
+        let column = &self.table.def.columns[index];
         let Cell::Expr(expr) = cell else {
             return Ok(());
         };
-        dml_plan::check_not_generated(column)?;
+        dml_plan::check_insertable(&self.table.def, index, overrides_identity)?;
         if let (Some(of), DataType::Text, Expr::Value(literal)) =
             (column.enum_type(), column.data_type, expr)
             && let ast::Value::SingleQuotedString(text) = &literal.value
