@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use kalam_link::core::quote;
+use kalam_link::core::statements::pieces;
 use kalam_link::{Client, SqlResponse};
 
 use crate::catalog::names;
@@ -12,9 +13,6 @@ use crate::error::Error;
 use crate::migrate::is_history_namespace;
 use crate::output::escape_for_terminal;
 use crate::shell::{OutputSink, Pager};
-
-/// The statements that would act on imported rows.
-const POST_DATA: [&str; 3] = ["CREATE TRIGGER ", "CREATE SCHEDULE ", "ALTER SCHEDULE "];
 
 /// Print SQL that recreates the schema
 #[derive(clap::Args, Clone, Debug)]
@@ -48,9 +46,7 @@ pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
     };
     let mut statements = names(&response, 0);
     if let Some(section) = args.section {
-        statements.retain(|sql| {
-            POST_DATA.iter().any(|start| sql.starts_with(start)) == (section == Section::PostData)
-        });
+        statements.retain(|sql| is_post_data(sql) == (section == Section::PostData));
     }
     sink.write(script(&statements).as_bytes(), Pager::Off)?;
     sink.finish()?;
@@ -58,6 +54,14 @@ pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
         let _ = writeln!(io::stderr(), "{}", escape_for_terminal(warning));
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns whether a statement defines a trigger or a schedule, which would act on imported rows.
+fn is_post_data(sql: &str) -> bool {
+    let starts = ["CREATE TRIGGER ", "CREATE SCHEDULE ", "ALTER SCHEDULE "];
+    let words = Vec::from_iter(pieces(sql).map(|(_, text)| text));
+    starts.iter().any(|start| sql.starts_with(start))
+        || matches!(words[..], ["ALTER", .., "DISABLE", _, "TRIGGER", _, _, ";"])
 }
 
 /// Runs SHOW CREATE NAMESPACE. An empty list selects all namespaces except the migration history.

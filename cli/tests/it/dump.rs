@@ -191,6 +191,30 @@ fn routines_survive_a_round_trip_and_triggers_skip_the_imported_rows() {
 }
 
 #[test]
+fn a_disabled_trigger_stays_disabled() {
+    let (source, target) = (Server::start(), Server::start());
+    source.out(&[
+        "-c",
+        r#"CREATE TABLE t (id BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY);
+        CREATE FUNCTION skip_row() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN NULL; END $$;
+        CREATE TRIGGER "Skip it" BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION skip_row();
+        ALTER TABLE t DISABLE TRIGGER "Skip it""#,
+    ]);
+    for section in ["pre-data", "post-data"] {
+        let dump = source.out(&["dump", "--schema", "--section", section]);
+        assert_eq!(dump.contains("DISABLE TRIGGER"), section == "post-data");
+        assert!(target.run(&[], &dump).status.success(), "{dump}");
+    }
+    let (dump, whole) = copy_schema(&source);
+    assert!(dump.contains("GENERATED ALWAYS AS IDENTITY"), "{dump}");
+    for copy in [target, whole] {
+        assert_eq!(copy.out(&["dump", "--schema"]), dump);
+        let insert = "INSERT INTO t OVERRIDING SYSTEM VALUE VALUES (7) RETURNING id";
+        assert_eq!(copy.out(&["-Atc", insert]), "7\n");
+    }
+}
+
+#[test]
 fn a_broken_routine_and_its_trigger_become_comments() {
     let source = Server::start();
     source.out(&["-c", "CREATE TABLE t (id INT PRIMARY KEY);
