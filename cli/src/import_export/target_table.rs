@@ -24,6 +24,8 @@ pub struct TargetTable {
     /// Whether the user is an administrator, and other accounts have rows in this per-user table.
     pub has_other_owners: bool,
     pub columns: Vec<Field>,
+    /// The columns with GENERATED ALWAYS AS IDENTITY, which an import sets only in new rows.
+    identities: Vec<String>,
 }
 
 /// The action for a row whose primary key already exists.
@@ -67,7 +69,15 @@ impl TargetTable {
             user,
             has_other_owners,
             columns,
+            identities: Vec::new(),
         })
+    }
+
+    /// Looks up the identity columns of a table that the import has not created.
+    pub async fn with_identities(self, client: &Client) -> Result<Self, Error> {
+        let identities =
+            columns_where(client, self.names(), "identity_generation = 'ALWAYS'").await?;
+        Ok(Self { identities, ..self })
     }
 
     /// Returns whether this is a STREAM table, the only type that accepts Arrow input.
@@ -162,6 +172,7 @@ impl TargetTable {
         }
         let assignments: Vec<String> = columns
             .iter()
+            .filter(|field| !self.identities.contains(&field.name))
             .map(|field| quote::identifier(&field.name))
             .filter(|name| on_conflict == OnConflict::Update && !key.contains(name))
             .map(|name| format!("{name} = EXCLUDED.{name}"))
@@ -185,8 +196,14 @@ impl TargetTable {
             .iter()
             .map(|field| quote::identifier(&field.name))
             .collect();
+        // A resumed import must repeat the text of its statements, even if an earlier version has sent them.
+        let overriding = if self.identities.is_empty() {
+            ""
+        } else {
+            "OVERRIDING SYSTEM VALUE "
+        };
         let mut sql = format!(
-            "INSERT INTO {} ({}) OVERRIDING SYSTEM VALUE VALUES ",
+            "INSERT INTO {} ({}) {overriding}VALUES ",
             self.name,
             names.join(", ")
         );
@@ -212,13 +229,27 @@ impl TargetTable {
 /// Returns the names of a table's generated columns, which accept no values.
 pub async fn generated_columns(
     client: &Client,
-    (namespace, name): (String, String),
+    table: (String, String),
 ) -> Result<Vec<String>, Error> {
-    let sql = "SELECT column_name FROM information_schema.columns
-        WHERE table_schema = $1 AND table_name = $2 AND column_default LIKE 'GENERATED ALWAYS AS (%'";
+    columns_where(
+        client,
+        table,
+        "column_default LIKE 'GENERATED ALWAYS AS (%'",
+    )
+    .await
+}
+
+async fn columns_where(
+    client: &Client,
+    (namespace, name): (String, String),
+    condition: &str,
+) -> Result<Vec<String>, Error> {
+    let sql = format!(
+        "SELECT column_name FROM information_schema.columns WHERE table_schema = $1 AND table_name = $2 AND {condition}"
+    );
     let rows = query_rows(
         client,
-        sql,
+        &sql,
         &[
             json!(real_namespace(client, &namespace).await?),
             json!(name),

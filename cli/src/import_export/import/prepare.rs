@@ -138,7 +138,9 @@ async fn into_table(
 ) -> Result<(RowSource, TargetTable), Error> {
     let table = TargetTable::load(client, name)
         .await
-        .map_err(with_hint_to_create)?;
+        .map_err(with_hint_to_create)?
+        .with_identities(client)
+        .await?;
     if table.has_other_owners {
         notices.warn(format_args!(
             "each user has separate rows in {}, so only `{}` will see the imported rows; to import another user's rows, sign in as that user",

@@ -59,6 +59,14 @@ async fn the_values_of_generated_columns_are_ignored() {
 }
 
 #[tokio::test]
+async fn an_identity_is_imported_but_never_overwritten() {
+    let table = Table::with("id INT PRIMARY KEY, n INT GENERATED ALWAYS AS IDENTITY, v TEXT");
+    let rows = r#"{"id":1,"n":7,"v":"a"} {"id":1,"n":8,"v":"b"}"#.replace(' ', "\n");
+    let arguments = "in.jsonl --on-conflict update --batch-rows 1 --in-flight 1";
+    table.import(arguments, &rows).succeeds_with_rows("1,7,b\n");
+}
+
+#[tokio::test]
 async fn objects_may_have_different_keys() {
     let table = Table::with("id INT PRIMARY KEY, a TEXT DEFAULT 'a', b TEXT DEFAULT 'b'");
     let text = "{\"id\":1,\"a\":7}\n{\"b\":\"x\",\"ID\":2,\"a\":null,\"c\":0}\n{\"id\":3}\n";

@@ -141,13 +141,14 @@ export function insert(
   target: Target,
   columns: Column[],
   rows: string[][],
+  { overridesIdentity = false } = {},
 ): string {
   const names = columns
     .map(({ column_name }) => identifier(column_name))
     .join(", ");
   return withImpersonation(
     target,
-    `INSERT INTO ${target.table.id} (${names})\nVALUES ${rows.map((values) => `(${values.join(", ")})`).join(",\n  ")}`,
+    `INSERT INTO ${target.table.id} (${names})${overridesIdentity ? " OVERRIDING SYSTEM VALUE" : ""}\nVALUES ${rows.map((values) => `(${values.join(", ")})`).join(",\n  ")}`,
   );
 }
 

@@ -106,6 +106,7 @@ export function batchesOf(
         target,
         sources.map(({ column }) => column),
         rows,
+        { overridesIdentity: true },
       ),
       rows: rows.length,
     });

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kalam_link_core::{DataType, Value};
-use kalam_model::{ColumnType, DeclaredType};
+use kalam_model::{ColumnType, DeclaredType, Identity};
 use kalam_store::arrow_types::DECLARED_METADATA;
 
 use super::context::SystemContext;
@@ -51,6 +51,7 @@ pub(super) const COLUMNS: SystemTable = SystemTable {
         ("character_maximum_length", DataType::BigInt),
         ("numeric_precision", DataType::BigInt),
         ("numeric_scale", DataType::BigInt),
+        ("identity_generation", DataType::Text),
     ],
     rows: Rows::All(columns),
 };
@@ -120,6 +121,7 @@ fn columns(context: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
                 type_name: type_name(&column.column_type()),
                 data_type: column.data_type,
                 max_chars: column.max_chars,
+                identity: table.def.identity(column),
             }));
         }
     }
@@ -197,6 +199,7 @@ struct ColumnDescription<'a> {
     type_name: String,
     data_type: DataType,
     max_chars: Option<u32>,
+    identity: Option<Identity>,
 }
 
 impl<'a> ColumnDescription<'a> {
@@ -218,6 +221,7 @@ impl<'a> ColumnDescription<'a> {
             type_name: data_type.to_string(),
             data_type,
             max_chars: None,
+            identity: None,
         }
     }
 }
@@ -242,5 +246,9 @@ fn column_row(column: &ColumnDescription<'_>) -> Vec<Value> {
         column.max_chars.map_or(Value::Null, number),
         precision,
         scale,
+        optional_text(column.identity.map(|kind| match kind {
+            Identity::Always => "ALWAYS",
+            Identity::ByDefault => "BY DEFAULT",
+        })),
     ]
 }
