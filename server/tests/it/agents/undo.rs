@@ -714,3 +714,30 @@ async fn a_default_or_a_trigger_completes_a_row_for_a_new_not_null_column() {
         node.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_identity_gets_its_value_back() {
+    let identity = "INT GENERATED ALWAYS AS IDENTITY";
+    let node = start(&format!(
+        "CREATE USER TABLE tasks (id {identity} PRIMARY KEY, n {identity}, title TEXT)"
+    ))
+    .await;
+    node.sql_ok(
+        "ann",
+        "INSERT INTO tasks (title) VALUES ('a'), ('b'), ('c')",
+    )
+    .await;
+    let select = "SELECT id, n, title FROM tasks ORDER BY id";
+    let before = rows(&node, select).await;
+    let token = token_for_all(&node, &["tasks"]).await;
+    for sql in [
+        "DELETE FROM tasks WHERE id < 3",
+        "INSERT INTO tasks (id, title) OVERRIDING SYSTEM VALUE VALUES (2, 'replaced')",
+        "UPDATE tasks SET title = 'edited' WHERE id = 3",
+    ] {
+        run_ok(&node, &token, sql).await;
+    }
+    node.sql_ok("ann", "UNDO RUN 'r'").await;
+    assert_eq!(rows(&node, select).await, before);
+    node.stop().await;
+}
