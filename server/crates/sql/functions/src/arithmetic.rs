@@ -1,4 +1,5 @@
-//! Evaluates `+ - * / %` and negation. Overflow, underflow and division by zero are errors.
+//! Evaluates `+ - * / %` and negation. Overflow and division by zero are errors, except for the floats of a stored
+//! expression, which follow IEEE 754.
 
 use kalam_link_core::{DataType, Decimal, Value};
 
@@ -53,55 +54,31 @@ pub fn apply(
     }
 }
 
-/// Rejects the `result` of [`apply`] if it is a float that has overflowed, has underflowed or was divided by zero.
+/// Rejects the `result` of [`apply`] if it is a float that has overflowed or was divided by zero.
 #[inline]
 pub fn check_float(
     operator: Arithmetic,
     [left, right]: [&Value; 2],
     result: &Value,
 ) -> Result<(), Error> {
-    let result = match result {
-        Value::Float(number) => f64::from(*number),
-        Value::Double(number) => *number,
+    match result {
+        Value::Float(number) if !number.is_finite() => {}
+        Value::Double(number) if !number.is_finite() => {}
         _ => return Ok(()),
-    };
-    if !may_be_out_of_range(operator, result) {
-        return Ok(());
     }
-    check_float_operands(operator, [double(left)?, double(right)?], result)
-}
-
-/// Returns whether the validity of a float result depends on the operands.
-#[inline]
-#[must_use]
-pub const fn may_be_out_of_range(operator: Arithmetic, result: f64) -> bool {
-    !result.is_finite()
-        || (result == 0.0 && matches!(operator, Arithmetic::Multiply | Arithmetic::Divide))
-}
-
-/// Checks a result for which [`may_be_out_of_range`] holds. It is valid only if an operand explains it.
-pub fn check_float_operands(
-    operator: Arithmetic,
-    [left, right]: [f64; 2],
-    result: f64,
-) -> Result<(), Error> {
     let is_division = matches!(operator, Arithmetic::Divide | Arithmetic::Remainder);
+    check_float_operands(is_division, double(left)?, double(right)?)
+}
+
+/// Checks the operands of a float operation whose result is NaN or infinite, which is valid only if an operand is too.
+pub fn check_float_operands(is_division: bool, left: f64, right: f64) -> Result<(), Error> {
     if is_division && right == 0.0 && !left.is_nan() {
         return Err(Error::DivisionByZero);
     }
-    if !left.is_finite() || !right.is_finite() || left == 0.0 || right == 0.0 {
-        return Ok(());
+    match left.is_finite() && right.is_finite() {
+        true => Err(Error::Overflow),
+        false => Ok(()),
     }
-    Err(if result == 0.0 {
-        underflow()
-    } else {
-        Error::Overflow
-    })
-}
-
-/// Returns the error for a result that is too close to zero for a float.
-pub(crate) fn underflow() -> Error {
-    Error::argument("value out of range: underflow")
 }
 
 /// Adds an interval to a timestamp.

@@ -2,7 +2,7 @@
 //!
 //! DataFusion's integer operators wrap around silently. After type coercion, this rule replaces:
 //! - `+`, `-`, `*` and unary minus on integers, so that an overflow is an error;
-//! - all float arithmetic, so that an overflow, an underflow or a division by zero is an error, and results have only one NaN and one zero;
+//! - all float arithmetic, so that an overflow or a division by zero is an error, and results have only one NaN and one zero;
 //! - `||` on strings, so that it fails before memory runs out.
 //!
 //! The same traversal applies the other rewrites that need final types: rounding casts, normalized float results, size
@@ -23,8 +23,7 @@ use datafusion::logical_expr::{
     ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use datafusion::optimizer::AnalyzerRule;
-use kalam_sql::arithmetic::{check_float_operands, may_be_out_of_range};
-use kalam_sql::decimal_arithmetic::Arithmetic;
+use kalam_sql::arithmetic::check_float_operands;
 
 use super::canonical_floats::canonical_call;
 use super::functions::date_time::ArrowText;
@@ -263,32 +262,22 @@ impl CheckedFunction {
         let doubles = |column: &ArrayRef| -> Result<Float64Array> {
             Ok(cast(column, &ArrowType::Float64)?.as_primitive().clone())
         };
-        let operator = match self.operation {
-            CheckedOperator::Add => Arithmetic::Add,
-            CheckedOperator::Subtract => Arithmetic::Subtract,
-            CheckedOperator::Multiply => Arithmetic::Multiply,
-            CheckedOperator::Divide => Arithmetic::Divide,
-            CheckedOperator::Remainder => Arithmetic::Remainder,
-            CheckedOperator::Concat => return Ok(()),
-        };
         let results = doubles(result)?;
-        let is_doubtful = |row: &usize| may_be_out_of_range(operator, results.value(*row));
-        let mut rows = (0..result.len())
-            .filter(|row| is_doubtful(row) && results.is_valid(*row))
-            .peekable();
-        if rows.peek().is_none() {
+        if results.values().iter().all(|number| number.is_finite()) {
             return Ok(());
         }
         let (left, right) = (
             doubles(&args[0].to_array(result.len())?)?,
             doubles(&args[1].to_array(result.len())?)?,
         );
+        let is_division = matches!(
+            self.operation,
+            CheckedOperator::Divide | CheckedOperator::Remainder
+        );
+        let mut rows = (0..result.len())
+            .filter(|row| results.is_valid(*row) && !results.value(*row).is_finite());
         rows.try_for_each(|row| {
-            check_float_operands(
-                operator,
-                [left.value(row), right.value(row)],
-                results.value(row),
-            )
+            check_float_operands(is_division, left.value(row), right.value(row))
         })
         .map_err(sql_error)
     }

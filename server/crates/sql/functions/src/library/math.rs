@@ -1,13 +1,12 @@
 //! Mathematical functions. Those that round are in `rounding`.
 //!
-//! They compute with DOUBLE, and fail if the result is undefined, overflows or underflows.
+//! They compute with DOUBLE, and fail if the result is undefined or overflows.
 
 use kalam_link_core::{DataType, Decimal};
 
 use super::Kind::{Integer, Number};
 use super::signature::{BIGINT, BOOLEAN, DOUBLE, INT, Returns};
 use super::{Argument, Call, Datum, Function, Type};
-use crate::arithmetic::underflow;
 use crate::decimal_arithmetic::{self, Arithmetic};
 use crate::error::Error;
 
@@ -132,25 +131,12 @@ fn defined(call: &Call<'_>, result: f64) -> Result<Datum<'static>, Error> {
     Ok(Datum::Double(result))
 }
 
-/// Works like [`defined`], and also rejects an overflow or an underflow.
+/// Works like [`defined`], and also rejects an overflow.
 fn finite(call: &Call<'_>, result: f64) -> Result<Datum<'static>, Error> {
     if result.is_infinite() && all_satisfy(call, f64::is_finite) {
         return Err(Error::out_of_range(DataType::Double));
     }
-    if result == 0.0
-        && all_satisfy(call, |number| number.is_finite() && number != 0.0)
-        && !is_numeric(call)
-    {
-        return Err(underflow());
-    }
     defined(call, result)
-}
-
-/// Returns whether PostgreSQL computes the call with `numeric`, which rounds a tiny result to zero.
-fn is_numeric(call: &Call<'_>) -> bool {
-    let is_decimal = |own: &Datum<'_>| matches!(own, Datum::Decimal(_));
-    let is_float = |own: &Datum<'_>| matches!(own, Datum::Float(_) | Datum::Double(_));
-    call.arguments.iter().any(is_decimal) && !call.arguments.iter().any(is_float)
 }
 
 /// Rejects the result if the number or the base is not positive, or if the base is 1.
