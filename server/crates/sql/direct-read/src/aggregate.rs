@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use kalam_functions::arithmetic;
-use kalam_functions::cast::{OnFailure, cast, exact_double};
+use kalam_functions::cast::{OnFailure, cast};
 use kalam_functions::decimal_arithmetic::{AVERAGE_DIGITS, PrecisionScale};
 use kalam_functions::result_types::is_integer;
 use kalam_link_core::{DataType, Decimal, Value};
@@ -270,9 +270,6 @@ impl Accumulator {
         let widen = |to| cast(std::borrow::Cow::Borrowed(value), to, OnFailure::Error);
         let value = match value {
             Value::Decimal(_) => value.clone(),
-            Value::BigInt(number) if self.function == Aggregate::Avg => {
-                Value::Double(exact_double(*number, "avg")?)
-            }
             _ if self.function == Aggregate::Avg => widen(DataType::Double)?,
             Value::Float(_) => widen(DataType::Double)?,
             Value::SmallInt(number) => Value::BigInt((*number).into()),

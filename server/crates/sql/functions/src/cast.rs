@@ -229,8 +229,7 @@ fn nearest(number: f64) -> Option<i64> {
 }
 
 /// Converts an integer for a function that returns a DOUBLE here and a decimal in PostgreSQL. Fails instead of rounding.
-#[inline]
-pub fn exact_double(number: i64, function: &str) -> Result<f64, Error> {
+pub(crate) fn exact_double(number: i64, function: &str) -> Result<f64, Error> {
     if number.unsigned_abs() > 1 << f64::MANTISSA_DIGITS {
         return Err(Error::argument(format!(
             "{number} is too large for the DOUBLE that {function}() returns: cast the argument to NUMERIC(38,0), or to DOUBLE to round it"

@@ -1,7 +1,7 @@
 //! The nodes of compiled expressions, and the functions that build, bind and evaluate them. `kalam-direct-read` assembles
 //! queries from these parts. Other crates use [`Expr`](crate::Expr).
 
-pub use kalam_functions::cast::{OnFailure, exact_double};
+pub use kalam_functions::cast::OnFailure;
 pub use kalam_functions::decimal_arithmetic::Arithmetic;
 pub use kalam_functions::result_types::{
     Ty, exceeds_float, is_type_of_untyped, rounds_decimals_to_float, untyped_numbers,

@@ -10,7 +10,6 @@ mod checked_sum;
 pub(crate) mod date_time;
 pub(crate) mod decimal_arithmetic;
 pub(crate) mod decimal_to_float;
-pub(crate) mod fits_double;
 pub(crate) mod generate_series;
 mod json_operators;
 pub(crate) mod list_conversions;

@@ -29,7 +29,6 @@ use crate::semantics::functions::date_time::{DateBin, DateTrunc, MicrosOfMinute,
 use crate::semantics::functions::decimal_arithmetic::{
     DecimalOperator, DecimalRounding, decimal_type, digits_of,
 };
-use crate::semantics::functions::fits_double::FitsDouble;
 use crate::semantics::functions::generate_series::SeriesValues;
 use crate::semantics::functions::list_conversions::SplitJson;
 use crate::semantics::functions::round_to_even::RoundToEven;
@@ -230,9 +229,6 @@ pub(super) fn aggregate(
         ("percentile_cont", [number, ..]) if *number.data_type() == ArrowType::Float32 => {
             number.cast(&ArrowType::Float64);
             inexact_arguments(args);
-        }
-        ("avg", [number]) if *number.data_type() == ArrowType::Int64 => {
-            number.wrap(ArrowType::Int64, |number| FitsDouble.call(vec![number]));
         }
         ("avg", [number]) => {
             if let Some(own) = digits_of(number.data_type()).filter(|_| number.is_decimal()) {
