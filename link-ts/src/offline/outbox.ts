@@ -14,6 +14,7 @@ import { checkEnvelope, toError } from "../http.js";
 import { answerOf, insideTransaction } from "../query-answer.js";
 import { newRequestId } from "../request-id.js";
 import { requestBody } from "../run-query.js";
+import { isRounded, parseExactly } from "../timestamps.js";
 import { inTransaction, paramsOf, withoutBegin } from "../transaction.js";
 import type { QueryAnswer, Row, TransactionStatement } from "../types.js";
 import { toCheckedParams, type ValueOptions } from "../values.js";
@@ -234,7 +235,7 @@ export class StoredOutbox implements Outbox {
   handleEvent({ kind, write: id, detail }: WriteEvent): void {
     const { stored, outcome } = this.#progressOf(id);
     if (kind === "pending") {
-      this.#pending.set(id, this.#decode(JSON.parse(detail)));
+      this.#pending.set(id, this.#decode(detail));
       stored.resolve();
     } else {
       this.#progress.delete(id);
@@ -244,7 +245,7 @@ export class StoredOutbox implements Outbox {
         const json = JSON.parse(detail);
         const error = toError(kind === "rejected" ? json.error : json);
         if (kind === "rejected")
-          this.#rejected.set(id, { ...this.#decode(json), error });
+          this.#rejected.set(id, { ...this.#decode(detail), error });
         else this.#rejected.delete(id);
         stored.reject(error);
         outcome.reject(error);
@@ -362,7 +363,12 @@ export class StoredOutbox implements Outbox {
     };
   }
 
-  #decode({ id, at, request, patches }: WriteJson): StoredWrite {
+  #decode(json: string): StoredWrite {
+    const write: WriteJson = JSON.parse(json);
+    const { id, at, patches } = write;
+    const { request } = write.request.params?.some(isRounded)
+      ? parseExactly<WriteJson>(json)
+      : write;
     const decode = (cells: Row) => decodeValues(cells, [], this.#values);
     return {
       id,

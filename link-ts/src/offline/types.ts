@@ -189,7 +189,7 @@ export interface StoredWrite {
   id: string;
   createdAt: Date;
   sql: string;
-  /** The parameters as they are sent. */
+  /** The parameters as they are sent, except that an integer beyond 2^53 is a string. */
   params: readonly unknown[];
   patches: readonly Patch[];
 }

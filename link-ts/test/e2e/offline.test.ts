@@ -188,7 +188,7 @@ test("rejected writes are rolled back and kept with their data, and later writes
   server.shell("-c", "ALTER TABLE app.tasks ADD COLUMN extra INT");
   device.proxy.setOffline(true);
   await page.evaluate(
-    "Promise.all([add(1, 'a'), add(2, 'b', { extra: 1 }), outbox.update('tasks', { id: 9 }, { title: 'x' }), add(3, 'c')]).then(() => {})",
+    "Promise.all([add(1, 'a'), add(2, 'b', { extra: 1 }), outbox.update('tasks', { id: 2n ** 53n + 1n }, { title: 'x' }), add(3, 'c')]).then(() => {})",
   );
   await shows(page, "a*,b*,c*");
   server.shell("-c", "ALTER TABLE app.tasks DROP COLUMN extra");
@@ -216,6 +216,9 @@ test("rejected writes are rolled back and kept with their data, and later writes
     ["INVALID_SQL", "b"],
     ["NOT_FOUND", "x"],
   ]);
+  expect(await page.evaluate("outbox.rejected[1].params")).toContain(
+    "9007199254740993",
+  );
 });
 
 test("the outbox waits for a missing route, an expired session and the right user", async () => {
