@@ -74,7 +74,7 @@ async fn a_failure_on_the_postgres_listener_is_logged_once() {
 async fn a_request_id_finds_its_failure_after_a_restart() {
     let node = start().await;
     let mut socket = Client::open(&node, "ann").await;
-    let sql = r#"SELECT * FROM notes WHERE id = "canary" OR id = 'canary'"#;
+    let sql = r#"SELECT "canary.id" FROM notes WHERE id = lower("canary") OR id = 'canary'"#;
     socket
         .send(json!({"type": "query", "id": "1", "sql": sql}))
         .await;
@@ -91,8 +91,16 @@ async fn a_request_id_finds_its_failure_after_a_restart() {
     }
     drop(socket);
 
-    let node = node.restart().await;
-    let logged = r#"SELECT * FROM notes WHERE id = "?" OR id = ?"#;
+    let node = node
+        .restart_after(|data| {
+            let path = data.join("db/statement-log.jsonl");
+            let saved = std::fs::read(&path).unwrap();
+            assert!(!String::from_utf8_lossy(&saved).contains("canary"));
+            let damaged = [b"\xff\0\n".as_slice(), &saved, b"{\"at\":"].concat();
+            std::fs::write(path, damaged).unwrap();
+        })
+        .await;
+    let logged = r#"SELECT "?" FROM notes WHERE id = lower("?") OR id = ?"#;
     let expected = json!([
         [query, "statement", "ann", logged, "INVALID_SQL"],
         [subscription, "subscription", "ann", logged, "INVALID_SQL"],

@@ -106,12 +106,11 @@ async fn save_counts(engine: &Engine) {
 }
 
 async fn save_statement_log(engine: &Engine) {
-    let mut pause = INTERVAL;
     loop {
-        sleep(pause).await;
+        engine.statement_log().changed.notified().await;
         let bytes = kalam_live::outside_workers(|| engine.save_statement_log());
-        pause = Duration::from_secs((bytes / LOG_BYTES_PER_SECOND) as u64)
-            .clamp(INTERVAL, SAVE_INTERVAL);
+        let pause = Duration::from_secs((bytes / LOG_BYTES_PER_SECOND) as u64);
+        sleep(pause.clamp(INTERVAL, SAVE_INTERVAL)).await;
     }
 }
 

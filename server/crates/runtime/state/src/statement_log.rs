@@ -8,8 +8,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kalam_model::{Timestamp, UserId};
+use kalam_sql::QuotedNames;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 /// The text that is logged for SQL that the parser did not understand. A password could be anywhere in such SQL, even
 /// without quotes.
@@ -56,6 +58,7 @@ impl Operation {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LogEntry {
     /// The position in the log, which the log assigns.
+    #[serde(skip)]
     pub id: u64,
     pub at: Timestamp,
     pub operation: Operation,
@@ -120,6 +123,8 @@ pub struct StatementLog {
     slow_threshold: OnceLock<Duration>,
     /// The lock that is held while the log is checked for purged users, or saved.
     pub maintenance: Mutex<()>,
+    /// The signal that there is something to save.
+    pub changed: Notify,
 }
 
 /// The entries, and the progress of their maintenance.
@@ -171,18 +176,7 @@ impl StatementLog {
         let mut entries = self.entries.lock();
         entry.id = entries.next_id;
         entries.insert(Arc::new(entry));
-    }
-
-    /// Adds the entries of the file. Call it before the first [`push`](Self::push).
-    pub fn restore(&self, saved: Vec<LogEntry>) {
-        let mut entries = self.entries.lock();
-        entries.saved = saved.len();
-        for entry in saved {
-            if entry.id >= entries.next_id {
-                entries.insert(Arc::new(entry));
-            }
-        }
-        entries.saved_until = entries.next_id;
+        self.changed.notify_one();
     }
 
     /// Returns the entries, oldest first.
@@ -194,10 +188,13 @@ impl StatementLog {
     /// Removes the entries of the users who are purged.
     pub fn erase(&self, is_purged: impl Fn(&UserId) -> bool) {
         let is_erased = |entry: &Arc<LogEntry>| entry.users().any(&is_purged);
-        let mut entries = self.entries.lock();
+        let entries = &mut *self.entries.lock();
+        // The file also has evicted entries.
+        entries.needs_rewrite |= entries.saved > 0;
+        self.changed.notify_one();
         if entries.range(0).any(is_erased) {
             let all = entries.since(0);
-            (entries.pools, entries.needs_rewrite) = (Default::default(), true);
+            entries.pools = Default::default();
             for entry in all.into_iter().filter(|entry| !is_erased(entry)) {
                 entries.insert(entry);
             }
@@ -214,7 +211,10 @@ impl StatementLog {
 
     /// Reports that any user may have been purged.
     pub fn recheck_users(&self) {
-        self.entries.lock().checked_until = 0;
+        let entries = &mut *self.entries.lock();
+        entries.checked_until = 0;
+        entries.needs_rewrite |= entries.saved > 0;
+        self.changed.notify_one();
     }
 
     /// Returns the entries to save, and counts them as saved.
@@ -236,6 +236,7 @@ impl StatementLog {
     /// Reports that the file is incomplete or damaged.
     pub fn request_rewrite(&self) {
         self.entries.lock().needs_rewrite = true;
+        self.changed.notify_one();
     }
 }
 
@@ -292,9 +293,13 @@ pub fn new_request_id() -> Option<String> {
 /// Returns the loggable text of SQL that the parser has accepted as a query or a write.
 #[must_use]
 pub fn redacted(sql: &str) -> String {
+    redacted_with(sql, QuotedNames::Hidden)
+}
+
+pub(crate) fn redacted_with(sql: &str, quoted: QuotedNames) -> String {
     // Only the start is tokenized, unless it ends inside a string.
     let start = &sql[..sql.floor_char_boundary(2 * SQL_BYTES_MAX)];
-    let redact = |text: &str| kalam_sql::redact_literals(text, usize::MAX);
+    let redact = |text: &str| kalam_sql::redact_literals(text, usize::MAX, quoted);
     let text = match redact(start) {
         Some(text) if start.len() < sql.len() => Some(text + "…"),
         text => text.or_else(|| redact(sql)),
@@ -318,6 +323,19 @@ mod tests {
             Operation::Statement,
             UserId::new(user).as_ref(),
         ));
+    }
+
+    #[test]
+    fn a_purge_rewrites_the_file_even_if_its_entries_are_evicted() {
+        let log = StatementLog::default();
+        fail(&log, "ann");
+        assert!(!log.take_unsaved().is_rewrite);
+        for number in 0..QUEUE_ENTRIES_MAX {
+            fail(&log, &format!("user{number}"));
+        }
+        assert_eq!(log.all()[0].id, 1);
+        log.erase(|user| user.as_str() == "ann");
+        assert!(log.take_unsaved().is_rewrite);
     }
 
     #[test]

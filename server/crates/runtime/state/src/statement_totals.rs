@@ -9,10 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use kalam_model::Timestamp;
+use kalam_sql::QuotedNames;
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 
-use crate::statement_log::{Operation, SQL_BYTES_MAX, redacted};
+use crate::statement_log::{Operation, SQL_BYTES_MAX, redacted_with};
 
 /// The number of statements at which the tenth with the least total time is evicted.
 const STATEMENTS_MAX: usize = 2_000;
@@ -76,7 +77,7 @@ impl StatementTotals {
         if let Some(known) = self.by_shape.get(&hash).filter(|known| known.is_listed()) {
             return known;
         }
-        let totals = self.of_redacted(operation, redacted(sql).into());
+        let totals = self.of_redacted(operation, redacted_with(sql, QuotedNames::Shown).into());
         self.by_shape.insert(hash, Arc::clone(&totals));
         totals
     }

@@ -94,7 +94,7 @@ pub use parser_dialect::{NESTING_MAX, balanced, call};
 pub use predicate::Predicate;
 pub use primary_key_filter::{PointFilter, conjuncts, primary_key_lookup};
 pub use query_allowlist::RELATIONS_MAX;
-pub use redact::redact_literals;
+pub use redact::{QuotedNames, redact_literals};
 pub use rounded_params::RoundedParams;
 pub use scalar_functions::{random_bytes, upper};
 pub use sqlparser::ast;

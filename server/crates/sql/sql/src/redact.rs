@@ -7,15 +7,24 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::parser_dialect::KalamDialect;
 
+/// Whether redacted SQL has the quoted names that could be strings in the wrong quotes, as in `lower("secret")`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum QuotedNames {
+    /// For a statement that has succeeded.
+    Shown,
+    /// A quoted name becomes `"?"`, unless it is qualified, a qualifier, a table, or in the column list of an INSERT.
+    Hidden,
+}
+
 /// Returns the first `tokens_max` tokens of a statement on one line, with `?` for each literal. A list of literals
 /// becomes `?, …`. Returns `None` if the text cannot be tokenized.
-///
-/// A quoted name in the place of a value becomes `"?"`, because it may be a string in the wrong quotes.
 #[must_use]
-pub fn redact_literals(text: &str, tokens_max: usize) -> Option<String> {
+pub fn redact_literals(text: &str, tokens_max: usize, quoted: QuotedNames) -> Option<String> {
+    use Keyword as K;
     let tokens = KalamDialect::default().tokenize(text).ok()?;
     let (mut redacted, mut count, mut follows_space) = (String::new(), 0, false);
-    let (mut tokens, mut is_value, mut is_in_list) = (tokens.into_iter().peekable(), false, false);
+    let (mut tokens, mut previous) = (tokens.into_iter().peekable(), K::NoKeyword);
+    let (mut expects_name, mut is_in_insert_target) = (false, false);
     while let Some(TokenWithSpan { token, .. }) = tokens.next() {
         if matches!(token, Token::Whitespace(_)) {
             follows_space = count > 0;
@@ -29,30 +38,29 @@ pub fn redact_literals(text: &str, tokens_max: usize) -> Option<String> {
         let is_qualifier = tokens
             .peek()
             .is_some_and(|next| next.token == Token::Period);
-        let is_quoted = matches!(&token, Token::Word(word) if word.quote_style.is_some());
+        let is_name = expects_name || is_in_insert_target || is_qualifier;
+        let is_hidden = quoted == QuotedNames::Hidden
+            && matches!(&token, Token::Word(word) if word.quote_style.is_some());
         match unless_literal(&token) {
-            Some(_) if is_value && is_quoted && !is_qualifier => redacted.extend([space, "\"?\""]),
+            Some(_) if is_hidden && !is_name => redacted.extend([space, "\"?\""]),
             Some(shown) => redacted.extend([space, shown.as_str()]),
             None if redacted.ends_with("…,") => redacted.truncate(redacted.len() - 1),
             None if redacted.ends_with("?,") => redacted.push_str(" …"),
             None => redacted.extend([space, "?"]),
         }
         (count, follows_space) = (count + 1, false);
-        is_value = match &token {
-            Token::Word(word) => {
-                use Keyword as K;
-                match word.keyword {
-                    K::VALUES | K::IN => is_in_list = true,
-                    K::SELECT | K::ON | K::RETURNING | K::AS | K::AND | K::OR | K::BY => {
-                        is_in_list = false
-                    }
-                    _ => {}
-                }
-                matches!(word.keyword, K::LIKE | K::ILIKE)
-            }
-            Token::LParen | Token::Comma => is_in_list,
-            other => matches!(other, Token::Eq | Token::Neq | Token::StringConcat),
+        let keyword = match &token {
+            Token::Word(word) => word.keyword,
+            _ => K::NoKeyword,
         };
+        expects_name = token == Token::Period
+            || matches!(keyword, K::JOIN | K::UPDATE | K::TABLE)
+            || (keyword == K::FROM && previous != K::DISTINCT);
+        is_in_insert_target = (previous, keyword) == (K::INSERT, K::INTO)
+            || (is_in_insert_target
+                && token != Token::RParen
+                && !matches!(keyword, K::VALUES | K::VALUE | K::SELECT | K::SET));
+        previous = keyword;
     }
     Some(redacted)
 }
@@ -76,6 +84,7 @@ mod tests {
 
     #[test]
     fn literals_and_comments_are_removed() {
+        let redact = |sql: &str, max| redact_literals(sql, max, QuotedNames::Shown);
         for (sql, expected) in [
             (
                 "SELECT a->>'k', \"B\"\n FROM t -- note\n WHERE c = $1 /* x */ AND d>1.5e3",
@@ -86,19 +95,25 @@ mod tests {
                 "VALUES (?, …)",
             ),
             ("SELECT a -- note\rFROM t", "SELECT a FROM t"),
-            (
-                r#"INSERT INTO "t" ("a") VALUES ("x", "y") RETURNING "a", "b""#,
-                r#"INSERT INTO "t" ("a") VALUES ("?", "?") RETURNING "a", "b""#,
-            ),
-            (
-                r#"WHERE "a" = "x" OR b = "t"."c""#,
-                r#"WHERE "a" = "?" OR b = "t"."c""#,
-            ),
             ("SELECT 1, 2, 3, a, 4", "SELECT ?, …, a, ?"),
         ] {
-            assert_eq!(redact_literals(sql, usize::MAX).unwrap(), expected);
+            assert_eq!(redact(sql, usize::MAX).unwrap(), expected);
         }
-        assert_eq!(redact_literals("DROP USER bob", 2).unwrap(), "DROP USER …");
-        assert_eq!(redact_literals("SELECT 'open", usize::MAX), None);
+        assert_eq!(redact("DROP USER bob", 2).unwrap(), "DROP USER …");
+        assert_eq!(redact("SELECT 'open", usize::MAX), None);
+    }
+
+    #[test]
+    fn quoted_names_that_could_be_strings_are_hidden() {
+        for expected in [
+            r#"INSERT INTO "t" ("a", "b") VALUES ("?", f("?"))"#,
+            r#"INSERT INTO t SELECT "?", CASE WHEN a > "?" THEN "?" END"#,
+            r#"SELECT "t"."a" FROM "t" WHERE a IS DISTINCT FROM "?""#,
+            r#"UPDATE "t" SET a = "?" WHERE b BETWEEN "?" AND "?""#,
+        ] {
+            let sql = expected.replace('?', "secret");
+            let redacted = redact_literals(&sql, usize::MAX, QuotedNames::Hidden);
+            assert_eq!(redacted.unwrap(), expected);
+        }
     }
 }

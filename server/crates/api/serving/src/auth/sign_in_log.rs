@@ -35,6 +35,7 @@ impl Auth {
                     .ok()?
             })
         });
+        let account = account.filter(|account| account.purged_at.is_none());
         log.push(LogEntry {
             address: Some(attempt.from),
             code: failure.map(|failure| failure.error.code.as_str().to_owned()),

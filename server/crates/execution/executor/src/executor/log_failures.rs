@@ -7,6 +7,7 @@ use kalam_link_core::http::SqlRequest;
 use kalam_model::{Caller, ServerError, UserId};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query_runtime::Error;
+use kalam_sql::QuotedNames;
 use kalam_sql::statement::ImpersonatedUser;
 
 use super::Executor;
@@ -48,7 +49,7 @@ impl Executor {
             })
         });
         let has_secrets = |one: &Prepared| one.parsed.statement.properties().has_secrets;
-        let sql = logged_text(&request.sql, statements, Names::Shown);
+        let sql = logged_text(&request.sql, statements, Names::Shown(QuotedNames::Hidden));
         let is_number = |id: &&str| id.bytes().all(|byte| byte.is_ascii_digit());
         let new_id = request_id.filter(is_number).and_then(|_| new_request_id());
         let user = caller.actor.as_ref().unwrap_or(&caller.user);
@@ -68,9 +69,11 @@ impl Executor {
 /// violated constraint or the name of the condition.
 fn reason(error: &ServerError, logged_sql: &str) -> Option<String> {
     // An unknown column that the logged SQL lacks is a string in the wrong quotes.
-    let column = (error.fields.subject.as_deref()).and_then(|name| name.rsplit('.').next());
-    let shows_column =
-        || !logged_sql.contains("\"?\"") || column.is_some_and(|name| logged_sql.contains(name));
+    let shows_column = || {
+        let column = error.fields.subject.as_deref();
+        !logged_sql.contains("\"?\"")
+            || column.is_some_and(|name| logged_sql.replace('"', "").contains(name))
+    };
     let names_objects = matches!(
         error.code,
         ErrorCode::PermissionDenied

@@ -17,8 +17,8 @@ use kalam_link_core::ErrorCode;
 use kalam_model::{ServerError, UserId};
 use kalam_query::prepared::statement_cache::{Prepared, Script};
 use kalam_query::request::statement_env::FallbackNote;
-use kalam_sql::redact_literals;
 use kalam_sql::statement::Statement;
+use kalam_sql::{QuotedNames, redact_literals};
 
 /// The slow-query log of a server. Clones share the count.
 #[derive(Clone)]
@@ -191,7 +191,8 @@ impl<'a> StatementTimer<'a> {
         let request = &self.request;
         let names = match ending {
             Ending::Failure(code) if !has_resolved_names(code) => Names::Hidden,
-            _ => Names::Shown,
+            Ending::Success => Names::Shown(QuotedNames::Shown),
+            _ => Names::Shown(QuotedNames::Hidden),
         };
         let sql = logged_text(&request.sql, statements, names);
         request.log.logged.fetch_add(1, Ordering::Relaxed);
@@ -269,12 +270,16 @@ impl Drop for StatementTimer<'_> {
 /// Whether a logged statement has its names, or only its first keyword.
 #[derive(Clone, Copy)]
 pub(super) enum Names {
-    Shown,
+    Shown(QuotedNames),
     Hidden,
 }
 
 /// Returns the text of statements without their literals.
 pub(super) fn logged_text(sql: &str, statements: &[Prepared], names: Names) -> String {
+    let quoted = match names {
+        Names::Shown(quoted) => quoted,
+        Names::Hidden => QuotedNames::Hidden,
+    };
     let mut text = String::new();
     for one in statements {
         if text.len() > SQL_BYTES_MAX {
@@ -284,7 +289,7 @@ pub(super) fn logged_text(sql: &str, statements: &[Prepared], names: Names) -> S
             text.push_str("; ");
         }
         let written = &sql[one.parsed.range.clone()];
-        let redacted = redact_literals(written, tokens_shown(&one.parsed.statement, names));
+        let redacted = redact_literals(written, tokens_shown(&one.parsed.statement, names), quoted);
         text.push_str(redacted.as_deref().unwrap_or(NOT_PARSED));
     }
     truncated_sql(if text.is_empty() { NOT_PARSED } else { &text })
@@ -295,7 +300,7 @@ fn tokens_shown(statement: &Statement, names: Names) -> usize {
     match names {
         _ if statement.properties().has_secrets => 2,
         Names::Hidden => 1,
-        Names::Shown => usize::MAX,
+        Names::Shown(_) => usize::MAX,
     }
 }
 

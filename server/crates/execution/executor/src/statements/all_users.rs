@@ -110,7 +110,8 @@ async fn start(
         request_hash: key.hash,
         started_by: env.caller.user.clone(),
         table: table.def.id.clone(),
-        summary: kalam_sql::redact_literals(env.sql, SUMMARY_TOKENS).unwrap_or_default(),
+        summary: kalam_sql::redact_literals(env.sql, SUMMARY_TOKENS, kalam_sql::QuotedNames::Shown)
+            .unwrap_or_default(),
         created_at: env.now,
         accounts: count_accounts(env).await?,
         progress: JobProgress::default(),

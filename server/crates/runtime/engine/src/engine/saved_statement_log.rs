@@ -13,16 +13,18 @@ use kalam_store::Store;
 use crate::engine::Engine;
 
 const FILE: &str = "statement-log.jsonl";
+const PARTIAL_FILE: &str = "statement-log.partial";
 
 pub(super) fn load(store: &Store, log: &StatementLog) {
     let Some(directory) = store.directory() else {
         return;
     };
+    let _ = fs::remove_file(directory.join(PARTIAL_FILE));
     match fs::read(directory.join(FILE)) {
         Ok(bytes) => {
             let lines = bytes.split(|byte| *byte == b'\n');
             let entries = lines.filter_map(|line| serde_json::from_slice::<LogEntry>(line).ok());
-            log.restore(entries.collect());
+            entries.for_each(|entry| log.push(entry));
             // A crash can leave a partial line, which a purge would not find.
             log.request_rewrite();
         }
@@ -60,6 +62,7 @@ impl Engine {
             Some(directory) if unsaved.is_rewrite || !unsaved.entries.is_empty() => {
                 write(&directory.join(FILE), &unsaved).unwrap_or_else(|error| {
                     tracing::warn!(%error, "the log of failed statements cannot be saved");
+                    let _ = fs::remove_file(directory.join(PARTIAL_FILE));
                     log.request_rewrite();
                     usize::MAX
                 })
@@ -89,7 +92,7 @@ fn write(path: &Path, unsaved: &Unsaved) -> io::Result<usize> {
         lines.push(b'\n');
     }
     if unsaved.is_rewrite {
-        let partial = path.with_extension("partial");
+        let partial = path.with_file_name(PARTIAL_FILE);
         let mut file = File::create(&partial)?;
         file.write_all(&lines)?;
         file.sync_all()?;
