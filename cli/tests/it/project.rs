@@ -163,6 +163,9 @@ fn a_check_validates_routines_and_triggers() {
         CREATE SHARED TABLE tags (id INT PRIMARY KEY);
         CREATE FUNCTION guarded() RETURNS trigger LANGUAGE plpgsql AS $$
         BEGIN IF TG_TABLE_NAME = 'deals' THEN NEW.title := lower(NEW.title); END IF; RETURN NEW; END $$;
+        CREATE FUNCTION guarded_alone() RETURNS trigger LANGUAGE plpgsql AS $$
+        BEGIN IF TG_TABLE_NAME = 'deals' THEN NEW.title := lower(NEW.title); END IF; RETURN NEW; END $$;
+        CREATE TRIGGER guarded_alone BEFORE UPDATE ON tags FOR EACH ROW EXECUTE FUNCTION guarded_alone();
         CREATE TRIGGER guarded BEFORE UPDATE ON deals FOR EACH ROW EXECUTE FUNCTION guarded();
         CREATE TRIGGER guarded BEFORE UPDATE ON tags FOR EACH ROW EXECUTE FUNCTION guarded();";
     let (succeeds, output) = dev_check(DEALS, ("migrations/2.sql", definitions));

@@ -124,7 +124,9 @@ pub(crate) async fn validate(env: &StatementEnv<'_>, def: &RoutineDef) -> Result
     for (line, instruction) in &program.instructions {
         let mut failures = Vec::new();
         for columns in &tables {
-            let checked = check_instruction(env, program, columns.as_ref(), instruction).await;
+            let checked =
+                check_instruction(env, program, columns.as_ref(), instruction, is_conditional)
+                    .await;
             let failure = checked.err().map(|error| Failure::at(error, name, *line));
             failures.extend(failure.filter(is_defect));
         }
@@ -153,6 +155,7 @@ async fn check_instruction(
     program: &Program,
     trigger_columns: Option<&Columns>,
     instruction: &Instruction,
+    is_conditional: bool,
 ) -> Result<(), Error> {
     let frame = || Frame {
         trigger_columns,
@@ -162,6 +165,7 @@ async fn check_instruction(
         && matches!(target.slot, NEW | OLD)
         && target.field.is_some()
         && trigger_columns.is_some()
+        && !is_conditional
     {
         frame().assign(target, Datum::NULL)?;
     }
@@ -172,7 +176,11 @@ async fn check_instruction(
     else {
         return Ok(());
     };
-    let (statement, cte_results) = &without_calls(env, frame(), fragment)?;
+    let (statement, cte_results) = &match without_calls(env, frame(), fragment) {
+        // A shared function can have a branch for the fields of a table that has no trigger yet.
+        Err(_) if is_conditional => return Ok(()),
+        bound => bound?,
+    };
     let env = &StatementEnv {
         cte_results,
         ..env.clone()
