@@ -67,6 +67,11 @@ pub enum Error {
     NoDatabase { path: PathBuf },
     #[error(transparent)]
     Backup(#[from] kalam_backup::Error),
+    #[error(
+        "this database is a staging copy, which must not use production's {settings}: remove these settings, or delete the \
+         file {} if their values are only for staging", path.display()
+    )]
+    StagingSettings { settings: String, path: PathBuf },
     #[error("the verification failed:\n{}", problems.join("\n"))]
     DamagedBackups { problems: Vec<String> },
     #[error("the initial root password was rejected: {0}")]

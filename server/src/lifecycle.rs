@@ -38,7 +38,7 @@ use kalam_serving::auth::jwt::TokenSigner;
 use kalam_serving::auth::oidc::Providers;
 use kalam_serving::auth::rate_limit::RateLimit;
 use kalam_serving::client_stream::Listener;
-use kalam_serving::config::Config;
+use kalam_serving::config::{Config, ProviderList};
 use kalam_serving::metrics::{Metrics, Sampler, system_info};
 use kalam_serving::shutdown::Lifecycle;
 use kalam_serving::tls::{CertificateSource, Tls};
@@ -97,6 +97,7 @@ impl Node {
     /// check panic handling.
     pub async fn start_with(config: Config, extra: Router) -> Result<Self, Error> {
         config.check()?;
+        check_staging_settings(&config)?;
         let started_at = Timestamp::now();
         // Bind first, so that a second server on the same port exits before it touches any data.
         let tls = Tls::start(CertificateSource::for_http(&config), &config)?;
@@ -300,6 +301,29 @@ impl Node {
         });
         let _ = stopping.await;
     }
+}
+
+/// Fails if a staging copy has a setting with which it could accept production's credentials, or reach its users or servers.
+fn check_staging_settings(config: &Config) -> Result<(), Error> {
+    let path = config.data.dir.join(kalam_backup::STAGING_COPY);
+    let settings = [
+        ("`root.password`", config.root.password.is_some()),
+        ("`jwt.secret`", config.jwt.secret.is_some()),
+        ("`storage.key`", config.storage.key.is_some()),
+        ("`mail.smtp_url`", config.mail.smtp_url.is_some()),
+        (
+            "`oidc.providers`",
+            config.oidc.providers != ProviderList::default(),
+        ),
+        ("`[backup]`", config.backup_schedule().is_some()),
+        ("`[cluster]`", config.is_cluster_member()),
+    ];
+    let used = settings.into_iter().filter(|(_, is_set)| *is_set);
+    let settings = Vec::from_iter(used.map(|(name, _)| name)).join(", ");
+    if settings.is_empty() || !path.exists() {
+        return Ok(());
+    }
+    Err(Error::StagingSettings { settings, path })
 }
 
 async fn bind(address: &str) -> Result<(TcpListener, SocketAddr), Error> {

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tempfile::tempdir;
 
 use super::point_in_time::{shipped, start};
-use super::{back_up, quoted, restored, rows};
+use super::{back_up, command, quoted, restore, restored, rows};
 use crate::harness::ServerProcess;
 
 const OLD: &str = "the old password";
@@ -170,7 +170,30 @@ async fn a_staging_copy_accepts_no_credential_and_runs_no_connector() {
     );
 
     let source = [dir.path().to_str().unwrap(), "--without-credentials"];
-    let copy = restored(&source, &Vec::new()).await;
+    let home = tempdir().unwrap();
+    let data = home.path().join("data");
+    restore(&source, &data, &Vec::new()).await.unwrap();
+    let secret = "0123456789".repeat(4);
+    let smtp_url = format!("smtps://{}", receiver.local_addr().unwrap());
+    let production = vec![
+        ("KALAMDB_ROOT_PASSWORD", OLD.to_owned()),
+        ("KALAMDB_JWT_SECRET", secret.clone()),
+        ("KALAMDB_STORAGE_KEY", secret),
+        ("KALAMDB_MAIL_SMTP_URL", smtp_url),
+        ("KALAMDB_MAIL_FROM", "app@example.com".to_owned()),
+        (
+            "KALAMDB_ACCOUNTS_LINK_URL",
+            "https://example.com/".to_owned(),
+        ),
+    ];
+    let arguments = ["--port", "0", "--data-dir", data.to_str().unwrap()];
+    let error = command(&arguments, &production).await.unwrap_err();
+    let settings = "`root.password`, `jwt.secret`, `storage.key`, `mail.smtp_url`:";
+    assert!(error.contains(settings), "{error}");
+
+    // The harness sets its own `root.password`.
+    std::fs::remove_file(data.join("staging-copy")).unwrap();
+    let copy = ServerProcess::start_on(home).await;
     for user in ["root", "kept"] {
         assert_eq!(sign_in(&copy, user, OLD).await.status(), 401, "{user}");
     }
@@ -213,6 +236,7 @@ async fn a_restore_keeps_the_later_restrictions_of_tables_and_routines() {
         "changed",
         "migrated",
         "protected",
+        "renamed",
         "kept",
     ] {
         sql += &format!(
@@ -222,6 +246,8 @@ async fn a_restore_keeps_the_later_restrictions_of_tables_and_routines() {
     }
     sql += "; CREATE SHARED TABLE members (name TEXT PRIMARY KEY); CREATE SHARED TABLE docs (id INT PRIMARY KEY);
         CREATE SHARED TABLE opened (id INT PRIMARY KEY); CREATE POLICY p ON migrated USING (id = 1);
+        CREATE POLICY p ON renamed USING (id = 1 AND n IS NULL AND NOT EXISTS (SELECT 1 FROM members WHERE name = CURRENT_USER()))
+            WITH (security_invoker = false);
         CREATE POLICY p ON docs USING (EXISTS (SELECT 1 FROM members WHERE name = CURRENT_USER()))";
     server.sql_ok(&sql).await;
     let source = quoted(dir.path());
@@ -230,6 +256,7 @@ async fn a_restore_keeps_the_later_restrictions_of_tables_and_routines() {
         ALTER TABLE changed ADD COLUMN is_shown BOOLEAN; CREATE POLICY p ON changed USING (is_shown);
         ALTER TABLE migrated ADD COLUMN is_shown BOOLEAN; CREATE POLICY q ON migrated AS RESTRICTIVE USING (is_shown);
         CREATE POLICY p ON opened USING (true);
+        ALTER TABLE renamed RENAME n TO amount; ALTER TABLE members RENAME TO people;
         REVOKE UPDATE (n) ON protected FROM user; REVOKE EXECUTE ON FUNCTION f FROM user; DELETE FROM filtered";
     let restore = format!("{restrict}; RESTORE DATABASE FROM {source}");
     let response = server.sql_ok(&restore).await.to_string();
@@ -245,6 +272,7 @@ async fn a_restore_keeps_the_later_restrictions_of_tables_and_routines() {
     for (sql, expected) in [
         ("SELECT id FROM kept ORDER BY id", json!([[1], [2]])),
         ("SELECT id FROM filtered", json!([[2]])),
+        ("SELECT id FROM renamed", json!([[1]])),
         ("SELECT id FROM changed", json!([])),
         ("SELECT id FROM migrated", json!([])),
     ] {

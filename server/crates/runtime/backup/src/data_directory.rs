@@ -34,6 +34,9 @@ pub const JWT_SECRET: &str = "jwt-secret";
 /// The file with the key that encrypts storage credentials.
 pub const STORAGE_KEY: &str = "storage-key";
 
+/// The empty file that marks a database which was restored without credentials.
+pub const STAGING_COPY: &str = "staging-copy";
+
 /// The key files that a backup contains.
 pub(crate) const KEYS: [&str; 2] = [JWT_SECRET, STORAGE_KEY];
 
@@ -49,13 +52,14 @@ const INSTALLING: &str = "restore-installing";
 const SET_ASIDE: &str = "replaced-unfinished";
 
 /// The entries that belong to the database that a restore replaces.
-const REPLACED_ENTRIES: [&str; 7] = [
+const REPLACED_ENTRIES: [&str; 8] = [
     DATABASE_DIR,
     STORAGE_DIR,
     JWT_SECRET,
     STORAGE_KEY,
     NODE_RECORD,
     REVOCATIONS,
+    STAGING_COPY,
     "exports",
 ];
 

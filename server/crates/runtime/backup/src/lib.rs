@@ -68,7 +68,8 @@ mod user_restore;
 mod verify;
 
 pub use data_directory::{
-    DATABASE_DIR, JWT_SECRET, STORAGE_DIR, STORAGE_KEY, check_destination, finish_restore,
+    DATABASE_DIR, JWT_SECRET, STAGING_COPY, STORAGE_DIR, STORAGE_KEY, check_destination,
+    finish_restore,
 };
 pub use error::Error;
 pub use exports::{Download, ExportFilter, ExportOptions, ExportRecord, Exports};

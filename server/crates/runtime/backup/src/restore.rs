@@ -12,7 +12,9 @@ use kalam_store::history::History;
 use kalam_store::restored_database::{self, Detached};
 use kalam_store::{LastSeqs, Snapshot, Store, StoreOptions, Sync, raft_groups, replicated_keys};
 
-use crate::data_directory::{self, DATABASE_DIR, KEYS, STORAGE_DIR, ScratchDirectory};
+use crate::data_directory::{
+    self, DATABASE_DIR, KEYS, STAGING_COPY, STORAGE_DIR, ScratchDirectory,
+};
 use crate::error::{Error, at};
 use crate::manifest::{self, BackupFile, BackupInfo, FileKind};
 use crate::repository::Repository;
@@ -134,7 +136,10 @@ pub(crate) fn stage(
         drop(store);
         download.storage(&detached, &logged_files)?;
         // New keys invalidate the original's signed links, and keep its connectors' secrets unreadable.
-        if accounts != RestoredAccounts::WithoutCredentials {
+        if accounts == RestoredAccounts::WithoutCredentials {
+            private_files::replace(&target.join(STAGING_COPY), b"", Sync::Yes)?;
+            private_files::sync(target)?;
+        } else {
             download.keys()?;
         }
         transfer.check_running()?;
