@@ -99,7 +99,8 @@ pub(crate) fn rewrite_columns(
 }
 
 /// Returns an identifier that denotes the column `name` anywhere in an expression.
-pub(crate) fn identifier(name: &str) -> Ident {
+#[must_use]
+pub fn identifier(name: &str) -> Ident {
     if quoted(name) != name {
         Ident::with_quote('"', name)
     } else {

@@ -23,6 +23,7 @@ mod namespace_alias;
 mod params;
 pub mod parse;
 mod parser_dialect;
+pub mod policy_renames;
 mod predicate;
 mod primary_key_filter;
 mod query_allowlist;
@@ -46,7 +47,7 @@ mod vector_distance;
 pub mod walk;
 
 pub use array_params::{ExpandedSql, code_pieces, expand_array_params};
-pub use check_constraint::CheckCondition;
+pub use check_constraint::{CheckCondition, identifier as column_identifier};
 pub use column_defaults::{compile_default, compile_generated, default_calls, generation_text};
 pub use decimal_arithmetic::unconstrained_decimal;
 pub use error::{Error, local_time_hint};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use kalam_engine::{Catalog, Table};
 use kalam_model::routine::Language;
 use kalam_model::topic::TopicDef;
-use kalam_model::{ColumnId, Policy, Rename, RoutineDef, TableDef, TableId, TableNumber};
+use kalam_model::{Policy, Rename, RoutineDef, TableDef, TableId};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 
@@ -112,23 +112,21 @@ fn changed_topics(name: &NewName<'_>) -> Result<Vec<TopicDef>, Error> {
     Ok(changed)
 }
 
-/// Fails unless each policy's text and functions still compile to checks of the same columns. A name in a PL/pgSQL function
-/// could otherwise be left behind, or come to mean another column.
+/// Fails unless each policy's text and functions still compile to the same checks. A name in a PL/pgSQL function could otherwise
+/// be left behind, and an alias could capture a rewritten name.
 fn check_policies(env: &StatementEnv<'_>, name: &NewName<'_>, next: &Catalog) -> Result<(), Error> {
-    const HINT: &str = "PL/pgSQL does not follow a rename: replace the policy's functions with versions in LANGUAGE sql first";
+    const HINT: &str = "first replace the policy's PL/pgSQL functions with versions in LANGUAGE sql, and give each of its tables a distinct alias";
     for table in name.catalog.tables() {
         let old = &*table.def;
         let new = &*next.table_by_number(old.number).ok_or(Error::Conflict)?.def;
         for (before, after) in old.each_policy().zip(new.each_policy()) {
             let is_affected = old.number == name.old.number
                 || before.member_queries().any(|query| query.reads(name.old));
-            if is_affected
-                && !before.expansion.is_empty()
-                && let Ok(before) = recompiled(env, name.catalog, old, before)
-            {
+            if is_affected && let Ok(before) = recompiled(env, name.catalog, old, before) {
+                let expected = name.in_policy(old, &before)?;
                 let cause = match recompiled(env, next, new, after) {
-                    Ok(after) if columns_of(old, &after) == columns_of(old, &before) => continue,
-                    Ok(_) => "it would read other columns".to_owned(),
+                    Ok(after) if has_same_checks(&after, &expected) => continue,
+                    Ok(_) => "a name would get another meaning".to_owned(),
                     Err(cause) => cause.to_string(),
                 };
                 return Err(breaks(old, &before, &cause, HINT));
@@ -138,11 +136,8 @@ fn check_policies(env: &StatementEnv<'_>, name: &NewName<'_>, next: &Catalog) ->
     Ok(())
 }
 
-/// Returns the columns that each condition and each subquery of a policy on `table` reads.
-fn columns_of(table: &TableDef, policy: &Policy) -> Vec<(TableNumber, Vec<ColumnId>)> {
-    let own = (policy.conditions()).map(|one| (table.number, Vec::from_iter(one.columns())));
-    let read = (policy.member_queries()).map(|one| (one.table, Vec::from_iter(one.columns())));
-    own.chain(read).collect()
+fn has_same_checks(one: &Policy, other: &Policy) -> bool {
+    (one.conditions().map(|own| &own.root)).eq(other.conditions().map(|own| &own.root))
 }
 
 fn breaks(table: &TableDef, policy: &Policy, cause: &str, hint: &'static str) -> Error {

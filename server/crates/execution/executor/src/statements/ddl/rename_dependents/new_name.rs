@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::ops::ControlFlow;
 
 use kalam_engine::Catalog;
-use kalam_model::{Conjunction, Namespace, Policy, RoutineDef, TableDef};
+use kalam_model::{Namespace, Policy, RoutineDef, TableDef};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::names::table_lookup;
 use kalam_routines::policy_expansion::with_qualified_tables;
@@ -17,7 +17,9 @@ use kalam_sql::ast::{
 use kalam_sql::parse::call::parse_unchecked_query;
 use kalam_sql::query_shape::plain_table;
 use kalam_sql::sql_text::identifier;
-use kalam_sql::{CheckCondition, PublicSchema, code_pieces, fold, from_items, walk};
+use kalam_sql::{
+    PublicSchema, code_pieces, column_identifier, fold, from_items, policy_renames, walk,
+};
 
 /// The rename of a table, or of one of its columns.
 pub(super) struct NewName<'a> {
@@ -76,11 +78,8 @@ impl<'a> NewName<'a> {
             {
                 condition.sql = sql;
             }
-            self.in_compiled(&mut condition.root, table.number == self.old.number)?;
         }
-        if policy.expansion.tables.remove(&self.old.id) {
-            policy.expansion.tables.insert(self.new.id.clone());
-        }
+        policy_renames::follow(&mut policy, table.number, self.old, self.new)?;
         Ok(policy)
     }
 
@@ -122,30 +121,6 @@ impl<'a> NewName<'a> {
     fn is_mentioned(&self, sql: &str) -> bool {
         let (_, pieces) = code_pieces(sql);
         (pieces.iter()).any(|piece| is_name(piece, self.from) || is_name(piece, self.to))
-    }
-
-    /// `is_own` says whether `part` is a condition on the renamed table.
-    fn in_compiled(&self, part: &mut Conjunction, is_own: bool) -> Result<(), Error> {
-        if is_own
-            && !self.is_of_table()
-            && let Some(filter) = &mut part.filter
-            && (filter.columns.iter()).any(|id| {
-                self.old
-                    .column(*id)
-                    .is_some_and(|own| own.name == self.from)
-            })
-        {
-            filter.sql = CheckCondition::follow_renames(&filter.sql, self.old, self.new)?;
-        }
-        for check in &mut part.memberships {
-            let reads_table = check.query.reads(self.old);
-            if reads_table {
-                check.query.table_id = self.new.id.clone();
-            }
-            self.in_compiled(&mut check.query.filter, reads_table)?;
-        }
-        let mut operands = part.alternatives.iter_mut().flatten();
-        operands.try_for_each(|operand| self.in_compiled(operand, is_own))
     }
 }
 
@@ -271,7 +246,7 @@ impl<'a> Renamer<'a> {
             parts.push(ident(table.shown_name()));
         }
         if self.is_renamed(table) && written == self.name.from {
-            parts.push(ident(to));
+            parts.push(column_identifier(to));
         } else if written == to {
             parts.push(column.clone());
         } else {
