@@ -8,6 +8,7 @@ use kalam_model::{
     PolicyExpansion, PrivilegeChange, Role, RoutineDef, RowFilter, SqlVersion, TableDef, TableId,
     TableNumber, Timestamp, UpdatableColumns, WriteLevel,
 };
+use kalam_sql::policy_renames;
 use kalam_sql::sql_text::qualified;
 use kalam_store::Snapshot;
 use kalam_store::system_records::{ROUTINES, TABLES};
@@ -193,7 +194,7 @@ impl TableVersions {
         if old.options.updatable_columns != new.options.updatable_columns {
             permissions.updatable_columns = updatable_in_both(old, new);
         }
-        if has_stricter_policies(old, new) {
+        if self.has_stricter_policies(old, new) {
             let fits = new.each_policy().all(|policy| self.fits(policy, old, new));
             if fits {
                 permissions.policies.clone_from(&new.policies);
@@ -203,6 +204,24 @@ impl TableVersions {
             }
         }
         permissions
+    }
+
+    /// Returns whether the later policies may hide a row that the restored definition shows. Following a rename changes no policy.
+    fn has_stricter_policies(&self, old: &TableDef, new: &TableDef) -> bool {
+        let mut restored = Vec::from_iter(old.each_policy().map(without_texts));
+        for policy in &mut restored {
+            for (before, after) in &self.0 {
+                if policy_renames::follow(policy, old.number, before, after).is_err() {
+                    return new.policies.is_some();
+                }
+            }
+        }
+        let later = Vec::from_iter(new.each_policy().map(without_texts));
+        let is_private = old.has_one_scope() && old.options.access_level != AccessLevel::Public;
+        new.policies.is_some()
+            && ((old.policies.is_none() && !is_private)
+                || (restored.iter()).any(|one| !one.is_restrictive && !later.contains(one))
+                || (later.iter()).any(|one| one.is_restrictive && !restored.contains(one)))
     }
 
     /// Returns whether the restored schema has the tables and columns that a later policy of a table reads.
@@ -266,14 +285,12 @@ fn closing_policy(created_at: Timestamp) -> Policy {
     }
 }
 
-/// Returns whether the later policies may hide a row that the restored definition shows.
-fn has_stricter_policies(old: &TableDef, new: &TableDef) -> bool {
-    let has = |table: &TableDef, policy: &Policy| table.each_policy().any(|own| own == policy);
-    let is_private = old.has_one_scope() && old.options.access_level != AccessLevel::Public;
-    new.policies.is_some()
-        && ((old.policies.is_none() && !is_private)
-            || (old.each_policy()).any(|one| !one.is_restrictive && !has(new, one))
-            || (new.each_policy()).any(|one| one.is_restrictive && !has(old, one)))
+fn without_texts(policy: &Policy) -> Policy {
+    let mut policy = policy.clone();
+    for condition in policy.using.iter_mut().chain(&mut policy.check) {
+        condition.sql.clear();
+    }
+    policy
 }
 
 fn updatable_in_both(old: &TableDef, new: &TableDef) -> UpdatableColumns {
