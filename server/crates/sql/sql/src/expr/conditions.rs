@@ -19,20 +19,7 @@ impl Compiler<'_> {
     pub(super) fn keyword_condition(&mut self, ast: &ast::Expr) -> Result<TypedNode, Error> {
         use ast::Expr as E;
         let (negated, condition) = match ast {
-            E::InList {
-                expr,
-                list,
-                negated,
-            } => {
-                let written: Vec<_> = std::iter::once(&**expr).chain(list).collect();
-                let mut list = self.operands(&written, Purpose::Comparison)?;
-                let input = list.remove(0);
-                list.shrink_to_fit();
-                if input.ty == Ty::Known(DataType::Float) {
-                    round_constants(&mut list, ast)?;
-                }
-                (negated, boolean(in_list(input, list, ast)?))
-            }
+            E::InList { .. } => return self.list_test(ast, false),
             E::Between {
                 expr,
                 negated,
@@ -69,11 +56,36 @@ impl Compiler<'_> {
             }
             _ => {
                 return match array_comparison_as_list(ast) {
-                    Some(list) => self.keyword_condition(&list),
+                    Some(list) => self.list_test(&list, true),
                     None => self.is_test(ast),
                 };
             }
         };
+        Ok(if *negated {
+            negate(condition)
+        } else {
+            condition
+        })
+    }
+
+    /// Compiles an IN list, which can stand for a comparison with an array.
+    fn list_test(&mut self, ast: &ast::Expr, was_array: bool) -> Result<TypedNode, Error> {
+        let ast::Expr::InList {
+            expr,
+            list,
+            negated,
+        } = ast
+        else {
+            return Err(needs_planner(ast));
+        };
+        let written: Vec<_> = std::iter::once(&**expr).chain(list).collect();
+        let mut list = self.operands(&written, Purpose::Comparison)?;
+        let input = list.remove(0);
+        list.shrink_to_fit();
+        if input.ty == Ty::Known(DataType::Float) {
+            round_constants(&mut list, was_array, ast)?;
+        }
+        let condition = boolean(in_list(input, list, ast)?);
         Ok(if *negated {
             negate(condition)
         } else {
@@ -268,10 +280,13 @@ fn escape_value<'a>(
 }
 
 /// Rounds the constants in the IN list of a FLOAT to that type. As in PostgreSQL, a single constant is compared as by `=`.
-fn round_constants(list: &mut [TypedNode], ast: &ast::Expr) -> Result<(), Error> {
+/// The elements of an array are rounded only if one of them is a FLOAT.
+fn round_constants(list: &mut [TypedNode], was_array: bool, ast: &ast::Expr) -> Result<(), Error> {
     let constants = Vec::from_iter(list.iter_mut().filter(|own| !own.reads_row()));
     let types = constants.iter().filter_map(|own| own.ty.known());
-    if constants.len() > 1 && rounds_decimals_to_float(types.chain([DataType::Float])) {
+    if constants.len() > 1
+        && rounds_decimals_to_float(types.chain((!was_array).then_some(DataType::Float)))
+    {
         for number in constants {
             if number.ty.known().is_some_and(is_numeric) {
                 *number = cast_to(number.clone(), DataType::Float, OnFailure::Error, ast)?;

@@ -14,10 +14,11 @@ use kalam_sql::enum_names::inline_cast;
 use kalam_sql::enum_names::{inline_type, stored_type, written_name};
 use kalam_sql::expr_tree::simple_call;
 use kalam_sql::functions::enums::find_label;
-use kalam_sql::functions::syntax::{array_comparison_as_list, is_list_of_strings};
+use kalam_sql::functions::syntax::is_list_of_strings;
 use kalam_sql::{call, element_type, walk};
 
 use super::expression_builders::{cast, take};
+use super::operators::as_marked_list;
 use crate::semantics::declared_arrays::mark;
 use crate::semantics::functions::scalar_function::{Kernel, as_strings, sql_error};
 
@@ -25,8 +26,7 @@ use crate::semantics::functions::scalar_function::{Kernel, as_strings, sql_error
 pub fn rewrite_enum_casts(query: &mut Query, resolve: impl Fn(&TableId) -> Option<Arc<EnumType>>) {
     // A call would hide the elements of `= ANY (ARRAY[…]::type[])`.
     let _ = walk::expressions_mut(query, |whole| {
-        if let Some(list) = array_comparison_as_list(whole).or_else(|| enum_range(whole, &resolve))
-        {
+        if let Some(list) = as_marked_list(whole).or_else(|| enum_range(whole, &resolve)) {
             *whole = list;
             if is_list_of_strings(whole) {
                 mark(whole, String::new());

@@ -70,7 +70,7 @@ impl VisitorMut for OperatorRewriter {
         if let Err(error) = normalize_interval(expr) {
             return ControlFlow::Break(error);
         }
-        let replacement = array_comparison_as_list(expr)
+        let replacement = as_marked_list(expr)
             .or_else(|| any_as_all(expr))
             .or_else(|| rewrite_cast(expr))
             .or_else(|| as_call(expr));
@@ -116,6 +116,33 @@ fn array_constructors_to_calls(query: &mut Query) {
         }
         ControlFlow::<()>::Continue(())
     });
+}
+
+/// Works like [`array_comparison_as_list`], and wraps one number that a REAL may not hold. Type resolution then knows that the
+/// list was an array, whose elements PostgreSQL does not round to the type of the operand.
+pub(super) fn as_marked_list(expr: &Expr) -> Option<Expr> {
+    let mut comparison = array_comparison_as_list(expr)?;
+    if let Expr::InList { list, .. } = &mut comparison
+        && let Some(number) = list.iter_mut().rfind(|item| may_exceed_real(item))
+    {
+        *number = call("list_argument", vec![take(number)]);
+    }
+    Some(comparison)
+}
+
+fn may_exceed_real(item: &Expr) -> bool {
+    match item {
+        Expr::Nested(expr) | Expr::UnaryOp { expr, .. } | Expr::Cast { expr, .. } => {
+            may_exceed_real(expr)
+        }
+        Expr::Value(ValueWithSpan {
+            value: Value::Number(digits, _),
+            ..
+        }) => !digits
+            .parse::<u32>()
+            .is_ok_and(|whole| whole <= 1 << f32::MANTISSA_DIGITS),
+        _ => false,
+    }
 }
 
 fn is_array_comparison(expr: &Expr) -> bool {

@@ -103,7 +103,8 @@ pub(super) fn unify_alternatives(
 }
 
 /// Rounds the constants in the IN list of a FLOAT to that type. As in PostgreSQL, a single constant is compared as by `=`.
-pub(super) fn round_constants(list: &mut [Operand<'_>]) {
+/// The elements of an array are rounded only if one of them is a FLOAT.
+pub(super) fn round_constants(list: &mut [Operand<'_>], was_array: bool) {
     let reads_row = |part: &Expr| {
         Ok(matches!(
             part,
@@ -114,7 +115,9 @@ pub(super) fn round_constants(list: &mut [Operand<'_>]) {
     let constants =
         Vec::from_iter(constants.filter(|own| matches!(own.expr.exists(reads_row), Ok(false))));
     let types = constants.iter().map(|own| wire_type_of(own.data_type()));
-    if constants.len() > 1 && rounds_decimals_to_float(types.chain([DataType::Float])) {
+    if constants.len() > 1
+        && rounds_decimals_to_float(types.chain((!was_array).then_some(DataType::Float)))
+    {
         for number in constants {
             if number.is_decimal() || number.data_type().is_integer() {
                 number.cast(&ArrowType::Float64);

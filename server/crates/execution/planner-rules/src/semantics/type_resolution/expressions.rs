@@ -70,6 +70,8 @@ impl<'a> ExprScope<'a> {
 
     pub fn resolve(&self, mut expr: Expr) -> Result<(Expr, TypeInfo)> {
         sort_distinct_values(&mut expr);
+        let is_marked = |item: &Expr| matches!(item, Expr::ScalarFunction(call) if call.name() == "list_argument");
+        let was_array = matches!(&expr, Expr::InList(test) if test.list.iter().any(is_marked));
         let mut parts = Vec::new();
         let resolved = as_operator(expr).map_children(|part| {
             let (part, typed) = self.resolve(part)?;
@@ -79,6 +81,14 @@ impl<'a> ExprScope<'a> {
         cancellation::check()?;
         let mut expr = resolved.data;
         check_rounding(&mut expr, &parts);
+        if let Expr::InList(test) = &mut expr
+            && parts[0].data_type == ArrowType::Float32
+        {
+            round_constants(
+                &mut Operand::all(&mut test.list, &mut parts[1..]),
+                was_array,
+            );
+        }
         let is_instant = returns_instant(&expr, &parts);
         json_values::resolve_call_keys(&mut expr, &parts);
         let zone = Zone::of_session();
@@ -124,9 +134,6 @@ impl<'a> ExprScope<'a> {
             }
             Expr::InList(test) => {
                 let mut operands = Operand::all(once(&mut *test.expr).chain(&mut test.list), parts);
-                if *operands[0].data_type() == ArrowType::Float32 {
-                    round_constants(&mut operands[1..]);
-                }
                 unify(&mut operands, CoercionContext::Comparison)?;
             }
             Expr::Between(test) => {
