@@ -216,7 +216,7 @@ fn leaf(rng: &mut SeededRng, kind: Kind) -> String {
             "j",
             "(j->>'a')",
             "(j->'a')",
-            "(j->0)",
+            "(j->1)",
         ],
         Kind::Time => &[
             "ts",
