@@ -233,7 +233,7 @@ impl Conn {
                 "a connection can have at most {} subscriptions",
                 self.options.subscriptions_max
             );
-            return self.reject_subscription(
+            return self.fail_without_slot(
                 id,
                 LiveErrorCode::SubscriptionLimitExceeded,
                 &message,
@@ -254,7 +254,7 @@ impl Conn {
         let mut charge = self.queue.charge(Memory::Subscriptions);
         if let Err(limit) = charge.try_resize(SUBSCRIPTION_BYTES + request.sql.len()) {
             let code = LiveErrorCode::SubscriptionLimitExceeded;
-            return self.reject_subscription(request.id, code, &limit.to_string());
+            return self.fail_without_slot(request.id, code, &limit.to_string());
         }
         let slot = self.subscriptions.begin(request.id.clone(), resync, charge);
         if request.waits_for_schema && resync.is_none() {
@@ -343,7 +343,7 @@ impl Conn {
             .access_error(&registration.feed, self.auth.caller())
         {
             Some((code, message)) if !request.waits_for_schema => {
-                self.reject_subscription(request.id, code, &message)
+                self.fail_without_slot(request.id, code, &message)
             }
             _ => self.begin(request, resync, now),
         }
@@ -355,7 +355,7 @@ impl Conn {
         let registration = sub.registration?;
         let Ok(params) = registration.feed.params() else {
             let message = "a parameter has too many levels of nesting";
-            self.reject_subscription(sub.id, LiveErrorCode::InvalidSql, message);
+            self.fail_without_slot(sub.id, LiveErrorCode::InvalidSql, message);
             return None;
         };
         let request = SubscribeRequest {

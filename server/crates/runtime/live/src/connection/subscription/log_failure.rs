@@ -20,7 +20,7 @@ impl ActiveSubscription {
 
 impl Conn {
     /// Fails a subscription that has no slot.
-    pub(super) fn reject_subscription(
+    pub(super) fn fail_without_slot(
         &mut self,
         id: SubscriptionId,
         code: LiveErrorCode,
