@@ -111,6 +111,10 @@ fn type_of(expr: &Expr, schema: &DFSchema) -> Option<ParameterType> {
     let (_, field) = expr.to_field(schema).ok()?;
     let data_type = match field.data_type() {
         ArrowType::List(_) => DataType::Json,
+        // Its result has nanoseconds until the plan is finished.
+        _ if matches!(expr, Expr::ScalarFunction(call) if call.name() == "to_timestamp") => {
+            DataType::DateTime
+        }
         own => kalam_type(&field).or_else(|| own.is_integer().then_some(DataType::BigInt))?,
     };
     Some(ParameterType::of(data_type, declared_type(&field).as_ref()))
