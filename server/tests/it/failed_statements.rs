@@ -46,6 +46,15 @@ async fn no_literal_or_parameter_is_logged() {
     }
     let rows = log(&node, "*").await;
     assert_eq!(rows.as_array().unwrap().len(), 2 * statements.len());
+    let misquoted = r#"SELECT * FROM "canary""#;
+    node.sql("ann", misquoted).await;
+    node.sql("ann", r#"DELETE FROM "canary"."canary""#).await;
+    let mut socket = Client::open(&node, "ann").await;
+    socket.request("s", misquoted, json!({})).await;
+    socket.error_of("s").await;
+    drop(socket);
+    let rows = log(&node, "*").await;
+    assert_eq!(rows.as_array().unwrap().len(), 2 * statements.len() + 3);
     assert!(!rows.to_string().contains("canary"), "{rows:#}");
     let first = &log(&node, "user_id, query, error_code").await[0];
     let query = "INSERT INTO notes VALUES (?, …)";

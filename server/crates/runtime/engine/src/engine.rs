@@ -379,7 +379,10 @@ impl Engine {
 
     /// Runs the retention job now, including the work that is otherwise done once per hour. Blocks.
     pub fn apply_retention(&self) -> Result<(), Error> {
-        self.retention.run_now()
+        self.retention.run_now()?;
+        // A purge is complete once the file of the log is rewritten.
+        self.save_statement_log();
+        Ok(())
     }
 
     /// Returns whether the expiry of data ignores a recent forward jump of the clock.

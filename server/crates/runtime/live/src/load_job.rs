@@ -224,10 +224,11 @@ impl SubscriptionFailure {
     /// Returns the message if it names only objects and limits. Other messages can quote values.
     pub(crate) fn loggable_reason(&self) -> Option<String> {
         use LiveErrorCode as C;
-        matches!(
-            self.code,
-            C::NotFound | C::Unauthorized | C::SubscriptionLimitExceeded
-        )
+        let hides_names = self.sql.as_ref().is_some_and(|sql| sql.contains("\"?\""));
+        match self.code {
+            C::NotFound => !hides_names,
+            code => matches!(code, C::Unauthorized | C::SubscriptionLimitExceeded),
+        }
         .then(|| self.message.clone())
     }
 

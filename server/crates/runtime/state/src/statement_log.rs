@@ -296,6 +296,12 @@ pub fn redacted(sql: &str) -> String {
     redacted_with(sql, QuotedNames::Hidden)
 }
 
+/// Works like [`redacted`] for SQL that names a missing table.
+#[must_use]
+pub fn redacted_without_quoted_names(sql: &str) -> String {
+    redacted_with(sql, QuotedNames::AllHidden)
+}
+
 pub(crate) fn redacted_with(sql: &str, quoted: QuotedNames) -> String {
     // Only the start is tokenized, unless it ends inside a string.
     let start = &sql[..sql.floor_char_boundary(2 * SQL_BYTES_MAX)];

@@ -14,6 +14,8 @@ pub enum QuotedNames {
     Shown,
     /// A quoted name becomes `"?"`, unless it is qualified, a qualifier, a table, or in the column list of an INSERT.
     Hidden,
+    /// Every quoted name becomes `"?"`. For a statement that names a missing table.
+    AllHidden,
 }
 
 /// Returns the first `tokens_max` tokens of a statement on one line, with `?` for each literal. A list of literals
@@ -38,8 +40,9 @@ pub fn redact_literals(text: &str, tokens_max: usize, quoted: QuotedNames) -> Op
         let is_qualifier = tokens
             .peek()
             .is_some_and(|next| next.token == Token::Period);
-        let is_name = expects_name || is_in_insert_target || is_qualifier;
-        let is_hidden = quoted == QuotedNames::Hidden
+        let is_name = quoted != QuotedNames::AllHidden
+            && (expects_name || is_in_insert_target || is_qualifier);
+        let is_hidden = quoted != QuotedNames::Shown
             && matches!(&token, Token::Word(word) if word.quote_style.is_some());
         match unless_literal(&token) {
             Some(_) if is_hidden && !is_name => redacted.extend([space, "\"?\""]),

@@ -49,7 +49,12 @@ impl Executor {
             })
         });
         let has_secrets = |one: &Prepared| one.parsed.statement.properties().has_secrets;
-        let sql = logged_text(&request.sql, statements, Names::Shown(QuotedNames::Hidden));
+        let quoted = if is_missing_table(error) {
+            QuotedNames::AllHidden
+        } else {
+            QuotedNames::Hidden
+        };
+        let sql = logged_text(&request.sql, statements, Names::Shown(quoted));
         let is_number = |id: &&str| id.bytes().all(|byte| byte.is_ascii_digit());
         let new_id = request_id.filter(is_number).and_then(|_| new_request_id());
         let user = caller.actor.as_ref().unwrap_or(&caller.user);
@@ -65,27 +70,33 @@ impl Executor {
     }
 }
 
+const fn is_missing_table(error: &ServerError) -> bool {
+    matches!(
+        error.code,
+        ErrorCode::TableNotFound | ErrorCode::NamespaceNotFound
+    )
+}
+
 /// Returns the message if it names only objects and limits. Other messages can quote values, so they are replaced with the
 /// violated constraint or the name of the condition.
 fn reason(error: &ServerError, logged_sql: &str) -> Option<String> {
+    let hides_names = logged_sql.contains("\"?\"");
     // An unknown column that the logged SQL lacks is a string in the wrong quotes.
     let shows_column = || {
         let column = error.fields.subject.as_deref();
-        !logged_sql.contains("\"?\"")
-            || column.is_some_and(|name| logged_sql.replace('"', "").contains(name))
+        !hides_names || column.is_some_and(|name| logged_sql.replace('"', "").contains(name))
     };
     let names_objects = matches!(
         error.code,
         ErrorCode::PermissionDenied
-            | ErrorCode::TableNotFound
-            | ErrorCode::NamespaceNotFound
             | ErrorCode::QuotaExceeded
             | ErrorCode::StatementTimeout
             | ErrorCode::ResultTooLarge
-    ) || (matches!(
-        error.fields.kind,
-        Some(ErrorKind::UndefinedColumn | ErrorKind::AmbiguousColumn)
-    ) && shows_column());
+    ) || (is_missing_table(error) && !hides_names)
+        || (matches!(
+            error.fields.kind,
+            Some(ErrorKind::UndefinedColumn | ErrorKind::AmbiguousColumn)
+        ) && shows_column());
     let condition = || {
         Some(
             serde_json::to_value(error.fields.kind?)
