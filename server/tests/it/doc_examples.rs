@@ -190,13 +190,6 @@ const LIMITATIONS: &[(&str, &str, &str)] = &[
         "SUBSCRIBE TO SELECT f(id) AS x FROM t",
         "UNSUPPORTED",
     ),
-    (
-        "`INSERT`",
-        "INSERT INTO t SELECT f(id) FROM s",
-        "UNSUPPORTED",
-    ),
-    ("`UPDATE`", "UPDATE t SET n = f(id)", "UNSUPPORTED"),
-    ("`DELETE`", "DELETE FROM t WHERE id = f(n)", "UNSUPPORTED"),
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -17,7 +17,8 @@
 //! | `cluster` | The `Cluster` trait: linearizable reads, the leader, and calls to other nodes. |
 //! | `fresh_ids` | The values of `SNOWFLAKE_ID()` and the other functions that generate ids. |
 //! | `failpoint` | Random pauses with which the stress test widens races. |
-//! | `statement_log`, `statement_totals` | The log of failed and slow operations, and the totals per statement. |
+//! | `statement_totals` | The totals per statement. |
+//! | `statement_log` | The log of failed and slow operations. |
 //! | `injected_bugs` | Bugs that tests inject to prove that they would detect them. |
 //! | `options` | The settings that an engine is opened with. |
 //! | `error` | The error type of this crate, `kalam-live`, `kalam-jobs` and `kalam-engine`. |
