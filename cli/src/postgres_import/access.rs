@@ -166,16 +166,23 @@ async fn keep_closed(
     plan: &Plan,
     subject: &Subject,
 ) -> Result<(&'static str, String), Error> {
-    let state = match subject.kind {
+    let (state, sql) = match subject.kind {
         SubjectKind::Table => return Ok(("the table is closed to users", opening(subject))),
         SubjectKind::Command => return Ok(("the command is closed to users", opening(subject))),
         SubjectKind::Routine => {
             let grant = subject.grant.clone().unwrap_or_default();
             return Ok(("the routine is closed to users", grant));
         }
-        SubjectKind::View => "the view is left out",
-        SubjectKind::Hook => "the procedure is left out",
+        // The views that read this one inherit its doubts, so they are left out too, in any order.
+        SubjectKind::View => (
+            "the view is left out",
+            format!("DROP VIEW IF EXISTS {} CASCADE", subject.name),
+        ),
+        SubjectKind::Hook => (
+            "the procedure is left out",
+            format!("DROP {}", subject.object),
+        ),
     };
-    execute(client, &format!("DROP {}", subject.object)).await?;
+    execute(client, &sql).await?;
     Ok((state, plan.replacement(&subject.object)))
 }
