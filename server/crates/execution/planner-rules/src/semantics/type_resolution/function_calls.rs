@@ -226,7 +226,9 @@ pub(super) fn aggregate(
                 correct_for_intervals(function);
             }
         }
-        ("percentile_cont", [number, ..]) if *number.data_type() == ArrowType::Float32 => {
+        ("percentile_cont", [number, ..])
+            if *number.data_type() == ArrowType::Float32 || number.is_decimal() =>
+        {
             number.cast(&ArrowType::Float64);
             inexact_arguments(args);
         }
