@@ -29,7 +29,7 @@ DELETE FROM lists WHERE id = {n}
 INSERT INTO lists VALUES ({n}, '{w}')
 ALTER TABLE items ADD COLUMN IF NOT EXISTS size int GENERATED ALWAYS AS (length(name) + id) STORED
 ALTER TABLE items DROP COLUMN IF EXISTS size
-ALTER TABLE items RENAME price TO cost; UPDATE items SET cost = {n} WHERE id = {n}; ALTER TABLE items RENAME cost TO price
+ALTER TABLE items RENAME price TO cost; CREATE OR REPLACE FUNCTION count_edit() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.edits := NEW.edits + 1;NEW.cost := NEW.cost + 0.25;RETURN NEW;END $$; UPDATE items SET cost = {n} WHERE id = {n}; ALTER TABLE items RENAME cost TO price; CREATE OR REPLACE FUNCTION count_edit() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.edits := NEW.edits + 1;NEW.price := NEW.price + 0.25;RETURN NEW;END $$
 CREATE TRIGGER count_edit BEFORE UPDATE OF total, price ON items FOR EACH ROW EXECUTE FUNCTION count_edit()
 DROP TRIGGER count_edit ON items
 SELECT id FROM items WHERE words @@ to_tsquery('english', 'cat | run & !{w}') ORDER BY id
