@@ -27,8 +27,8 @@ use super::constraints::owner_column;
 use super::rollback::Rollback;
 use super::views::dependents;
 use super::{
-    column_definition, constraints, definition_change, rename_table, require_permission, sequences,
-    tables, triggers,
+    column_definition, constraints, definition_change, rename_dependents, rename_table,
+    require_permission, sequences, tables, triggers,
 };
 
 /// The maximum number of attempts when the table is altered concurrently.
@@ -55,6 +55,18 @@ pub(crate) async fn run(
         AlterTable::RenameColumn { .. } => dependents::bind_to(env, &table.def).await?,
         _ => {}
     }
+    let changes = match change {
+        AlterTable::Several(changes) => changes.as_slice(),
+        _ => std::slice::from_ref(change),
+    };
+    for change in changes {
+        if let AlterTable::AddColumn { column, .. } = change {
+            Box::pin(definition_change::run(env, |builder| {
+                rename_dependents::prepare_for_column(env, builder, table.def.number, column)
+            }))
+            .await?;
+        }
+    }
     let target = table.def.id.to_string();
     let altering = Box::pin(async {
         match change {
@@ -76,10 +88,6 @@ pub(crate) async fn run(
         Outcome::Altered(table) => {
             let id = &table.def.id;
             let mut result = env.message(format!("Table '{id}' altered successfully"));
-            let changes = match change {
-                AlterTable::Several(changes) => changes.as_slice(),
-                _ => std::slice::from_ref(change),
-            };
             for change in changes {
                 if let AlterTable::AddColumn { column, .. } = change {
                     column_definition::add_identity_notice(

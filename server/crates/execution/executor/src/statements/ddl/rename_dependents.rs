@@ -1,5 +1,7 @@
 //! Makes the definitions that name a table or column follow its rename, in the same command. The table's own CHECK constraints,
 //! generated columns and trigger conditions follow with every change of its columns, and views through their bindings.
+//!
+//! A new column also brings a name into scope, which must not capture a name in a policy's function.
 
 mod new_name;
 mod trigger_functions;
@@ -10,11 +12,14 @@ use std::sync::Arc;
 use kalam_engine::{Catalog, Table};
 use kalam_model::routine::Language;
 use kalam_model::topic::TopicDef;
-use kalam_model::{Policy, Rename, RoutineDef, TableDef, TableId};
+use kalam_model::{Policy, Rename, RoutineDef, TableDef, TableId, TableNumber};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
+use kalam_sql::statement::NewColumn;
 
 use self::new_name::NewName;
+use super::alter_table::next_version;
+use super::column_definition;
 use super::definition_change::ChangeBuilder;
 use super::policies::definition::recompiled;
 use super::views::table_rename;
@@ -46,6 +51,31 @@ pub(super) fn add(
     check_policies(env, &name, &catalog.with_change(&builder.change))
 }
 
+/// Qualifies the names in policies' functions that `column` would capture once it is added. The functions keep their meaning, so this
+/// change can precede ADD COLUMN, which may take several commands.
+pub(super) fn prepare_for_column(
+    env: &StatementEnv<'_>,
+    builder: &mut ChangeBuilder<'_>,
+    table: TableNumber,
+    column: &NewColumn,
+) -> Result<(), Error> {
+    let catalog = Arc::clone(&builder.catalog);
+    let table = catalog.table_by_number(table).ok_or(Error::Conflict)?;
+    let mut new = next_version(env, table);
+    let is_mentioned = |def: &RoutineDef| new_name::mentions(&def.body, &column.name);
+    if new.column_index(&column.name).is_some() || !policy_functions(&catalog).any(is_mentioned) {
+        return Ok(());
+    }
+    let added = column_definition::define(env, new.next_column, column)?;
+    new.next_column.0 += 1;
+    new.append_column(added);
+    let name = NewName::of_added_column(&catalog, &table.def, &new, &column.name);
+    follow_in_policy_functions(builder, &name)?;
+    let mut with_column = builder.change.clone();
+    with_column.tables.push(new.clone());
+    check_policies(env, &name, &catalog.with_change(&with_column))
+}
+
 fn follow_in_policies(builder: &mut ChangeBuilder<'_>, name: &NewName<'_>) -> Result<(), Error> {
     for table in name.catalog.tables() {
         let def = &*table.def;
@@ -60,7 +90,7 @@ fn follow_in_policies(builder: &mut ChangeBuilder<'_>, name: &NewName<'_>) -> Re
             // A condition that is printed again may no longer show why it is closed.
             if (old.conditions()).any(|one| name.catalog.why_closed(def, one).is_some()) {
                 let hint = "correct that policy with ALTER POLICY first";
-                return Err(breaks(def, old, "it has an outdated condition", hint));
+                return Err(breaks(name, def, old, "it has an outdated condition", hint));
             }
             if let Some(policies) = &mut builder.table(table).policies {
                 policies[at] = new;
@@ -75,10 +105,8 @@ fn follow_in_policy_functions(
     builder: &mut ChangeBuilder<'_>,
     name: &NewName<'_>,
 ) -> Result<BTreeSet<TableId>, Error> {
-    let policies = (name.catalog.tables()).flat_map(|table| table.def.each_policy());
-    let called = policies.flat_map(|policy| &policy.expansion.functions);
     let mut followed = BTreeSet::new();
-    for def in called.filter_map(|id| name.catalog.routine(id)) {
+    for def in policy_functions(name.catalog) {
         if def.language == Language::Sql
             && followed.insert(def.id.clone())
             && let Some(body) = name.in_function(def)?
@@ -90,6 +118,13 @@ fn follow_in_policy_functions(
         }
     }
     Ok(followed)
+}
+
+/// Returns the functions that each policy calls, directly or not.
+fn policy_functions(catalog: &Catalog) -> impl Iterator<Item = &RoutineDef> {
+    let policies = catalog.tables().flat_map(|table| table.def.each_policy());
+    let called = policies.flat_map(|policy| &policy.expansion.functions);
+    called.filter_map(|id| catalog.routine(id).map(|def| &**def))
 }
 
 fn changed_topics(name: &NewName<'_>) -> Result<Vec<TopicDef>, Error> {
@@ -129,7 +164,7 @@ fn check_policies(env: &StatementEnv<'_>, name: &NewName<'_>, next: &Catalog) ->
                     Ok(_) => "a name would get another meaning".to_owned(),
                     Err(cause) => cause.to_string(),
                 };
-                return Err(breaks(old, &before, &cause, HINT));
+                return Err(breaks(name, old, &before, &cause, HINT));
             }
         }
     }
@@ -140,10 +175,22 @@ fn has_same_checks(one: &Policy, other: &Policy) -> bool {
     (one.conditions().map(|own| &own.root)).eq(other.conditions().map(|own| &own.root))
 }
 
-fn breaks(table: &TableDef, policy: &Policy, cause: &str, hint: &'static str) -> Error {
+fn breaks(
+    name: &NewName<'_>,
+    table: &TableDef,
+    policy: &Policy,
+    cause: &str,
+    hint: &'static str,
+) -> Error {
     let message = format!(
-        "the rename would break policy '{}' on `{}`: {cause}",
-        policy.name, table.id
+        "the {} would break policy '{}' on `{}`: {cause}",
+        if name.from == name.to {
+            "new column"
+        } else {
+            "rename"
+        },
+        policy.name,
+        table.id
     );
     kalam_sql::Error::invalid_with_hint(message, hint).into()
 }

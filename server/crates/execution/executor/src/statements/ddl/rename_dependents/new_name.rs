@@ -21,7 +21,7 @@ use kalam_sql::{
     PublicSchema, code_pieces, column_identifier, fold, from_items, policy_renames, walk,
 };
 
-/// The rename of a table, or of one of its columns.
+/// The rename of a table, or of one of its columns. For an added column, `from` equals `to`.
 pub(super) struct NewName<'a> {
     /// The definitions before the rename.
     pub catalog: &'a Catalog,
@@ -63,6 +63,21 @@ impl<'a> NewName<'a> {
             from,
             to,
         })
+    }
+
+    pub const fn of_added_column(
+        catalog: &'a Catalog,
+        old: &'a TableDef,
+        new: &'a TableDef,
+        column: &'a str,
+    ) -> Self {
+        Self {
+            catalog,
+            old,
+            new,
+            from: column,
+            to: column,
+        }
     }
 
     pub fn is_of_table(&self) -> bool {
@@ -119,9 +134,13 @@ impl<'a> NewName<'a> {
 
     /// The new name counts too, because the rename can change what it refers to.
     fn is_mentioned(&self, sql: &str) -> bool {
-        let (_, pieces) = code_pieces(sql);
-        (pieces.iter()).any(|piece| is_name(piece, self.from) || is_name(piece, self.to))
+        mentions(sql, self.from) || mentions(sql, self.to)
     }
+}
+
+pub(super) fn mentions(sql: &str, name: &str) -> bool {
+    let (_, pieces) = code_pieces(sql);
+    pieces.iter().any(|piece| is_name(piece, name))
 }
 
 /// Returns whether a lexical piece is the identifier `name`.
