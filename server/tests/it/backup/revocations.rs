@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tempfile::tempdir;
 
 use super::point_in_time::{shipped, start};
-use super::{back_up, command, quoted, restore, restored, rows};
+use super::{back_up, command, failure, quoted, restore, restored, rows};
 use crate::harness::ServerProcess;
 
 const OLD: &str = "the old password";
@@ -215,6 +215,9 @@ async fn a_staging_copy_accepts_no_credential_and_runs_no_connector() {
     }
     let states = rows(&copy.session(), "SELECT state FROM system.connectors").await;
     assert_eq!(states, json!([["stopped"]]));
+    let refresh = format!("RESTORE DATABASE FROM {}", quoted(dir.path()));
+    let error = failure(&copy.session(), &refresh, "UNSUPPORTED").await;
+    assert!(error.contains("staging copy"), "{error}");
 
     copy.sql_ok(&format!("ALTER USER 'kept' SET PASSWORD '{NEW}'"))
         .await;

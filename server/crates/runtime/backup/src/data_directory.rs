@@ -34,8 +34,11 @@ pub const JWT_SECRET: &str = "jwt-secret";
 /// The file with the key that encrypts storage credentials.
 pub const STORAGE_KEY: &str = "storage-key";
 
-/// The empty file that marks a database which was restored without credentials.
+/// The empty file that keeps production's settings from a database which was restored without credentials.
 pub const STAGING_COPY: &str = "staging-copy";
+
+/// The empty file that keeps RESTORE DATABASE from such a database. It stays when an operator deletes [`STAGING_COPY`] to allow a setting.
+pub(crate) const WITHOUT_CREDENTIALS: &str = "without-credentials";
 
 /// The key files that a backup contains.
 pub(crate) const KEYS: [&str; 2] = [JWT_SECRET, STORAGE_KEY];
@@ -52,7 +55,7 @@ const INSTALLING: &str = "restore-installing";
 const SET_ASIDE: &str = "replaced-unfinished";
 
 /// The entries that belong to the database that a restore replaces.
-const REPLACED_ENTRIES: [&str; 8] = [
+const REPLACED_ENTRIES: [&str; 9] = [
     DATABASE_DIR,
     STORAGE_DIR,
     JWT_SECRET,
@@ -60,6 +63,7 @@ const REPLACED_ENTRIES: [&str; 8] = [
     NODE_RECORD,
     REVOCATIONS,
     STAGING_COPY,
+    WITHOUT_CREDENTIALS,
     "exports",
 ];
 
@@ -157,8 +161,11 @@ pub(crate) fn check_empty(data: &Path) -> Result<(), Error> {
     Err(Error::NotEmpty { path })
 }
 
-/// Fails if the current data could not be moved aside.
+/// Fails if the current data is a staging copy, or could not be moved aside.
 pub(crate) fn check_replaceable(data: &Path) -> Result<(), Error> {
+    if data.join(WITHOUT_CREDENTIALS).exists() {
+        return Err(Error::StagingCopy);
+    }
     let device = fs::metadata(data).map_err(at(data))?.dev();
     for path in [DATABASE_DIR, STORAGE_DIR].map(|name| data.join(name)) {
         if fs::symlink_metadata(&path).is_ok_and(|found| found.dev() != device) {

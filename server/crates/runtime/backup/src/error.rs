@@ -98,6 +98,10 @@ pub enum Error {
         path.display()
     )]
     MountPoint { path: PathBuf },
+    #[error(
+        "this database is a staging copy, and RESTORE DATABASE would give it the backup's credentials: run `kalamdb-server restore --without-credentials` with a new data directory"
+    )]
+    StagingCopy,
     #[error("backups need a data directory, but the database is in memory")]
     InMemory,
     #[error("the job was cancelled")]
@@ -135,6 +139,7 @@ impl Error {
             | Self::Interrupted { .. } => ErrorCode::StorageUnavailable,
             Self::NewerVersion { .. }
             | Self::MountPoint { .. }
+            | Self::StagingCopy
             | Self::InMemory
             | Self::SplitCluster => ErrorCode::Unsupported,
             Self::GroupsDisagree | Self::NotLeader => ErrorCode::ClusterUnavailable,

@@ -13,7 +13,7 @@ use kalam_store::restored_database::{self, Detached};
 use kalam_store::{LastSeqs, Snapshot, Store, StoreOptions, Sync, raft_groups, replicated_keys};
 
 use crate::data_directory::{
-    self, DATABASE_DIR, KEYS, STAGING_COPY, STORAGE_DIR, ScratchDirectory,
+    self, DATABASE_DIR, KEYS, STAGING_COPY, STORAGE_DIR, ScratchDirectory, WITHOUT_CREDENTIALS,
 };
 use crate::error::{Error, at};
 use crate::manifest::{self, BackupFile, BackupInfo, FileKind};
@@ -137,7 +137,9 @@ pub(crate) fn stage(
         download.storage(&detached, &logged_files)?;
         // New keys invalidate the original's signed links, and keep its connectors' secrets unreadable.
         if accounts == RestoredAccounts::WithoutCredentials {
-            private_files::replace(&target.join(STAGING_COPY), b"", Sync::Yes)?;
+            for marker in [STAGING_COPY, WITHOUT_CREDENTIALS] {
+                private_files::replace(&target.join(marker), b"", Sync::Yes)?;
+            }
             private_files::sync(target)?;
         } else {
             download.keys()?;
