@@ -4,7 +4,6 @@
 //! For a row whose owner's purge is pending, ON_PURGE takes precedence over a foreign key on the owner column. The outcome of
 //! a purge therefore does not depend on the order of its deletes.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use kalam_engine::{ForeignKeyLink, ReadView, Table};
@@ -40,11 +39,9 @@ pub(super) async fn expand(
     }
     let view = env.read_view();
     let id = write_set.slice(table, scope);
-    let [deleted, mut updated] = write_set
+    let [mut deleted, mut updated] = write_set
         .replaced_keys(id)
         .map(|keys| vec![(table.def.number, keys)]);
-    // PostgreSQL runs all foreign keys of a table before those of its children, which decides what RESTRICT sees.
-    let mut deleted = VecDeque::from(deleted);
     let mut cascade = Cascade {
         env,
         view: &view,
@@ -54,27 +51,23 @@ pub(super) async fn expand(
     };
     // Deletes come first, so that a row that both actions reach is never checked as an update.
     let mut detached = Vec::new();
-    while let Some((parent, keys)) = deleted.pop_front() {
-        for link in view.catalog.foreign_keys().referencing(parent) {
-            let on_purge = cascade.overriding_action(link)?;
-            if !link.on_delete.changes_children() && on_purge.is_none() {
-                // `apply` checks only the children that no cascade has deleted. A purge is never blocked.
-                if link.on_delete == OnDelete::Restrict
-                    && !env.routines.deletes_purged_children
-                    && older_key(link).is_none()
-                {
-                    let keys = cascade.parent_keys(link, &keys).await?;
-                    cascade.check_no_children(link, &link.name, &keys).await?;
+    // As in PostgreSQL, the cascades proceed level by level. The checks of a level precede its cascades, so that the order of the
+    // foreign keys, which a dump changes, cannot decide whether a row is protected.
+    while !deleted.is_empty() {
+        let (level, mut actions) = (std::mem::take(&mut deleted), Vec::new());
+        for (parent, keys) in &level {
+            for link in view.catalog.foreign_keys().referencing(*parent) {
+                let on_purge = cascade.overriding_action(link)?;
+                if on_purge.is_some() || cascade.check_delete(link, keys).await? {
+                    actions.push((link, keys, on_purge));
                 }
-                continue;
             }
-            let keys = cascade.parent_keys(link, &keys).await?;
-            if on_purge.is_none() && cascade.yields_to_older_key(link, &keys).await? {
-                continue;
-            }
+        }
+        for (link, keys, on_purge) in actions {
+            let keys = cascade.parent_keys(link, keys).await?;
             if !keys.is_empty() && (link.on_delete == OnDelete::Cascade || on_purge.is_some()) {
                 let children = cascade.delete_children(link, &keys, on_purge).await?;
-                deleted.push_back((link.child_number(), children));
+                deleted.push((link.child_number(), children));
             }
             let columns = match (&link.on_delete, on_purge) {
                 (OnDelete::SetNull(columns), _) => columns.as_slice(),
@@ -136,23 +129,31 @@ struct Cascade<'a, 'e> {
 }
 
 impl Cascade<'_, '_> {
-    /// Returns whether an older foreign key handles the children of `parents`, and fails if it forbids their delete. PostgreSQL
-    /// runs foreign keys in the order of their creation, whereas `apply` would cascade first. A purge is never blocked.
-    async fn yields_to_older_key(
+    /// Fails if `link` forbids the delete of the rows with these primary keys, which `apply` would check only after the cascades.
+    /// Returns whether the link's action changes their children. A purge is never blocked.
+    ///
+    /// As in PostgreSQL, the oldest of several foreign keys with the same references decides.
+    async fn check_delete(
         &mut self,
         link: &ForeignKeyLink,
-        parents: &[RowKey],
+        keys: &[RowKey],
     ) -> Result<bool, Error> {
-        let env = self.env;
-        let older = older_key(link).filter(|_| !env.routines.deletes_purged_children);
-        let Some((constraint, key)) = older else {
-            return Ok(false);
-        };
-        if !key.on_delete.changes_children() {
-            self.check_no_children(link, &constraint.name, parents)
-                .await?;
+        let changes_children = link.on_delete.changes_children();
+        let is_restrict = link.on_delete == OnDelete::Restrict;
+        if self.env.routines.deletes_purged_children || !(changes_children || is_restrict) {
+            return Ok(changes_children);
         }
-        Ok(true)
+        let blocking = match older_key(link) {
+            None if changes_children => return Ok(true),
+            None => &link.name,
+            Some((constraint, key)) if changes_children && !key.on_delete.changes_children() => {
+                &constraint.name
+            }
+            Some(_) => return Ok(false),
+        };
+        let parents = self.parent_keys(link, keys).await?;
+        self.check_no_children(link, blocking, &parents).await?;
+        Ok(false)
     }
 
     /// Fails with a violation of `constraint` if a row that is not deleted yet references one of `parents`.

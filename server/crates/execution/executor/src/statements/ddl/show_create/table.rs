@@ -24,7 +24,9 @@ pub(crate) fn statements(catalog: &Catalog, caller: &Caller, table: &Table) -> T
     let name = qualified(&def.id);
     let mut elements = Vec::from_iter(def.visible_columns().iter().map(|one| column(def, one)));
     let (mut foreign_keys, mut unvalidated_checks) = (Vec::new(), Vec::new());
-    for constraint in constraints::describe(catalog, caller, table) {
+    let mut described = constraints::describe(catalog, caller, table);
+    described.sort_by_cached_key(|constraint| older_foreign_keys(def, &constraint.name));
+    for constraint in described {
         let named = format!(
             "CONSTRAINT {} {}",
             identifier(&constraint.name),
@@ -266,6 +268,17 @@ fn privileges(def: &TableDef) -> Vec<String> {
             ]
         }
     }
+}
+
+/// Counts the foreign keys that must be created before the constraint `name`, because the oldest on the same columns decides a delete.
+fn older_foreign_keys(def: &TableDef, name: &str) -> usize {
+    let Some((_, own)) = def.foreign_keys().find(|(one, _)| one.name == name) else {
+        return 0;
+    };
+    def.foreign_keys()
+        .take_while(|(one, _)| one.name != name)
+        .filter(|(_, key)| (key.parent, &key.columns) == (own.parent, &own.columns))
+        .count()
 }
 
 /// Counts the full-text indexes that must be created before `index`, because a search uses a column's oldest one.
