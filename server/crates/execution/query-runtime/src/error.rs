@@ -610,7 +610,7 @@ impl Error {
             }
             Self::Engine(kalam_engine::Error::NeededByPolicy { policy, table }) => {
                 let policy = quote::identifier(policy);
-                Some(format!("DROP POLICY {policy} ON {table} first"))
+                Some(format!("first change the condition with ALTER POLICY {policy} ON {table}; dropping the policy can expose rows"))
             }
             Self::Engine(kalam_engine::Error::NoLeader | kalam_engine::Error::Lagging) => {
                 Some("try again, or send the request to another node".to_owned())

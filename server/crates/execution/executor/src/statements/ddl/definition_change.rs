@@ -200,5 +200,6 @@ fn breaks(table: &TableDef, policy: &Policy, cause: &Error) -> Error {
         "the statement would break policy '{}' on `{}`: {cause}",
         policy.name, table.id
     );
-    kalam_sql::Error::invalid_with_hint(message, "alter or drop that policy first").into()
+    let hint = "first change the condition with ALTER POLICY; dropping the policy can expose rows";
+    kalam_sql::Error::invalid_with_hint(message, hint).into()
 }
