@@ -14,7 +14,7 @@ use kalam_query_runtime::Error;
 use kalam_query_runtime::names::visibility;
 use kalam_sql::ast::{
     ExcludeSelectItem, Expr, Ident, ObjectName, ObjectNamePart, Query, Select, SelectItem,
-    SelectItemQualifiedWildcardKind, TableAlias, TableFactor, VisitorMut,
+    SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableFactor, VisitorMut,
 };
 use kalam_sql::from_items::{self, NamedItem};
 use kalam_sql::parse::call::parse_unchecked_query;
@@ -54,11 +54,13 @@ fn current_query(catalog: &Catalog, view: &ViewDef) -> Result<String, Error> {
     if subqueries.is_empty() {
         return Ok(view.shown_query().to_owned());
     }
-    let mut query = parse_unchecked_query(view.shown_query())?;
+    let original = parse_unchecked_query(view.shown_query())?;
+    let mut query = original.clone();
     let mut replacer = TableReplacer {
         namespace: &view.id.namespace,
         subqueries,
-        selects_seq: usage.names.contains(SEQ),
+        original: &original,
+        usage: &usage,
         scopes: Vec::new(),
     };
     let _ = walk::visit_mut(query.as_mut(), &mut replacer);
@@ -78,7 +80,10 @@ impl ColumnUsage {
         for (piece, text) in pieces(query).filter(|(piece, _)| *piece != Piece::Space) {
             match piece {
                 Piece::Word => names.extend([text.to_ascii_lowercase()]),
-                Piece::QuotedName => names.extend([text.trim_matches('"').to_owned()]),
+                Piece::QuotedName => {
+                    let name = text.get(1..text.len() - 1).unwrap_or_default();
+                    names.insert(name.replace("\"\"", "\""));
+                }
                 _ => {}
             }
             // The text is canonical, so keywords are in upper case.
@@ -133,7 +138,8 @@ fn original_columns(table: &Table, binding: &TableBinding, usage: &ColumnUsage) 
 struct TableReplacer<'a> {
     namespace: &'a Namespace,
     subqueries: BTreeMap<TableId, Box<Query>>,
-    selects_seq: bool,
+    original: &'a Query,
+    usage: &'a ColumnUsage,
     /// One entry for each enclosing query.
     scopes: Vec<CteScope>,
 }
@@ -168,6 +174,27 @@ impl TableReplacer<'_> {
         self.subquery(item.name).zip(alias)
     }
 
+    /// Removes the columns that the query does not name, so that the recreated view does not depend on them.
+    fn remove_unused_columns(&self, subquery: &mut Query, alias: &TableAlias) {
+        let is_row =
+            |expr: &Expr| matches!(expr, Expr::Identifier(name) if fold(name) == fold(&alias.name));
+        let is_used = |item: &SelectItem| match item {
+            SelectItem::UnnamedExpr(Expr::Identifier(name))
+            | SelectItem::ExprWithAlias { alias: name, .. } => {
+                self.usage.names.contains(&fold(name))
+            }
+            _ => true,
+        };
+        if !self.usage.is_implicit
+            && alias.columns.is_empty()
+            && !walk::any_expression(self.original, is_row)
+            && let SetExpr::Select(select) = &mut *subquery.body
+            && select.projection.iter().any(is_used)
+        {
+            select.projection.retain(is_used);
+        }
+    }
+
     /// Returns whether `namespace.table` names a replaced table, whose subquery has no namespace.
     fn is_replaced(&self, namespace: &Ident, table: &Ident) -> bool {
         let name = ObjectName::from(vec![namespace.clone(), table.clone()]);
@@ -197,7 +224,9 @@ impl VisitorMut for TableReplacer<'_> {
 
     fn post_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
         if let Some((subquery, alias)) = self.replacement(factor) {
-            *factor = from_items::subquery(Box::new(subquery.clone()), alias, false);
+            let mut subquery = Box::new(subquery.clone());
+            self.remove_unused_columns(&mut subquery, &alias);
+            *factor = from_items::subquery(subquery, alias, false);
         }
         ControlFlow::Continue(())
     }
@@ -228,7 +257,7 @@ impl VisitorMut for TableReplacer<'_> {
                 _ => continue,
             };
             // A wildcard omits the `_seq` of a table, but not that of a subquery.
-            if self.selects_seq {
+            if self.usage.names.contains(SEQ) {
                 let mut excluded = match options.opt_exclude.take() {
                     None => Vec::new(),
                     Some(ExcludeSelectItem::Single(name)) => vec![name],
