@@ -44,8 +44,21 @@ pub(super) async fn grant(
     for stage in [Stage::Access, Stage::Binding] {
         target.run_stage(plan, stage, report).await?;
     }
+    // Views and the sign-in procedure need no grant, so the closed ones are dropped before a table is opened.
+    let mut kept = subjects.clone();
+    kept.retain(|one| removal(one).is_some());
     // Each repetition has a doubt about one more table.
-    while !open_tables(target.client, &graph, &tables, report).await? {
+    loop {
+        for subject in std::mem::take(&mut kept) {
+            if graph.reasons_to_close(subject, report).is_empty() {
+                kept.push(subject);
+            } else if let Some(sql) = removal(subject) {
+                execute(target.client, &sql).await?;
+            }
+        }
+        if open_tables(target.client, &graph, &tables, report).await? {
+            break;
+        }
         close_tables(target.client, &tables).await?;
     }
     let mut review = Review::default();
@@ -53,7 +66,7 @@ pub(super) async fn grant(
         let reasons = graph.reasons_to_close(subject, report);
         match (reasons.first(), &subject.grant) {
             (Some(reason), _) => {
-                let (state, opening) = keep_closed(target.client, plan, subject).await?;
+                let (state, opening) = closed_state(plan, subject);
                 let object = format!("access to {}", subject.name);
                 report.lose(&object, format!("{state}, because {reason}"));
                 review.add(&subject.name, &reasons, &opening);
@@ -160,29 +173,29 @@ fn opening(subject: &Subject) -> String {
     format!("DROP POLICY IF EXISTS {}", closing_policy(subject))
 }
 
-/// Returns the subject's state, and the statement that opens it. Views and the sign-in procedure need no grant, so they are dropped.
-async fn keep_closed(
-    client: &Client,
-    plan: &Plan,
-    subject: &Subject,
-) -> Result<(&'static str, String), Error> {
-    let (state, sql) = match subject.kind {
-        SubjectKind::Table => return Ok(("the table is closed to users", opening(subject))),
-        SubjectKind::Command => return Ok(("the command is closed to users", opening(subject))),
-        SubjectKind::Routine => {
-            let grant = subject.grant.clone().unwrap_or_default();
-            return Ok(("the routine is closed to users", grant));
-        }
+/// Returns the statement that drops a closed view or sign-in procedure.
+fn removal(subject: &Subject) -> Option<String> {
+    match subject.kind {
         // The views that read this one inherit its doubts, so they are left out too, in any order.
-        SubjectKind::View => (
-            "the view is left out",
-            format!("DROP VIEW IF EXISTS {} CASCADE", subject.name),
+        SubjectKind::View => Some(format!("DROP VIEW IF EXISTS {} CASCADE", subject.name)),
+        SubjectKind::Hook => Some(format!("DROP {}", subject.object)),
+        SubjectKind::Table | SubjectKind::Command | SubjectKind::Routine => None,
+    }
+}
+
+/// Returns the state of a closed subject, and the statement that opens it.
+fn closed_state(plan: &Plan, subject: &Subject) -> (&'static str, String) {
+    match subject.kind {
+        SubjectKind::Table => ("the table is closed to users", opening(subject)),
+        SubjectKind::Command => ("the command is closed to users", opening(subject)),
+        SubjectKind::Routine => (
+            "the routine is closed to users",
+            subject.grant.clone().unwrap_or_default(),
         ),
+        SubjectKind::View => ("the view is left out", plan.replacement(&subject.object)),
         SubjectKind::Hook => (
             "the procedure is left out",
-            format!("DROP {}", subject.object),
+            plan.replacement(&subject.object),
         ),
-    };
-    execute(client, &sql).await?;
-    Ok((state, plan.replacement(&subject.object)))
+    }
 }
