@@ -25,6 +25,13 @@ pub enum MigrateError {
     Shortened { file: String, applied: usize },
     #[error("{place}: this statement was added after the file was applied")]
     Extended { place: String },
+    #[error("{mismatch}")]
+    Unfinished { mismatch: Box<Self> },
+    #[error("{mismatch}: this server has applied `{applied}`, which has the same number")]
+    OtherFile {
+        mismatch: Box<Self>,
+        applied: String,
+    },
     #[error("migration {version} was applied to this server, but the directory has no such file")]
     NoFile { version: i64 },
     #[error(
@@ -81,6 +88,13 @@ impl MigrateError {
             Self::Changed { .. } | Self::Shortened { .. } | Self::Extended { .. } => {
                 "restore the applied statements, and put the change into a new file with `kalam migrate new NAME`, or accept \
                  a correction with `kalam migrate repair FILE`"
+            }
+            Self::Unfinished { .. } => {
+                "the file is partly applied: restore its applied statements, and make the change in a statement after them"
+            }
+            Self::OtherFile { .. } => {
+                "restore the applied file, which may be on another branch, and move this file's SQL into a new file from \
+                 `kalam migrate new NAME`"
             }
             Self::NoFile { .. } => {
                 "update your copy of the directory, or pass `--project` if it belongs to another application"

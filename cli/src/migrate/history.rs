@@ -35,6 +35,8 @@ pub struct Progress {
     pub started_at: Option<i64>,
     /// The time at which the file was completed.
     pub applied_at: Option<i64>,
+    /// The name that the file had when it was completed.
+    name: Option<String>,
 }
 
 /// Returns whether the namespace holds the history of any project.
@@ -126,9 +128,11 @@ impl<'a> History<'a> {
         let mut records = BTreeMap::<i64, Progress>::new();
         let parse = |version: String| version.parse::<i64>().map_err(|_| self.invalid());
         // Files are read first, so that a completed file has all of its steps even while a runner is working.
-        let files = format!("SELECT version::TEXT AS digits, applied_at FROM {namespace}.files");
-        for (version, applied_at) in self.rows::<(String, i64)>(&files).await? {
-            records.entry(parse(version)?).or_default().applied_at = Some(applied_at);
+        let files =
+            format!("SELECT version::TEXT AS digits, name, applied_at FROM {namespace}.files");
+        for (version, name, applied_at) in self.rows::<(String, String, i64)>(&files).await? {
+            let progress = records.entry(parse(version)?).or_default();
+            (progress.name, progress.applied_at) = (Some(name), Some(applied_at));
         }
         let steps = format!(
             "SELECT version::TEXT AS digits, number, checksum, started_at, applied_at FROM {namespace}.statements \
@@ -172,6 +176,7 @@ impl Records {
             checksums: Vec::new(),
             started_at: None,
             applied_at: None,
+            name: None,
         };
         self.0.get(&migration.version).unwrap_or(&PENDING)
     }
@@ -179,7 +184,16 @@ impl Records {
     /// Fails unless the files contain everything that was applied, unchanged.
     pub fn check(&self, migrations: &[Migration]) -> Result<(), MigrateError> {
         for migration in migrations {
-            self.of(migration).check(migration)?;
+            let progress = self.of(migration);
+            let Err(mismatch) = progress.check(migration).map_err(Box::new) else {
+                continue;
+            };
+            // `repair` is right only for a correction of the completed file.
+            return Err(match progress.name.clone() {
+                None => MigrateError::Unfinished { mismatch },
+                Some(name) if name == migration.name => *mismatch,
+                Some(applied) => MigrateError::OtherFile { mismatch, applied },
+            });
         }
         let has_file = |version: i64| migrations.iter().any(|one| one.version == version);
         match self.0.keys().find(|version| !has_file(**version)) {

@@ -5,13 +5,14 @@ use kalam_link::{SqlRequest, Transport};
 
 use super::step_request::StepRequest;
 use super::steps::tokens;
+use crate::script_parser::is_any_of;
 
 /// Returns a warning for each USER table into which an applied step has inserted.
 pub async fn warnings(request: &StepRequest<'_>) -> Vec<String> {
     let (step, mut warnings) = (request.step, Vec::new());
     let mut tables = Vec::new();
     for statement in split(&step.sql) {
-        tables.extend(inserted_table(statement.text));
+        tables.extend(inserted_tables(statement.text));
     }
     tables.dedup();
     for table in tables {
@@ -42,13 +43,25 @@ pub async fn warnings(request: &StepRequest<'_>) -> Vec<String> {
     warnings
 }
 
-/// Returns the table of an INSERT as it is written.
-fn inserted_table(sql: &str) -> Option<String> {
-    let words = Vec::from_iter(tokens(sql).take(5));
-    let (insert, name) = match words[..] {
-        [insert, _, namespace, ".", table] => (insert, format!("{namespace}.{table}")),
-        [insert, _, table, ..] => (insert, table.to_owned()),
-        _ => return None,
+/// Returns the tables that an INSERT, a WITH query or CREATE TABLE … AS fills, as they are written.
+fn inserted_tables(sql: &str) -> Vec<String> {
+    let words = Vec::from_iter(tokens(sql));
+    let is = |at: usize, any: &[&str]| words.get(at).is_some_and(|word| is_any_of(word, any));
+    let name_at = |at: usize| match words.get(at..)? {
+        [namespace, ".", table, ..] => Some(format!("{namespace}.{table}")),
+        rest => rest.first().map(|table| (*table).to_owned()),
     };
-    insert.eq_ignore_ascii_case("insert").then_some(name)
+    if is(0, &["insert", "with"]) {
+        let inserts = (0..words.len()).filter(|at| is(*at, &["insert"]) && is(at + 1, &["into"]));
+        return inserts.filter_map(|at| name_at(at + 2)).collect();
+    }
+    // The AS of a generated column is in parentheses.
+    let mut depth = 0;
+    let has_query = words.iter().any(|word| {
+        depth += i32::from(*word == "(") - i32::from(*word == ")");
+        depth == 0 && word.eq_ignore_ascii_case("as")
+    });
+    let has_rows = has_query && !is(words.len().saturating_sub(2), &["no"]);
+    let keyword = (1..=2).find(|at| has_rows && is(0, &["create"]) && is(*at, &["table"]));
+    Vec::from_iter(keyword.and_then(|at| name_at(at + if is(at + 1, &["if"]) { 4 } else { 1 })))
 }

@@ -224,7 +224,15 @@ impl Runner<'_> {
                 }
                 StepOutcome::Overtaken => return Ok(Pass::Overtaken),
                 StepOutcome::Failed(error) => {
-                    return Err(self.report(&request, &error, "had no effect. Correct it, then"));
+                    let exists =
+                        error.link().and_then(kalam_link::Error::code) == Some("ALREADY_EXISTS");
+                    let failure = self.report(&request, &error, "had no effect. Correct it, then");
+                    if exists && self.history.read().await?.is_empty() {
+                        print(
+                            "If this server already has the schema, as after loading a dump, run `kalam migrate baseline FILE` first.",
+                        );
+                    }
+                    return Err(failure);
                 }
                 StepOutcome::Unknown(error) => {
                     return Err(self.report(

@@ -10,6 +10,13 @@ fn rows_that_only_the_migrator_can_read_cause_a_warning() {
         "CREATE TABLE plans (id INT PRIMARY KEY); INSERT INTO plans VALUES (1);",
     );
     project.check("up", 0, "inserts into `plans`, which is a USER table");
+    project.write(
+        "2.sql",
+        "WITH x AS (SELECT 2 AS id) INSERT INTO plans SELECT id FROM x",
+    );
+    project.check("up", 0, "inserts into `plans`");
+    project.write("3.sql", "CREATE TABLE tiers AS SELECT 1 AS id");
+    project.check("up", 0, "inserts into `tiers`");
 }
 
 #[test]

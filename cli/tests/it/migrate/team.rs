@@ -56,6 +56,7 @@ fn a_baseline_adopts_an_existing_schema() {
     project.write("0001_t.sql", schema);
     project.write("20270108120000_old.sql", "INSERT INTO t VALUES (2)");
     project.write("20270109120000_new.sql", "INSERT INTO t VALUES (3)");
+    project.check("up", 1, "kalam migrate baseline");
     project.check("baseline 2", 1, "has no file `2`");
     project.check("baseline 20270108120000", 0, "Recorded 2 migrations");
     project.check(
@@ -67,6 +68,8 @@ fn a_baseline_adopts_an_existing_schema() {
     assert_eq!(project.sql("SELECT id FROM t ORDER BY id"), "1\n3");
     project.write("0001_t.sql", "SELECT 1");
     project.check("up", 1, "statement 1 differs");
+    project.sql("UPDATE kalam_migrations.files SET name = '0001_tags.sql' WHERE version = 1");
+    project.check("up", 1, "this server has applied `0001_tags.sql`");
 }
 
 #[test]
@@ -86,6 +89,8 @@ fn a_repair_accepts_a_corrected_file_without_running_it() {
     );
     project.check("up", 1, "Statement 2 of 2 had no effect");
     project.check("repair 2", 1, "has not been completely applied");
+    project.write("2.sql", "INSERT INTO t VALUES (3)");
+    project.check("up", 1, "the file is partly applied");
     project.write("2.sql", "INSERT INTO t VALUES (2)");
     project.check("up", 0, "Applied 1 migration.");
     assert_eq!(project.sql("SELECT id FROM t"), "2");
