@@ -231,9 +231,26 @@ async fn only_the_log_names_a_policy_that_raises_an_error() {
     let expected = json!([
         [rejected["error"]["message"]],
         [
-            "policy 'small' of `default.docs` raised an error for the new row: InvalidTextRepresentation"
+            "policy 'small' of `default.docs` raised an error for the new row: invalid text representation"
         ],
     ]);
+    assert_eq!(log(&node, "error").await, expected);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failure_is_logged_with_at_least_its_kind() {
+    let node = start().await;
+    let mut socket = Client::open(&node, "ann").await;
+    socket
+        .request("s", "SELECT gone FROM notes", json!({}))
+        .await;
+    let missing = socket.error_of("s").await["message"].take();
+    drop(socket);
+    node.sql_ok("root", "CREATE VIEW ids AS SELECT id FROM notes")
+        .await;
+    node.sql("root", "DROP TABLE notes").await;
+    let expected = json!([[missing], ["dependent objects still exist"]]);
     assert_eq!(log(&node, "error").await, expected);
     node.stop().await;
 }

@@ -61,6 +61,56 @@ async fn a_schema_change_names_the_views_that_it_breaks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_schema_change_names_the_triggers_schedules_and_calling_views_that_it_breaks() {
+    let node = TestNode::start().await;
+    let setup = "CREATE SHARED TABLE deals (id INT PRIMARY KEY, title TEXT, unused INT);
+        CREATE SHARED TABLE audit (id INT PRIMARY KEY); CREATE SHARED TABLE ticks (id INT PRIMARY KEY, n INT);
+        CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+          IF NEW.id > 0 THEN NEW.title := 'a'; END IF; RETURN NEW; END $$;
+        CREATE TRIGGER note BEFORE UPDATE ON deals FOR EACH ROW EXECUTE FUNCTION note();
+        CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO audit VALUES (NEW.id); RETURN NEW; END $$;
+        CREATE TRIGGER keep AFTER UPDATE ON deals FOR EACH ROW EXECUTE FUNCTION keep();
+        CREATE SCHEDULE tick EVERY '1 hour' AS UPDATE ticks SET n = n + 1;
+        CREATE FUNCTION twice(n INT) RETURNS INT RETURN n * 2;
+        CREATE VIEW doubled AS SELECT twice(id) AS n FROM deals; CREATE VIEW above AS SELECT n FROM doubled";
+    node.sql_ok("root", setup).await;
+    let keep = "trigger 'keep' on `default.deals`";
+    let views = ["view `default.above`", "view `default.doubled`"];
+    let steps: [(&str, &[&str]); 9] = [
+        ("ALTER TABLE deals DROP COLUMN unused", &[]),
+        ("ALTER TABLE audit RENAME TO history", &[keep]),
+        ("ALTER TABLE history RENAME TO audit", &[]),
+        (
+            "ALTER TABLE ticks RENAME n TO m",
+            &["schedule `default.tick`"],
+        ),
+        ("ALTER TABLE ticks RENAME m TO n", &[]),
+        (
+            "ALTER TABLE deals DROP COLUMN title",
+            &["trigger 'note' on `default.deals`"],
+        ),
+        ("DROP FUNCTION twice", &views),
+        ("SHOW CREATE NAMESPACE default", &views),
+        ("DROP TABLE audit", &[keep]),
+    ];
+    for (sql, broken) in steps {
+        let message = message(&node, sql).await;
+        assert_eq!(
+            message.matches("Warning").count(),
+            broken.len(),
+            "{sql}: {message}"
+        );
+        for subject in broken {
+            assert!(
+                message.contains(&format!("{subject} is broken")),
+                "{sql}: {message}"
+            );
+        }
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_backfill_leaves_no_column_and_names_steps_that_work() {
     let node = TestNode::start().await;
     node.create_user("a_long_name", "user").await;

@@ -306,7 +306,7 @@ impl<'a> NameScope<'a> {
             Error::FunctionNotFound { name, .. } if is_routine(&name) => Error::Unsupported {
                 what: format!("calling the stored function `{name}` here"),
                 hint: Some(
-                    "only CALL, a SELECT statement, a policy or another routine can call it"
+                    "write the function's expression in the query: a live query, for example, cannot call a stored function"
                         .to_owned(),
                 ),
             },

@@ -14,6 +14,12 @@ fn all() -> impl Iterator<Item = (&'static str, &'static str)> {
         .filter_map(|line| line.split_once(' '))
 }
 
+/// Returns the condition name of a SQLSTATE.
+#[must_use]
+pub fn name_of(sqlstate: &str) -> Option<&'static str> {
+    all().find_map(|(code, name)| (code == sqlstate).then_some(name))
+}
+
 /// Returns the SQLSTATE for a condition name, or checks a SQLSTATE.
 pub fn sqlstate_of(condition: &str) -> Result<&str, Error> {
     let is_code = |byte: u8| byte.is_ascii_digit() || byte.is_ascii_uppercase();

@@ -14,12 +14,13 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use kalam_link_core::codec::Frame;
-use kalam_link_core::diagnostics::{ErrorFields, Position};
+use kalam_link_core::diagnostics::{ErrorFields, ErrorKind, Position};
 use kalam_link_core::message::{
     LiveError, LiveErrorCode, ResyncReason, ServerMessage, SubscribeOptions,
 };
 use kalam_link_core::{BytesEncoding, ErrorCode, SubscriptionId};
 use kalam_model::{Caller, SeqId, ServerError, Timestamp, UserId};
+use kalam_state::statement_log::kind_name;
 use kalam_state::{Error, Permissions};
 use kalam_store::Snapshot;
 use tokio::sync::OwnedSemaphorePermit;
@@ -221,15 +222,24 @@ impl SubscriptionFailure {
         }
     }
 
-    /// Returns the message if it names only objects and limits. Other messages can quote values.
+    /// Returns the message if it names only objects and limits. Other messages can quote values, so they are replaced with
+    /// the kind of error.
     pub(crate) fn loggable_reason(&self) -> Option<String> {
         use LiveErrorCode as C;
         let hides_names = self.sql.as_ref().is_some_and(|sql| sql.contains("\"?\""));
-        match self.code {
-            C::NotFound => !hides_names,
-            code => matches!(code, C::Unauthorized | C::SubscriptionLimitExceeded),
-        }
-        .then(|| self.message.clone())
+        let kind_as = |code| ErrorKind::from_message(code, &self.message);
+        let kind = match self.code {
+            C::NotFound => return (!hides_names).then(|| self.message.clone()),
+            C::Unauthorized | C::SubscriptionLimitExceeded => return Some(self.message.clone()),
+            C::InvalidSql if !hides_names && self.message.starts_with("column not found") => {
+                return Some(self.message.clone());
+            }
+            C::Unsupported => ErrorKind::FeatureNotSupported,
+            _ => {
+                kind_as(ErrorCode::InvalidSql).or_else(|| kind_as(ErrorCode::SqlExecutionError))?
+            }
+        };
+        Some(kind_name(kind))
     }
 
     pub(crate) fn to_message(

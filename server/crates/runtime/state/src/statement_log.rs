@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use kalam_link_core::diagnostics::ErrorKind;
 use kalam_model::{Timestamp, UserId};
 use kalam_sql::QuotedNames;
 use parking_lot::Mutex;
@@ -282,6 +283,19 @@ impl Pool {
             }
         }
     }
+}
+
+/// Returns the words that stand for an error whose message could quote a value, such as "division by zero".
+#[must_use]
+pub fn kind_name(kind: ErrorKind) -> String {
+    let mut words = String::new();
+    for letter in format!("{kind:?}").chars() {
+        if letter.is_ascii_uppercase() && !words.is_empty() {
+            words.push(' ');
+        }
+        words.push(letter.to_ascii_lowercase());
+    }
+    words
 }
 
 /// Returns an id for a failure whose request has no unique id.

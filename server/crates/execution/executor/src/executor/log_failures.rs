@@ -1,12 +1,13 @@
 //! Records failed statements for `system.failed_statements`, without any literal or parameter value.
 
-use kalam_engine::statement_log::{LogEntry, Operation, new_request_id};
+use kalam_engine::statement_log::{LogEntry, Operation, kind_name, new_request_id};
 use kalam_link_core::ErrorCode;
 use kalam_link_core::diagnostics::ErrorKind;
 use kalam_link_core::http::SqlRequest;
-use kalam_model::{Caller, ServerError, UserId};
+use kalam_model::{Caller, ServerError, UserId, sqlstate};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query_runtime::Error;
+use kalam_routines::conditions;
 use kalam_sql::QuotedNames;
 use kalam_sql::statement::ImpersonatedUser;
 
@@ -98,12 +99,11 @@ fn reason(error: &ServerError, logged_sql: &str) -> Option<String> {
             Some(ErrorKind::UndefinedColumn | ErrorKind::AmbiguousColumn)
         ) && shows_column());
     let condition = || {
-        Some(
-            serde_json::to_value(error.fields.kind?)
-                .ok()?
-                .as_str()?
-                .replace('_', " "),
-        )
+        error.fields.kind.map(kind_name).or_else(|| {
+            let own = error.fields.sqlstate.as_deref();
+            let name = conditions::name_of(own.unwrap_or_else(|| sqlstate::derive(error)))?;
+            Some(name.replace('_', " "))
+        })
     };
     match &error.fields.context {
         // A routine can put any value into its message and details.

@@ -3,6 +3,7 @@
 //! Permissions are checked before any lookup, so that a permission error does not reveal which objects exist.
 
 pub(crate) mod alter_table;
+mod broken_dependents;
 mod column_definition;
 pub(crate) mod constraints;
 pub(crate) mod create_table_from;

@@ -23,8 +23,12 @@ impl Error {
                 fields.reason.get_or_insert_with(|| source.to_string());
             }
             Self::Routine { error, .. } => fields = (*error.fields).clone(),
-            Self::Engine(
-                EngineError::NeededByTrigger { .. } | EngineError::NeededByFunction { .. },
+            Self::NeededByView { .. }
+            | Self::Engine(
+                EngineError::NeededByTrigger { .. }
+                | EngineError::NeededByFunction { .. }
+                | EngineError::NeededByPolicy { .. }
+                | EngineError::NeededByConstraint { .. },
             ) => {
                 fields.sqlstate = Some(DEPENDENT_OBJECTS_STILL_EXIST.to_owned());
             }

@@ -182,9 +182,10 @@ impl RequiredPolicies {
         // The error's message can quote a value.
         let mut fields = ErrorFields::default();
         error.fill(&mut fields);
-        let cause = fields
-            .kind
-            .map_or_else(|| error.code().to_string(), |kind| format!("{kind:?}"));
+        let cause = fields.kind.map_or_else(
+            || error.code().to_string(),
+            kalam_engine::statement_log::kind_name,
+        );
         Some(
             format!(
                 "policy '{name}' of `{}` raised an error for the new row: {cause}",

@@ -71,8 +71,9 @@ pub(super) fn execute_for(input: &mut TokenReader<'_>) -> Result<Statement, Erro
     match inner.as_write() {
         None | Some(Write::Ctes(_)) => return Err(not_a_write()),
         Some(Write::Call(_)) => {
-            return Err(Error::unsupported(
+            return Err(Error::unsupported_with_hint(
                 "a stored function in EXECUTE FOR ALL USERS",
+                "write the function's expression in the statement, or call the function in a BEFORE UPDATE trigger, which the statement fires",
             ));
         }
         Some(_) => {}

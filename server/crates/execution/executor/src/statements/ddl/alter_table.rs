@@ -12,7 +12,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use kalam_engine::Table;
 use kalam_model::object_name::check_new_identifier;
-use kalam_model::{Action, ColumnDef, ColumnId, SerialCounter, TableDef, TableKind};
+use kalam_model::{Action, ColumnDef, ColumnId, SerialCounter, TableDef, TableId, TableKind};
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -27,8 +27,8 @@ use super::constraints::owner_column;
 use super::rollback::Rollback;
 use super::views::dependents;
 use super::{
-    column_definition, constraints, definition_change, rename_dependents, rename_table,
-    require_permission, sequences, tables, triggers,
+    broken_dependents, column_definition, constraints, definition_change, rename_dependents,
+    rename_table, require_permission, sequences, tables, triggers,
 };
 
 /// The maximum number of attempts when the table is altered concurrently.
@@ -67,7 +67,7 @@ pub(crate) async fn run(
             .await?;
         }
     }
-    let target = table.def.id.to_string();
+    let (target, previous) = (table.def.id.to_string(), Arc::clone(&table.def));
     let altering = Box::pin(async {
         match change {
             AlterTable::Several(changes) => several::alter(env, reference, changes).await,
@@ -96,7 +96,14 @@ pub(crate) async fn run(
                     );
                 }
             }
-            Ok(dependents::report(env, result, |changed| changed == id).await)
+            let is_changed = |changed: &TableId| changed == id;
+            Ok(Box::pin(broken_dependents::report(
+                env,
+                result,
+                Some(&*previous),
+                &is_changed,
+            ))
+            .await)
         }
     }
 }

@@ -15,7 +15,7 @@ use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::statement::{DropBehavior, DropList, IfExists, TableRef};
 
 use super::views::dependents;
-use super::{constraints, policies, require_permission, routines, tables};
+use super::{broken_dependents, constraints, policies, require_permission, routines, tables};
 
 pub(crate) async fn tables(
     env: &StatementEnv<'_>,
@@ -66,7 +66,7 @@ pub(crate) async fn tables(
     for table in found.values() {
         messages.push(drop_table(env, table, list.if_exists).await?);
     }
-    Ok(env.message(messages.join(". ")))
+    Ok(report(env, &messages, &ids, &views).await)
 }
 
 pub(crate) async fn views(
@@ -87,13 +87,25 @@ pub(crate) async fn views(
             Err(error) => return Err(error),
         }
     }
-    for view in &cascaded_views(&catalog, &ids, list.behavior)? {
+    let views = cascaded_views(&catalog, &ids, list.behavior)?;
+    for view in &views {
         messages.push(drop_view(env, view, IfExists::Ignore).await?);
     }
     for view in &ids {
         messages.push(drop_view(env, view, list.if_exists).await?);
     }
-    Ok(env.message(messages.join(". ")))
+    Ok(report(env, &messages, &ids, &views).await)
+}
+
+async fn report(
+    env: &StatementEnv<'_>,
+    messages: &[String],
+    named: &BTreeSet<TableId>,
+    cascaded: &[TableId],
+) -> StatementResult {
+    let result = env.message(messages.join(". "));
+    let is_dropped = |id: &TableId| named.contains(id) || cascaded.contains(id);
+    Box::pin(broken_dependents::report(env, result, None, &is_dropped)).await
 }
 
 fn table_of_kind(

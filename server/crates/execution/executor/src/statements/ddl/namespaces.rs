@@ -11,7 +11,7 @@ use kalam_query_runtime::names::visibility;
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::statement::IfExists;
 
-use super::views::dependents;
+use super::broken_dependents;
 use super::{definition_change, enum_types, require_permission};
 
 pub(crate) async fn create(
@@ -75,7 +75,8 @@ pub(crate) async fn remove(
     env.audited("DROP_NAMESPACE", namespace.as_str(), dropping)
         .await?;
     let result = env.message(format!("Namespace '{namespace}' dropped successfully"));
-    Ok(dependents::report(env, result, |changed| changed.namespace == namespace).await)
+    let is_changed = |changed: &TableId| changed.namespace == namespace;
+    Ok(Box::pin(broken_dependents::report(env, result, None, &is_changed)).await)
 }
 
 async fn remove_contents(

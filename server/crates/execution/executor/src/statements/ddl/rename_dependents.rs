@@ -4,7 +4,7 @@
 //! A new column also brings a name into scope, which must not capture a name in a policy's function.
 
 mod new_name;
-mod trigger_functions;
+pub(super) mod trigger_functions;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

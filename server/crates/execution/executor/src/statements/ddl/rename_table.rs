@@ -8,8 +8,7 @@ use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::statement::TableRef;
 
 use super::alter_table::{ATTEMPTS_MAX, next_version};
-use super::views::dependents;
-use super::{definition_change, tables};
+use super::{broken_dependents, definition_change, tables};
 
 pub(super) async fn run(
     env: &StatementEnv<'_>,
@@ -30,7 +29,8 @@ pub(super) async fn run(
             outcome => outcome?,
         };
         let result = env.message(format!("Table '{from}' renamed to '{to}'"));
-        return Ok(dependents::report(env, result, |changed| *changed == to).await);
+        let is_changed = |changed: &TableId| changed == from || *changed == to;
+        return Ok(Box::pin(broken_dependents::report(env, result, None, &is_changed)).await);
     }
     Err(Error::Conflict)
 }

@@ -18,7 +18,7 @@ use kalam_sql::parse::routine::{CreateRoutine, RoutineList, RoutineStatement, Wr
 use kalam_sql::statement::{DropBehavior, IfExists, TableRef};
 
 use super::definition_change::{self, ChangeBuilder};
-use super::{enum_types, tables, triggers};
+use super::{broken_dependents, enum_types, tables, triggers};
 use crate::statements::routines::{check_new_version, describe, missing_relation};
 
 pub(crate) async fn run(
@@ -60,7 +60,16 @@ pub(crate) async fn run(
         } => triggers::remove(env, builder, name, table, *if_exists),
     });
     let (action, target) = audit_entry(env, statement);
-    env.audited(&action, &target, change).await
+    let result = env.audited(&action, &target, change).await?;
+    let RoutineStatement::Drop { routines, .. } = statement else {
+        return Ok(result);
+    };
+    let mut dropped = BTreeSet::new();
+    for (name, _) in &routines.signatures {
+        dropped.extend(table_lookup::table_id(&env.namespace, name));
+    }
+    let is_dropped = |id: &TableId| dropped.contains(id);
+    Ok(Box::pin(broken_dependents::report(env, result, None, &is_dropped)).await)
 }
 
 /// Drops the routines of a table or namespace that is being dropped.

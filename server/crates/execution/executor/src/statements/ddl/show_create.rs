@@ -364,7 +364,7 @@ fn check_function(env: &StatementEnv<'_>, catalog: &Catalog, id: &TableId) -> Re
 }
 
 /// Returns whether the error is about a definition, and not about the server's state.
-fn is_broken(error: &Error) -> bool {
+pub(super) fn is_broken(error: &Error) -> bool {
     use ErrorCode as C;
     matches!(
         error.code(),

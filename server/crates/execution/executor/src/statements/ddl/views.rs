@@ -111,7 +111,18 @@ async fn put(
         Err(error) => return Err(error.into()),
     }
     let result = env.message(format!("View '{id}' created successfully"));
-    Ok(dependents::report(env, result, |changed| *changed == id).await)
+    let is_changed = |changed: &TableId| *changed == id;
+    Ok(if is_replacement {
+        Box::pin(super::broken_dependents::report(
+            env,
+            result,
+            None,
+            &is_changed,
+        ))
+        .await
+    } else {
+        dependents::report(env, result, &is_changed).await
+    })
 }
 
 fn check_columns(id: &TableId, names: &[&str], found: usize, given: bool) -> Result<(), Error> {

@@ -91,6 +91,12 @@ pub(super) fn check_statements(
     Ok(())
 }
 
+/// Returns whether a function's body has `NEW.column` or `OLD.column`.
+pub(crate) fn reads_row_field(def: &RoutineDef, column: &str) -> bool {
+    let (_, pieces) = code_pieces(&def.body);
+    (0..pieces.len()).any(|at| is_name(pieces[at], column) && is_row_field(&pieces[..at]))
+}
+
 /// Returns whether the piece after `before` is a field of NEW or OLD.
 fn is_row_field(before: &[&str]) -> bool {
     matches!(before, [.., row, "."] if is_name(row, "new") || is_name(row, "old"))

@@ -80,16 +80,15 @@ pub(crate) fn readers_of(catalog: &Catalog, relations: &BTreeSet<TableId>) -> Ve
 pub(crate) async fn report(
     env: &StatementEnv<'_>,
     mut result: StatementResult,
-    is_changed: impl Fn(&TableId) -> bool,
+    is_changed: &(dyn Fn(&TableId) -> bool + Sync),
 ) -> StatementResult {
     let catalog = env.state.engine.catalog();
-    let is_dependent = |view: &ViewDef| {
-        let query = kalam_sql::parse_query(&view.query).ok();
-        query
-            .and_then(|query| visibility::sources(&catalog, &query, &view.id.namespace))
-            .is_some_and(|sources| sources.iter().any(&is_changed))
-    };
-    let dependents = Vec::from_iter(catalog.views().filter(|view| is_dependent(view)).cloned());
+    let dependents = Vec::from_iter(
+        (catalog
+            .views()
+            .filter(|view| uses(&catalog, view, is_changed)))
+        .cloned(),
+    );
     for view in dependents {
         // The change is committed, so an error here is a warning.
         let problem = match fields(env, &view.id).await {
@@ -103,8 +102,40 @@ pub(crate) async fn report(
     result
 }
 
+/// Returns whether a view reads a changed relation or calls a changed function, directly or through views.
+pub(crate) fn uses(
+    catalog: &Catalog,
+    view: &ViewDef,
+    is_changed: &dyn Fn(&TableId) -> bool,
+) -> bool {
+    let query = kalam_sql::parse_query(&view.query).ok();
+    query
+        .and_then(|query| visibility::sources(catalog, &query, &view.id.namespace))
+        .is_some_and(|sources| sources.iter().any(is_changed))
+        || called_functions(catalog, &view.id)
+            .into_iter()
+            .any(is_changed)
+}
+
+/// Returns the stored functions that a view calls, directly or through views.
+fn called_functions<'c>(catalog: &'c Catalog, view: &TableId) -> Vec<&'c TableId> {
+    let views = visibility::views_with_calls(catalog, [view]).unwrap_or_default();
+    let written = views.into_iter().filter_map(|view| view.written.as_ref());
+    Vec::from_iter(written.flat_map(|written| &written.calls))
+}
+
 /// Returns the result columns of a view, without running it.
 pub(crate) async fn fields(env: &StatementEnv<'_>, view: &TableId) -> Result<Vec<Field>, Error> {
+    // Planning does not look the functions up.
+    let catalog = env.state.engine.catalog();
+    for id in called_functions(&catalog, view) {
+        if catalog.routine(id).is_none() {
+            return Err(Error::FunctionNotFound {
+                name: id.to_string(),
+                suggestion: None,
+            });
+        }
+    }
     let query = format!(
         "SELECT * FROM {}",
         quote::qualified(view.namespace.as_str(), &view.name)
