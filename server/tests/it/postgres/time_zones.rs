@@ -59,6 +59,34 @@ const RESULTS: &[(&str, &[(&str, &str)])] = &[
                 "2024-07-01 12:00:00-04",
             ),
             ("at AT TIME ZONE 'Asia/Tokyo'", "2024-03-10 12:30:00"),
+            (
+                "generate_series(day, day + INTERVAL '1 hour', '1 day')",
+                "2024-03-10 00:00:00",
+            ),
+            (
+                "generate_series(day, '2024-03-10', '1 day')",
+                "2024-03-10 00:00:00-05",
+            ),
+            (
+                "ARRAY[ts, at]",
+                r#"{"2024-03-09 22:30:00-05","2024-03-09 22:30:00-05"}"#,
+            ),
+            (
+                "ARRAY[day, at]",
+                r#"{"2024-03-10 00:00:00-05","2024-03-09 22:30:00-05"}"#,
+            ),
+            (
+                "array_append(ARRAY[at], day)",
+                r#"{"2024-03-09 22:30:00-05","2024-03-10 00:00:00-05"}"#,
+            ),
+            ("array_position(ARRAY[at], ts)", "1"),
+            ("row_to_json(t) ->> 'at'", "2024-03-09T22:30:00-05:00"),
+            ("extract(timezone FROM at)", "-18000"),
+            ("extract(timezone_hour FROM at)", "-5"),
+            (
+                "TIMESTAMPTZ '2024-07-01 12:00+00' AT TIME ZONE 'CET'",
+                "2024-07-01 13:00:00",
+            ),
             ("ARRAY[at]", r#"{"2024-03-09 22:30:00-05"}"#),
             (
                 "now()::timestamp = now() AT TIME ZONE 'America/New_York'",
@@ -86,6 +114,11 @@ const RESULTS: &[(&str, &[(&str, &str)])] = &[
             ),
             ("to_char(at + INTERVAL '1 month', 'TZH TZM')", "+10 30"),
         ],
+    ),
+    ("'UTC'", &[("to_timestamp(0)", "1970-01-01 00:00:00+00")]),
+    (
+        "'CET'",
+        &[("at + INTERVAL '1 month'", "2024-04-10 04:30:00+02")],
     ),
     ("-7", &[("at", "2024-03-09 20:30:00-07")]),
     ("'GMT-05:30'", &[("at", "2024-03-10 09:00:00+05:30")]),
@@ -242,6 +275,33 @@ async fn defaults_follow_the_zone_and_stored_conditions_do_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_instant_is_assigned_as_the_writers_local_time() {
+    let (node, mut client) = start("1000").await;
+    let statements = [
+        "CREATE SHARED TABLE d (id INT PRIMARY KEY, wall TIMESTAMP DEFAULT (TIMESTAMPTZ '2024-01-01 00:00+00'), clock TIME)",
+        NEW_YORK,
+        "INSERT INTO d (id, clock) VALUES (1, TIMESTAMPTZ '2024-01-01 00:00+00') RETURNING wall, clock",
+    ];
+    let rows = run(&mut client, &statements).await;
+    assert_eq!(rows, ["2023-12-31 19:00:00|19:00:00"]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_series_in_from_reads_columns_and_subqueries() {
+    let (node, mut client) = start("1000").await;
+    for from in [
+        "t, LATERAL generate_series(day, day + 1, '1 day') g",
+        "generate_series((SELECT min(day) FROM t), (SELECT max(day) + 1 FROM t), '1 day') g",
+    ] {
+        let sql = format!("SELECT g FROM {from} ORDER BY 1");
+        let rows = run(&mut client, &[NEW_YORK, &sql]).await;
+        assert_eq!(rows, ["2024-03-10 00:00:00-05", "2024-03-11 00:00:00-04"]);
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_clock_of_a_catalog_query_follows_the_zone() {
     let (node, mut client) = start("1000").await;
     // At any time, one of these zones has another date than UTC.
@@ -262,6 +322,11 @@ async fn forms_that_would_ignore_the_zone_are_rejected() {
     run(&mut client, &[NEW_YORK]).await;
     for (expr, message) in [
         ("at AT TIME ZONE '+02:00'", "east or west"),
+        ("ARRAY[ts] || at", "converting an array"),
+        (
+            "count(*) OVER (ORDER BY at ROWS 1 PRECEDING EXCLUDE CURRENT ROW)",
+            "EXCLUDE in a window frame",
+        ),
         (
             "count(*) OVER (ORDER BY at RANGE INTERVAL '1 day' PRECEDING)",
             "RANGE of days",

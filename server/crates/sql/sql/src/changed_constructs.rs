@@ -52,14 +52,15 @@ const CONSTRUCTS: &[Construct] = &[
             ast::DataType::Float(_)
         )
     }),
-    (V6, "an offset as a time zone", |part| {
-        let is_rejected = |at: usize| {
-            part.literal(at)
-                .is_some_and(|zone| Zone::parse(zone).is_err())
+    (V6, "an offset or an abbreviation as a time zone", |part| {
+        let differs = |at: usize| {
+            part.literal(at).is_some_and(|zone| {
+                Zone::parse(zone).is_err() || Zone::of_abbreviation(zone).is_some()
+            })
         };
         let is_infix = matches!(part.value.ast, ast::Expr::AtTimeZone { .. });
-        (part.calls("timezone") && is_rejected(usize::from(is_infix)))
-            || (part.calls("date_trunc date_trunc_in_zone") && is_rejected(2))
+        (part.calls("timezone") && differs(usize::from(is_infix)))
+            || (part.calls("date_trunc date_trunc_in_zone") && differs(2))
     }),
     (V6, "chr(0)", |part| {
         part.calls("chr") && part.has(|own| own.ast.to_string() == "0")

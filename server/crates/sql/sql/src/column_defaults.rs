@@ -32,8 +32,14 @@ pub fn compile_default(column: &ColumnDef) -> Result<Option<Expr>, Error> {
         add_time_zones(&mut default);
     }
     let scope = ColumnScope::TypesOf(std::slice::from_ref(column));
-    // The current time is converted in the writer's time zone. A constant has one value for all writers.
-    let compiled = if walk::any_expression(&default, |part| matches!(part, ast::Expr::Function(_)))
+    // An instant is converted to a local time in the writer's time zone. Any other constant has one value for all writers.
+    let may_convert = match column.data_type {
+        DataType::Timestamp | DataType::Text => true,
+        DataType::Date | DataType::Time => matches!(default, ast::Expr::Cast { .. }),
+        _ => false,
+    };
+    let compiled = if may_convert
+        || walk::any_expression(&default, |part| matches!(part, ast::Expr::Function(_)))
     {
         compile_storable(&default, &scope)
     } else {

@@ -239,6 +239,12 @@ impl<'a> TokenReader<'a> {
     fn syntax(&self, text: &str) -> Error {
         let (text, (line, column)) = split_location(text).unwrap_or((text, self.end));
         let message = match text.split_once(", found: ") {
+            Some(("Expected: )", found)) if found.eq_ignore_ascii_case("exclude") => {
+                return Error::unsupported_with_hint(
+                    "EXCLUDE in a window frame",
+                    "end the frame at 1 PRECEDING, or subtract the current row's value from the result",
+                );
+            }
             Some((expected, found)) => {
                 let expected = match expected.strip_prefix("Expected: ").unwrap_or(expected) {
                     sign @ ("(" | ")" | "]" | "," | "=") => format!("`{sign}`"),

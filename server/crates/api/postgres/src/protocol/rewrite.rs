@@ -26,8 +26,8 @@ pub(crate) const SERVER_CONSTANTS: [(&str, &str); 2] =
 struct Cursor<'a> {
     code: &'a [&'a str],
     at: usize,
-    /// Whether the innermost open parenthesis belongs to CAST.
-    is_in_cast: bool,
+    /// The word before the innermost open parenthesis. It is empty for a name in a user's namespace.
+    call: &'a str,
     /// Whether the position is between DECLARE and BEGIN.
     is_in_declarations: bool,
 }
@@ -42,7 +42,7 @@ impl Cursor<'_> {
     }
 }
 
-/// Applies PostgreSQL's meaning of `IDENTITY`, `now()`, `version()` and `pg_catalog.function()`.
+/// Applies PostgreSQL's meaning of `IDENTITY`, `now()`, `to_timestamp()`, `version()` and `pg_catalog.function()`.
 pub(crate) fn postgres_syntax(sql: &str) -> String {
     replace(sql, &|cursor| {
         // With an option, a BIGINT identity counts from 1. JavaScript ORMs would round snowflake ids.
@@ -60,7 +60,9 @@ pub(crate) fn postgres_syntax(sql: &str) -> String {
         {
             return Some((2, String::new()));
         }
-        now(cursor).or_else(|| server_constant(cursor))
+        now(cursor)
+            .or_else(|| to_timestamp(cursor))
+            .or_else(|| server_constant(cursor))
     })
 }
 
@@ -126,8 +128,7 @@ pub(crate) fn without_void_arguments<'a>(sql: &'a str, declared: &[Oid]) -> Cow<
     text
 }
 
-/// Makes the current time a TIMESTAMPTZ, because clients read a TIMESTAMP as their local time. Defaults and policies keep their
-/// text, which migration tools compare.
+/// Makes the current time a TIMESTAMPTZ, because clients read a TIMESTAMP as their local time.
 fn now(cursor: Cursor<'_>) -> Option<(usize, String)> {
     let pieces = match cursor.code[cursor.at..] {
         [name, "(", ")", ..] if is_any(name, &["now", "current_timestamp"]) => 3,
@@ -141,8 +142,19 @@ fn now(cursor: Cursor<'_>) -> Option<(usize, String)> {
         _ => return None,
     };
     let call = cursor.code[cursor.at..][..pieces].concat();
-    (!is_any(cursor.code[0], &["CREATE", "ALTER"]) || creates(cursor.code, &["VIEW"]))
-        .then(|| (pieces, format!("CAST({call} AS TIMESTAMPTZ)")))
+    (!keeps_text(cursor.code)).then(|| (pieces, format!("CAST({call} AS TIMESTAMPTZ)")))
+}
+
+/// Works like [`now`] for the parenthesis that closes a call of `to_timestamp`.
+fn to_timestamp(cursor: Cursor<'_>) -> Option<(usize, String)> {
+    let is_cast = || cursor.is(1, &[":"]) && cursor.is(3, &["TIMESTAMPTZ"]);
+    let ends_call = cursor.is(0, &[")"]) && is_any(cursor.call, &["to_timestamp"]);
+    (ends_call && !is_cast() && !keeps_text(cursor.code)).then(|| (1, ")::TIMESTAMPTZ".to_owned()))
+}
+
+/// Returns whether a statement can define defaults or policies, whose text migration tools compare.
+fn keeps_text(code: &[&str]) -> bool {
+    is_any(code[0], &["CREATE", "ALTER"]) && !creates(code, &["VIEW"])
 }
 
 /// Replaces `version()` or `current_database()` in a query with its value. The subquery keeps the name of the column.
@@ -190,7 +202,7 @@ fn is_type(cursor: Cursor<'_>) -> bool {
         || follows_variable
         || starts_literal
         || cursor.is(-1, &[":", "TYPE"])
-        || (cursor.is(-1, &["AS"]) && cursor.is_in_cast)
+        || (cursor.is(-1, &["AS"]) && is_any(cursor.call, &["CAST", "TRY_CAST"]))
 }
 
 fn defines_routine(code: &[&str]) -> bool {
@@ -235,11 +247,14 @@ fn replace(sql: &str, rule: Rule<'_>) -> String {
         let cursor = Cursor {
             code: &code,
             at,
-            is_in_cast: parentheses.last() == Some(&true),
+            call: parentheses.last().copied().unwrap_or(""),
             is_in_declarations,
         };
         match code[at] {
-            "(" => parentheses.push(cursor.is(-1, &["CAST", "TRY_CAST"])),
+            "(" if at == 0 || (cursor.is(-2, &["."]) && !cursor.is(-3, &["pg_catalog"])) => {
+                parentheses.push("")
+            }
+            "(" => parentheses.push(code[at - 1]),
             ")" => drop(parentheses.pop()),
             word if is_any(word, &["DECLARE", "BEGIN"]) => {
                 is_in_declarations = is_any(word, &["DECLARE"])

@@ -221,6 +221,10 @@ fn rewrites_leave_names_and_strings_alone() {
             "(SELECT CAST(now() AS TIMESTAMPTZ) AS float)",
         ),
         (
+            "SELECT to_timestamp(abs(1)), app.to_timestamp(1), to_timestamp(1)::timestamptz",
+            "SELECT to_timestamp(abs(1))::TIMESTAMPTZ, app.to_timestamp(1), to_timestamp(1)::timestamptz",
+        ),
+        (
             r"SELECT pg_catalog.lower('\x00'), '\x00'::bytea",
             r"SELECT lower('\x00'), '\x00'::bytea",
         ),

@@ -30,7 +30,7 @@ pub(crate) fn parse(value: &str) -> Option<Zone> {
     let hours = value.parse::<f64>().ok().or_else(|| posix_hours(&lower));
     match hours {
         Some(hours) => (hours.abs() < 24.0).then(|| Zone::Offset((hours * 3_600.0).round() as i32)),
-        None => Zone::parse(value).ok(),
+        None => Zone::parse_name(value).ok(),
     }
 }
 

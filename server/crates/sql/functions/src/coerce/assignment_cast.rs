@@ -142,6 +142,9 @@ fn cast(value: &Value, target: DataType) -> Option<Value> {
         }
         (Value::Text(_), DataType::Boolean) => to_boolean(value).ok().map(Value::Boolean),
         (Value::Timestamp(micros) | Value::DateTime(micros), DataType::Date) => date_of(*micros),
+        (Value::Timestamp(micros) | Value::DateTime(micros), DataType::Time) => {
+            Some(Value::Time(micros.rem_euclid(DAY_MICROS)))
+        }
         (Value::Text(text), DataType::Date) => date_of(parse_date_time(text)?.local_micros),
         (Value::Text(text), DataType::Time) if text.as_bytes().get(1) == Some(&b':') => {
             let padded = format!("0{text}");

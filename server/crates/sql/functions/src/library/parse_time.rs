@@ -106,7 +106,7 @@ fn by_strftime(text: &str, format: &str) -> Option<(i64, i64)> {
     if let Some(format) = format.trim_end().strip_suffix(" %Z") {
         let (text, zone) = text.trim_end().rsplit_once(' ')?;
         let (local, _) = by_strftime(text, Some(format).filter(|own| !own.contains("%Z"))?)?;
-        return Some((Zone::parse(zone).ok()?.to_utc(local).ok()?, 0));
+        return Some((Zone::parse_name(zone).ok()?.to_utc(local).ok()?, 0));
     }
     // chrono would skip the name of the zone.
     if format.replace("%%", "").contains("%Z") {

@@ -13,7 +13,7 @@ use super::calendar::{add_months, out_of_range, to_date_time};
 use super::date_time::{make_timestamp, truncate_in};
 use super::interval::age;
 use super::parse_time::local_time;
-use super::signature::{DATETIME, INTERVAL, Returns, TEXT, TIMESTAMP};
+use super::signature::{DATETIME, DOUBLE, INTERVAL, Returns, TEXT, TIMESTAMP};
 use super::time_zones::Zone;
 use super::to_char::{TimeParts, TimePattern, is_strftime, read_pattern};
 use super::{Call, Datum, Function, Interval, Type};
@@ -82,6 +82,9 @@ pub fn for_call(name: &str, types: &[Type], field: Option<&str>) -> Option<CallC
         ("subtract_timestamps" | "date_bin", _) if has_instant => cast(0, 3, DataType::DateTime),
         ("date_trunc_in_zone", _) | ("timezone", [_, DATE | STRING]) => {
             cast(1, 2, DataType::DateTime)
+        }
+        ("date_part", [_, INSTANT]) if field.is_some_and(|own| offset_field(own, 0).is_some()) => {
+            CallChange::Function(&OFFSET_FIELD)
         }
         ("date_part", _) if !field.is_some_and(is_epoch) => cast(1, 2, DataType::Timestamp),
         ("date" | "to_local_time", _) => cast(0, 1, DataType::Timestamp),
@@ -153,6 +156,13 @@ static AGE: Function = Function::new("zone_age", &[Any, Any, Integer], INTERVAL,
 
 static TRUNCATE: Function = Function::new("zone_trunc", &[Text, Any, Integer], DATETIME, |call| {
     truncate_in(zone_of(call)?, call.text(0)?, instant(call, 1)?)
+});
+
+/// Its result is a DOUBLE, so that a quotient keeps its fraction.
+static OFFSET_FIELD: Function = Function::new("zone_part", &[Text, Any, Integer], DOUBLE, |call| {
+    let seconds = zone_of(call)?.offset_seconds(instant(call, 1)?)?;
+    let value = offset_field(call.text(0)?, seconds).ok_or_else(|| call.unsupported())?;
+    Ok(Datum::Double(value.into()))
 });
 
 static TO_CHAR: Function = Function::new("zone_to_char", &[Any, Text, Integer], TEXT, |call| {
@@ -267,6 +277,16 @@ impl Zone {
             self.offset_text(utc)?,
         );
         Ok(format!("{time}{offset}"))
+    }
+}
+
+/// Returns a field of an offset from UTC, if `extract` has one with this name.
+fn offset_field(name: &str, seconds: i32) -> Option<i32> {
+    match name.trim_matches(['\'', '"']).to_ascii_lowercase().as_str() {
+        "timezone" => Some(seconds),
+        "timezone_hour" => Some(seconds / 3_600),
+        "timezone_minute" => Some(seconds / 60 % 60),
+        _ => None,
     }
 }
 

@@ -45,9 +45,22 @@ pub enum Zone {
 impl Zone {
     pub const UTC: Self = Self::Offset(0);
 
+    /// Finds a zone by its abbreviation or else its name, as `AT TIME ZONE` does.
+    pub fn parse(name: &str) -> Result<Self, Error> {
+        Self::of_abbreviation(name).map_or_else(|| Self::parse_name(name), Ok)
+    }
+
+    /// Returns the fixed offset of an abbreviation that is also the name of a zone with daylight saving time.
+    #[must_use]
+    pub fn of_abbreviation(name: &str) -> Option<Self> {
+        let mut offsets = [("WET", 0), ("CET", 3_600), ("MET", 3_600), ("EET", 7_200)].into_iter();
+        let (_, seconds) = offsets.find(|(own, _)| own.eq_ignore_ascii_case(name))?;
+        Some(Self::Offset(seconds))
+    }
+
     /// Finds a zone by its name. An offset is rejected, because PostgreSQL reads `+02:00` as west of UTC, and ISO 8601
     /// as east.
-    pub fn parse(name: &str) -> Result<Self, Error> {
+    pub fn parse_name(name: &str) -> Result<Self, Error> {
         match parse_offset(name) {
             Some(0) => return Ok(Self::UTC),
             Some(_) => {
@@ -166,7 +179,7 @@ impl TryFrom<String> for Zone {
     fn try_from(text: String) -> Result<Self, Error> {
         text.parse()
             .map(Self::Offset)
-            .or_else(|_| Self::parse(&text))
+            .or_else(|_| Self::parse_name(&text))
     }
 }
 

@@ -49,6 +49,7 @@ fn i11_a_changed_construct_is_found_until_the_version_that_changed_it() {
         (V5, V6, "due < TIMESTAMP '2026-01-31 23:30:00-05'"),
         (V5, V6, "(j ->> 'at')::TIMESTAMP > due"),
         (V5, V6, "due AT TIME ZONE '+02:00' < due"),
+        (V5, V6, "due AT TIME ZONE 'CET' < due"),
         (V5, V6, "timezone('+02:00', due) < due"),
         (V5, V6, "date_trunc('day', due, '-05:00') < due"),
         (V5, V6, "j::JSONB::TEXT = s"),

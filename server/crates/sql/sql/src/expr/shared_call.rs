@@ -12,6 +12,7 @@ use sqlparser::ast;
 
 use super::arrays::array_as_json;
 use super::compile::{constant, needs_planner};
+use super::session_zone::resolve_call;
 use super::{Node, RowValues, Ty, TypedNode};
 use crate::error::Error;
 use crate::eval::Context;
@@ -209,7 +210,9 @@ pub fn json_row(
 ) -> Result<TypedNode, Error> {
     let pairs =
         columns.flat_map(|(name, value)| [constant(Value::Text(name)), array_as_json(value)]);
-    SharedCall::new(named("json_build_row")).with_arguments(pairs.collect(), ast)
+    let mut arguments = Vec::from_iter(pairs);
+    resolve_call("json_build_row", &mut arguments, ast)?;
+    SharedCall::new(named("json_build_row")).with_arguments(arguments, ast)
 }
 
 /// Compiles the regular expressions of a bound filter. An invalid one is then reported early, and the result for a row

@@ -343,8 +343,11 @@ impl<'a> ExprScope<'a> {
 fn returns_instant(expr: &Expr, parts: &[TypeInfo]) -> bool {
     match expr {
         Expr::ScalarFunction(call) => match (call.name(), parts) {
-            ("date_trunc", [_, time]) | ("series_values", [time, ..]) => {
-                time.data_type == ArrowType::Date32
+            ("date_trunc", [_, time]) => time.data_type == ArrowType::Date32,
+            ("series_values", [start, stop, _]) => {
+                let is_local = matches!(stop.data_type, ArrowType::Timestamp(_, None))
+                    && stop.origin != Origin::Instant;
+                start.data_type == ArrowType::Date32 && !is_local
             }
             (name, _) => matches!(name, "now" | "clock_timestamp" | "to_timestamp"),
         },

@@ -185,6 +185,8 @@ fn vector_distance(name: &str, args: &mut [Operand<'_>]) -> Option<Expr> {
 
 fn scalar_arguments(name: &str, args: &mut [Operand<'_>]) -> Result<()> {
     let is_declared = args.iter().any(Operand::is_declared_decimal);
+    let has_instant =
+        (args.iter()).any(|own| matches!(own.data_type(), ArrowType::Timestamp(_, Some(_))));
     match (name, &mut *args) {
         ("abs" | "round" | "to_char" | "arrow_cast" | "arrow_typeof", _) => {}
         ("concat" | "concat_ws", _) => prepare_for_concat(args),
@@ -192,6 +194,7 @@ fn scalar_arguments(name: &str, args: &mut [Operand<'_>]) -> Result<()> {
         ("nvl", [a, b]) if a.data_type().is_string() != b.data_type().is_string() => {}
         ("nullif", _) => unify(args, CoercionContext::Choice)?,
         ("make_array", _) if is_declared => unify(args, CoercionContext::Choice)?,
+        ("make_array", _) if has_instant => unify(args, CoercionContext::Choice)?,
         _ if CHOICE_FUNCTIONS.contains(&name) => unify_alternatives(args, CoercionContext::Choice)?,
         ("regexp_like", [_, pattern, options @ ..]) => {
             translate_anchors(pattern)?;

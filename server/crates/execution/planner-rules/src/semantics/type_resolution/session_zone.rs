@@ -24,6 +24,8 @@ use crate::semantics::functions::shared::scalar_function;
 
 const INSTANT: Type = Type::Of(DataType::DateTime);
 const DATE: Type = Type::Of(DataType::Date);
+const STRING: Type = Type::Of(DataType::Text);
+const ARRAY_CONVERSION: &str = "converting an array to or from timestamptz[] in this time zone";
 const IN_UTC_HINT: &str = "run SET TIME ZONE 'UTC' first";
 
 /// Converts the operands of the top node of `expr`. Returns its replacement, if the zone needs another function.
@@ -59,6 +61,9 @@ pub(super) fn resolve(
             let mut args = Operand::all(&mut call.args, parts);
             if let Some(result) = array_type {
                 return array_arguments(zone, &result, &mut args).map(|()| None);
+            }
+            if name.starts_with("array_") {
+                return list_arguments(zone, &mut args).map(|()| None);
             }
             let types = Vec::from_iter(args.iter().map(type_of));
             // These functions read their string arguments themselves.
@@ -119,7 +124,10 @@ pub(super) fn unify_instants(operands: &mut [Operand<'_>]) -> Result<()> {
 
 /// Returns whether PostgreSQL's `generate_series` returns instants for arguments of these types.
 pub(in crate::semantics) fn is_series_in_zone(types: &[Type]) -> bool {
-    matches!(types, [INSTANT, _, _] | [_, INSTANT, _] | [DATE, DATE, _])
+    matches!(
+        types,
+        [INSTANT, _, _] | [_, INSTANT, _] | [DATE, DATE | STRING, _] | [STRING, DATE, _]
+    )
 }
 
 /// Returns the list of the instants from the first argument to the second.
@@ -198,14 +206,33 @@ fn array_arguments(zone: Zone, result: &ArrowType, args: &mut [Operand<'_>]) -> 
         return Ok(());
     }
     if elements.iter().any(|own| *own != DataType::DateTime) {
-        let what = "converting an array to or from timestamptz[] in this time zone";
-        return Err(Error::unsupported_with_hint(what, IN_UTC_HINT).external());
+        return Err(Error::unsupported_with_hint(ARRAY_CONVERSION, IN_UTC_HINT).external());
     }
     // An array that is stored as JSON has no local times.
     (args
         .iter_mut()
         .filter(|own| own.text().is_some() || !own.data_type().is_string()))
     .try_for_each(|own| before_cast(zone, own, DataType::DateTime))
+}
+
+/// Converts the local times beside an instant in one of DataFusion's functions on lists, which would read them as UTC.
+fn list_arguments(zone: Zone, args: &mut [Operand<'_>]) -> Result<()> {
+    let element = |own: &Operand<'_>| match own.data_type() {
+        ArrowType::List(item) => wire_type_of(item.data_type()),
+        other => wire_type_of(other),
+    };
+    if !args.iter().any(|own| element(own) == DataType::DateTime) {
+        return Ok(());
+    }
+    for argument in args {
+        if matches!(element(argument), DataType::Date | DataType::Timestamp) {
+            if argument.data_type().is_list() {
+                return Err(Error::unsupported_with_hint(ARRAY_CONVERSION, IN_UTC_HINT).external());
+            }
+            before_cast(zone, argument, DataType::DateTime)?;
+        }
+    }
+    Ok(())
 }
 
 /// Rejects a RANGE frame of days or months over instants, for which DataFusion would assume days of 24 hours.
