@@ -272,7 +272,7 @@ pub fn definitions(shown: &QueryResult) -> Option<Finding> {
             let start = sql.lines().next().unwrap_or_default();
             format!("`{start} …` has an offset as a time zone, instead of a name")
         });
-    let hint = "replace or drop each object; `kalam dump --schema` shows its definition";
+    let hint = "replace each object; `kalam dump --schema` shows its definition";
     list_problems("definitions", broken.chain(with_offsets), hint)
 }
 

@@ -52,7 +52,13 @@ impl ReadOptions {
 
     pub fn encoding(&self) -> Result<Option<&'static Encoding>, Error> {
         let known = |name: &String| {
-            Encoding::for_label_no_replacement(name.as_bytes())
+            // PostgreSQL's name for windows-1252 is WIN1252.
+            let label = match name.to_ascii_lowercase().strip_prefix("win") {
+                Some("866") => "ibm866".to_owned(),
+                Some(page) if page.parse::<u16>().is_ok() => format!("windows-{page}"),
+                _ => name.clone(),
+            };
+            Encoding::for_label_no_replacement(label.as_bytes())
                 .ok_or_else(|| Error::UnknownEncoding { name: name.clone() })
         };
         self.encoding.as_ref().map(known).transpose()

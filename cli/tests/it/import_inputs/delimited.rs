@@ -118,6 +118,9 @@ async fn other_encodings_must_be_specified() {
             .import(&format!("in.csv --encoding {}", encoding.name()), &bytes)
             .succeeds_with_rows(without_header(&text));
     }
+    table
+        .import("in.csv --encoding WIN1252", b"id,v\n1,\xe4\n")
+        .succeeds_with_rows(without_header("id,v\n1,ä\n"));
     let valid: String = (0..50_000).map(|id| format!("{id},é\n")).collect();
     table
         .import("in.csv", [b"id,v\n", valid.as_bytes(), b"-1,\xff"].concat())

@@ -198,6 +198,9 @@ impl<'a> TokenReader<'a> {
             Token::SingleQuotedString(_)
             | Token::NationalStringLiteral(_)
             | Token::HexStringLiteral(_) => "a string".to_owned(),
+            other if other.to_string().starts_with('\u{feff}') => {
+                "a byte order mark (U+FEFF)".to_owned()
+            }
             other => format!("`{}`", shorten(&other.to_string())),
         };
         let start = token.span.start;

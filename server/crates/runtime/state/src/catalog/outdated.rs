@@ -106,8 +106,10 @@ impl Catalog {
         for topic in self.topics.of_table(def.number) {
             for source in topic.sources.iter().filter(|own| own.table == def.number) {
                 let operation = source.operation.as_str().to_ascii_uppercase();
-                let subject = format!("the {operation} source of topic `{}`", topic.id);
-                add(subject, self.change_in_source(source));
+                messages.extend(self.change_in_source(source).map(|reason| format!(
+                    "every {operation} on `{table}` fails until ALTER TOPIC … ADD SOURCE replaces the {operation} source of topic `{}`, because {reason}",
+                    topic.id
+                )));
             }
         }
         messages

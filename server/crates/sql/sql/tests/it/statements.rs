@@ -671,6 +671,8 @@ fn a_batch_is_parsed_as_a_whole() {
         format!("{} {error}", error.code()),
         "BATCH_PARSE_ERROR Statement 3 failed: expected a statement, found `SELEC` at line 3, column 3"
     );
+    let error = parse("SELECT 1;\u{feff}SELECT 2").unwrap_err().to_string();
+    assert!(error.contains("found a byte order mark"), "{error}");
     let error = parse("SELECT 1; CLUSTER STATUS; SELECT 1 INTO x").unwrap_err();
     assert_eq!(
         format!("{} {error}", error.code()),

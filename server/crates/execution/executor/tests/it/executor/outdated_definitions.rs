@@ -211,7 +211,7 @@ async fn i11_a_dump_warns_of_each_column_and_check_with_a_changed_result() {
 async fn i11_a_source_with_a_changed_result_is_named_and_misses_no_row() {
     let db = with_source(IS_A).await;
     let shown = shown_namespace(&db).await;
-    let warning = "check the INSERT source of topic `default.news` on `default.docs`";
+    let warning = "every INSERT on `default.docs` fails until ALTER TOPIC … ADD SOURCE replaces the INSERT source of topic `default.news`";
     assert!(shown.contains(warning), "{shown}");
     let insert = "INSERT INTO docs (id, code) VALUES (3, 'YQ')";
     let error = db.error(&root(), insert).await.message;
