@@ -283,7 +283,7 @@ export function toCells(params: readonly unknown[]): unknown[] {
  * An array with such an integer becomes JSON text, so that a JSON column still stores a number.
  */
 function toParam(value: unknown): unknown {
-  if (typeof value === "bigint" && BigInt.asIntN(64, value) === value)
+  if (typeof value === "bigint" && value >= -(2n ** 63n) && value < 2n ** 64n)
     return value;
   const cell = toCell(value);
   return hasRoundedId(cell) ? withExponents(cell) : cell;

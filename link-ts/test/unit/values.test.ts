@@ -59,9 +59,10 @@ test("values are encoded without loss", () => {
   expect(toCell([1n, [2n]])).toEqual(["1", ["2"]]);
   expect(toParams([])).toBeUndefined();
   expect(toParams([1n, "x", undefined])).toBe('[1,"x",null]');
-  expect(toParams([-(2n ** 63n), 2n ** 63n, BigInt64Array.of(1n)])).toBe(
-    '[-9223372036854775808,"9223372036854775808",["1"]]',
+  expect(toParams([-(2n ** 63n), 2n ** 64n, BigInt64Array.of(1n)])).toBe(
+    '[-9223372036854775808,"18446744073709551616",["1"]]',
   );
+  expect(toParams([2n ** 63n])).toBe("[9223372036854775808]");
 });
 
 test("an array with a number beyond 2^53 is JSON text with an exponent", () => {

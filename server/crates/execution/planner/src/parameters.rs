@@ -2,6 +2,7 @@
 //! expects.
 
 pub(super) mod expected_types;
+mod numbers_as_text;
 mod time_inference;
 
 use std::borrow::Cow;
@@ -9,17 +10,20 @@ use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
 
 use crate::from_datafusion::dialect_error;
-use arrow::datatypes::Field as ArrowField;
+use arrow::datatypes::{DataType as ArrowType, Field as ArrowField};
 use datafusion::common::metadata::ScalarAndMetadata;
 use datafusion::common::{ParamValues, ScalarValue};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast::{self, Expr, Visitor, VisitorMut};
 use kalam_link_core::{DataType, Value};
 use kalam_model::ColumnType;
-use kalam_planner_rules::{check_operands, decimal_scalar, memory, normalize_literals, scalar_of};
+use kalam_planner_rules::{
+    CHOICE_FUNCTIONS, check_operands, decimal_scalar, memory, normalize_literals, scalar_of,
+};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::context::statement_context::StatementContext;
 use kalam_query_runtime::output::arrow_conversion;
+use kalam_sql::expr_tree::simple_call;
 use kalam_sql::{Limit, metric_of_function, walk};
 use serde_json::Value as Json;
 
@@ -38,19 +42,57 @@ pub(crate) fn plan(
         return Err(scope.convert_error(error));
     }
     check_operands(query, &size).map_err(dialect_error)?;
-    if let Ok(unbound) = scope.plan(query, &context.namespace) {
+    if let Ok(unbound) = scope.plan(query, &context.namespace)
+        && !adds_interval(&unbound, query)
+    {
         return bind(scope, unbound, query, context);
     }
     // Some functions cannot be planned with an argument of unknown type.
     let kept = &(&compared(query) | &vectors(query)) | &row_counts(query);
-    let partly_inlined = with_literals(query, context, &kept);
-    match scope.plan_uncached(&partly_inlined, &context.namespace) {
-        Ok(unbound) => bind(scope, unbound, &partly_inlined, context),
-        Err(_) => scope.plan_uncached(
-            &with_literals(query, context, &HashSet::new()),
-            &context.namespace,
-        ),
+    let mut attempts = vec![&kept | &numeric_choices(query, &context.params), kept];
+    attempts.dedup();
+    for kept in attempts {
+        let partly_inlined = with_literals(query, context, &kept);
+        if let Ok(unbound) = scope.plan_uncached(&partly_inlined, &context.namespace) {
+            return bind(scope, unbound, &partly_inlined, context);
+        }
     }
+    scope.plan_uncached(
+        &with_literals(query, context, &HashSet::new()),
+        &context.namespace,
+    )
+}
+
+/// Returns whether a parameter is added to a timestamp. It is then an interval, but DataFusion infers a timestamp.
+fn adds_interval(unbound: &LogicalPlan, query: &ast::Query) -> bool {
+    let added = parameters_among(query, |expr| match expr {
+        Expr::BinaryOp {
+            op: ast::BinaryOperator::Plus,
+            right,
+            ..
+        } => vec![right],
+        _ => Vec::new(),
+    });
+    !added.is_empty()
+        && unbound.get_parameter_types().is_ok_and(|types| {
+            (added.iter())
+                .any(|name| matches!(types.get(name), Some(Some(ArrowType::Timestamp(..)))))
+        })
+}
+
+/// Returns the numeric parameters in a choice or an array. As literals, they would convert a TEXT operand to a number.
+fn numeric_choices(query: &ast::Query, params: &[Json]) -> HashSet<String> {
+    let choices = parameters_among(query, |expr| match expr {
+        Expr::Array(array) => array.elem.iter().collect(),
+        Expr::Function(call) => match simple_call(call) {
+            Some((name, arguments)) if CHOICE_FUNCTIONS.contains(&name.as_str()) => arguments,
+            _ => Vec::new(),
+        },
+        _ => Vec::new(),
+    });
+    let numbers = (params.iter().zip(1_usize..)).filter(|(json, _)| json.is_number());
+    let names = numbers.map(|(_, number)| format!("${number}"));
+    names.filter(|name| choices.contains(name)).collect()
 }
 
 /// Binds the parameter values into `unbound`, which is the plan of `query`.
@@ -78,6 +120,7 @@ fn bind(
     let (patterns, vectors) = (patterns(&query), vectors(&query));
     let row_counts = row_counts(&query);
     let times = time_inference::find(&unbound).map_err(|error| scope.convert_error(error))?;
+    let params = Vec::from_iter(original_indexes.iter().map(|index| &context.params[*index]));
     let mut values = Vec::with_capacity(original_indexes.len());
     for (position, index) in original_indexes.into_iter().enumerate() {
         let name = format!("${}", position + 1);
@@ -102,8 +145,8 @@ fn bind(
         };
         values.push(ScalarAndMetadata::from(value));
     }
-    let bound = unbound
-        .replace_params_with_values(&ParamValues::List(values))
+    let bound = numbers_as_text::bind(unbound, &params)
+        .and_then(|plan| plan.replace_params_with_values(&ParamValues::List(values)))
         .map_err(|error| scope.convert_error(error))?;
     normalize_literals(bound).map_err(|error| scope.convert_error(error))
 }

@@ -303,6 +303,8 @@ pub fn typed_param(json: &Json, data_type: DataType) -> Result<Value, Error> {
             {
                 DecimalError::Rounded.into()
             }
+            // The message has its own quotes.
+            _ if is_numeric(data_type) => invalid(error.shown.trim_matches('"'), data_type),
             _ => Error::InvalidValue {
                 shown: error.shown,
                 data_type,

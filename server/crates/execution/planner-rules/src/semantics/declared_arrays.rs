@@ -353,7 +353,10 @@ fn call(
     let arrays = (0..operands.len()).filter(|position| operation.takes_array(*position));
     let arrays = Vec::from_iter(arrays.map(|position| &*operands[position]));
     let declared = arrays.iter().find_map(|array| element_of(array, schema));
-    let Some(element) = declared.or_else(|| corrected_element(operation, &arrays, schema)) else {
+    let Some(element) = declared
+        .or_else(|| corrected_element(operation, &arrays, schema))
+        .or_else(|| searched_element(operation, &operands, schema))
+    else {
         return Ok(None);
     };
     // The labels of an enum are ordered later.
@@ -381,6 +384,27 @@ fn call(
         &element,
         arguments.collect(),
     )))
+}
+
+/// Returns the type of the value that is searched for in an untyped array, as in `array_position($1, id)`.
+fn searched_element(
+    operation: Op,
+    operands: &[&mut Expr],
+    schema: &DFSchema,
+) -> Option<ColumnType> {
+    let is_search = matches!(operation, Op::Position | Op::PositionFrom | Op::Positions);
+    let is_untyped = matches!(
+        **operands.first()?,
+        Expr::Placeholder(_) | Expr::Literal(ScalarValue::Utf8(_), _)
+    );
+    (is_search && is_untyped).then_some(())?;
+    let value = match &**operands.get(1)? {
+        Expr::ScalarFunction(call) if is_wrapper(call) => &call.args[0],
+        other => other,
+    };
+    let (_, field) = value.to_field(schema).ok()?;
+    let is_scalar = !field.data_type().is_null() && !field.data_type().is_nested();
+    is_scalar.then(|| wire_type(&field).into())
 }
 
 /// Returns the element type of lists without a declared type, if DataFusion's operation differs from PostgreSQL's for them.

@@ -4,7 +4,7 @@ use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::DFSchema;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{Expr, ExprSchemable};
+use datafusion::logical_expr::{Expr, ExprSchemable, Operator};
 use kalam_arrow_results::declared_type;
 use kalam_model::{DataType, ErrorCode};
 use kalam_planner_rules::without_untyped_cast;
@@ -68,6 +68,14 @@ fn collect(expr: &Expr, schema: &DFSchema, found: &mut Vec<(String, ParameterTyp
         Expr::Placeholder(_) => vec![expr],
         Expr::BinaryExpr(binary) if binary.op.negate().is_some() => {
             vec![&binary.left, &binary.right]
+        }
+        Expr::BinaryExpr(sum) if sum.op == Operator::Plus => {
+            if let Expr::Placeholder(placeholder) = &*sum.right
+                && matches!(sum.left.get_type(schema), Ok(ArrowType::Timestamp(..)))
+            {
+                found.push((placeholder.id.clone(), ParameterType::Interval));
+            }
+            return;
         }
         Expr::Between(between) => vec![&between.expr, &between.low, &between.high],
         Expr::ScalarFunction(call)

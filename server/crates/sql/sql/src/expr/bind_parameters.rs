@@ -156,14 +156,17 @@ impl Binder<'_> {
                 input: Box::new(self.condition(*input)?),
                 truth,
             },
-            Node::InList { input, list } => {
-                let list = self.all(list)?;
-                in_list(self.expr(*input)?, list, self.ast)?
+            Node::InList { input, mut list } => {
+                list.push(*input);
+                let mut list = self.same_type(list)?;
+                let input = list.pop().ok_or_else(|| needs_planner(self.ast))?;
+                in_list(input, list, self.ast)?
             }
             Node::Between(operands) => {
                 let [input, low, high] = *operands;
-                let bounds = vec![self.expr(low)?, self.expr(high)?];
-                between(self.expr(input)?, bounds, self.ast)?
+                let mut bounds = self.same_type(vec![low, high, input])?;
+                let input = bounds.pop().ok_or_else(|| needs_planner(self.ast))?;
+                between(input, bounds, self.ast)?
             }
             Node::Like {
                 operands,
@@ -260,10 +263,10 @@ impl Binder<'_> {
         if let Some(TypedNode { node, ty }) = fixed.map(constant) {
             return Ok((node, ty));
         }
-        let arguments = self.all(arguments)?;
         let (arguments, ty) = match function.common_type() {
-            Some(common) => unify_branches(arguments, common, self.ast)?,
+            Some(common) => unify_branches(self.same_type(arguments)?, common, self.ast)?,
             None => {
+                let arguments = self.all(arguments)?;
                 let types: Vec<Ty> = arguments.iter().map(|argument| argument.ty).collect();
                 let ty = function
                     .result_type(&types)
@@ -280,6 +283,33 @@ impl Binder<'_> {
 
     fn all(&self, list: Vec<TypedNode>) -> Result<Vec<TypedNode>, Error> {
         list.into_iter().map(|item| self.expr(item)).collect()
+    }
+
+    /// Binds operands that must have the same type. Among TEXT operands, a numeric parameter becomes its digits, because
+    /// the TEXT would otherwise be converted to a number.
+    fn same_type(&self, list: Vec<TypedNode>) -> Result<Vec<TypedNode>, Error> {
+        let (mut bound, mut numbers) = (Vec::new(), Vec::new());
+        let mut types: Vec<DataType> = Vec::new();
+        for operand in list {
+            let is_typed = !matches!(operand.node, Node::Parameter { .. } | Node::Constant(_));
+            if let Node::Parameter {
+                index,
+                data_type: None,
+            } = operand.node
+                && let Some(Json::Number(number)) = self.params.get(index)
+            {
+                numbers.push((bound.len(), number));
+            }
+            let operand = self.expr(operand)?;
+            types.extend(operand.ty.known().filter(|_| is_typed));
+            bound.push(operand);
+        }
+        if !types.is_empty() && types.iter().all(|own| *own == DataType::Text) {
+            for (at, number) in numbers {
+                bound[at] = constant(Value::Text(number.to_string()));
+            }
+        }
+        Ok(bound)
     }
 
     fn pair(&self, operands: [TypedNode; 2]) -> Result<Box<[TypedNode; 2]>, Error> {

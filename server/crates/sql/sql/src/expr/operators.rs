@@ -139,7 +139,14 @@ impl Compiler<'_> {
         if let Some(function) = functions::operators::binary(written, left_type, right_type) {
             return self.shared(function, operands.into(), ast);
         }
-        if operands.iter().any(TypedNode::is_interval) {
+        // A parameter that is added to a timestamp is an interval.
+        let adds_interval = operator == Arithmetic::Add
+            && matches!(
+                operands[0].ty,
+                Ty::Known(DataType::Timestamp | DataType::DateTime)
+            )
+            && matches!(operands[1].node, Node::Parameter { .. });
+        if adds_interval || operands.iter().any(TypedNode::is_interval) {
             return Err(needs_planner(ast));
         }
         let purpose = match operator {

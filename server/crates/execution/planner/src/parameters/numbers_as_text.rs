@@ -1,0 +1,118 @@
+//! Binds a numeric parameter as its digits where it is combined with TEXT, as in `coalesce(name, $1)`. DataFusion infers no
+//! type there, and would convert the TEXT to a number. Other uses of the same parameter stay numbers.
+
+use std::iter::once;
+
+use arrow::datatypes::DataType as ArrowType;
+use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
+use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{Expr, ExprSchemable as _, LogicalPlan, lit};
+use kalam_link_core::statements::parameter_number;
+use kalam_planner_rules::{CHOICE_FUNCTIONS, is_comparison};
+use serde_json::Value as Json;
+
+/// The functions whose arguments are elements or arrays of one type.
+const ARRAY_FUNCTIONS: [&str; 6] = [
+    "make_array",
+    "array_append",
+    "array_prepend",
+    "array_has",
+    "array_remove",
+    "array_replace",
+];
+
+/// `params` has the value of each placeholder of the plan.
+pub(super) fn bind(plan: LogicalPlan, params: &[&Json]) -> Result<LogicalPlan> {
+    if !params.iter().any(|json| json.is_number()) {
+        return Ok(plan);
+    }
+    let bound = plan.transform_up_with_subqueries(|node| {
+        let is_candidate = |part: &Expr| {
+            let mut operands = same_type_operands(part).into_iter();
+            Ok(operands.any(|operand| digits(operand, params).is_some()))
+        };
+        let mut has_candidate = false;
+        node.apply_expressions(|expr| {
+            has_candidate |= expr.exists(is_candidate)?;
+            Ok(TreeNodeRecursion::Continue)
+        })?;
+        if !has_candidate {
+            return Ok(Transformed::no(node));
+        }
+        let (schema, names) = (merge_schema(&node.inputs()), NamePreserver::new(&node));
+        node.map_expressions(|expr| {
+            let name = names.save(&expr);
+            let bound = expr.transform_up(|part| bind_operands(part, &schema, params))?;
+            Ok(bound.update_data(|expr| name.restore(expr)))
+        })
+    })?;
+    Ok(bound.data)
+}
+
+fn bind_operands(whole: Expr, schema: &DFSchema, params: &[&Json]) -> Result<Transformed<Expr>> {
+    let (numbers, mut others): (Vec<&Expr>, Vec<&Expr>) = same_type_operands(&whole)
+        .into_iter()
+        .partition(|operand| digits(operand, params).is_some());
+    others.retain(|operand| !matches!(operand, Expr::Literal(..) | Expr::Placeholder(_)));
+    if numbers.is_empty() || others.is_empty() || !others.iter().all(|own| is_text(own, schema)) {
+        return Ok(Transformed::no(whole));
+    }
+    whole.map_children(|operand| {
+        Ok(match digits(&operand, params) {
+            Some(text) => Transformed::yes(lit(text)),
+            None => Transformed::no(operand),
+        })
+    })
+}
+
+/// Returns the operands of `whole` that must have the same type, unless DataFusion infers that type.
+fn same_type_operands(whole: &Expr) -> Vec<&Expr> {
+    match whole {
+        Expr::BinaryExpr(test) if is_comparison(test.op) => {
+            let sides = [&*test.left, &*test.right];
+            let is_inferred = sides.iter().any(|own| matches!(own, Expr::Placeholder(_)));
+            Vec::from_iter(sides.into_iter().filter(|_| !is_inferred))
+        }
+        Expr::Between(test) => vec![&*test.expr, &*test.low, &*test.high],
+        Expr::InList(test) => once(&*test.expr).chain(&test.list).collect(),
+        Expr::ScalarFunction(call)
+            if CHOICE_FUNCTIONS.contains(&call.name())
+                || ARRAY_FUNCTIONS.contains(&call.name()) =>
+        {
+            call.args.iter().collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Returns the digits of an operand that is a numeric parameter, also in the form `(SELECT $1)`.
+fn digits(operand: &Expr, params: &[&Json]) -> Option<String> {
+    match operand {
+        Expr::Placeholder(parameter) => {
+            let json = params.get(parameter_number(&parameter.id)?.checked_sub(1)?)?;
+            json.is_number().then(|| json.to_string())
+        }
+        Expr::ScalarSubquery(query) => {
+            let LogicalPlan::Projection(select) = &*query.subquery else {
+                return None;
+            };
+            let has_one_row =
+                matches!(&*select.input, LogicalPlan::EmptyRelation(own) if own.produce_one_row);
+            digits(select.expr.first().filter(|_| has_one_row)?, params)
+        }
+        _ => None,
+    }
+}
+
+/// Returns whether an operand is TEXT or an array of TEXT. Until binding, a function of parameters alone has a default type.
+fn is_text(operand: &Expr, schema: &DFSchema) -> bool {
+    let has_parameter = operand.exists(|part| Ok(matches!(part, Expr::Placeholder(_))));
+    let is_final = !has_parameter.unwrap_or(true) || operand.any_column_refs();
+    is_final
+        && match operand.get_type(schema) {
+            Ok(ArrowType::List(item)) => item.data_type().is_string(),
+            other => other.is_ok_and(|own| own.is_string()),
+        }
+}
