@@ -56,6 +56,7 @@ impl ReadOptions {
             let label = match name.to_ascii_lowercase().strip_prefix("win") {
                 Some("866") => "ibm866".to_owned(),
                 Some(page) if page.parse::<u16>().is_ok() => format!("windows-{page}"),
+                _ if name.eq_ignore_ascii_case("latin9") => "iso-8859-15".to_owned(),
                 _ => name.clone(),
             };
             Encoding::for_label_no_replacement(label.as_bytes())
