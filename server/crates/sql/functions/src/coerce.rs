@@ -219,6 +219,12 @@ fn type_mismatch(value: &Value, target: DataType) -> Error {
 
 fn to_integer<T: TryFrom<i64>>(value: &Value, target: DataType) -> Result<T, Error> {
     let out_of_range = || Error::OutOfRange { data_type: target };
+    let whole = |number: f64| match integral(number) {
+        None if number.fract().abs() > 0.0 => Err(Error::argument(format!(
+            "{target} cannot hold the fraction of {number}: use round()"
+        ))),
+        other => other.ok_or_else(out_of_range),
+    };
     let number = match value {
         Value::SmallInt(number) => i64::from(*number),
         Value::Int(number) => i64::from(*number),
@@ -227,8 +233,8 @@ fn to_integer<T: TryFrom<i64>>(value: &Value, target: DataType) -> Result<T, Err
             let whole = number.rescale(Decimal::PRECISION_MAX, 0)?;
             i64::try_from(whole.unscaled()).map_err(|_| out_of_range())?
         }
-        Value::Float(number) => integral(f64::from(*number)).ok_or_else(out_of_range)?,
-        Value::Double(number) => integral(*number).ok_or_else(out_of_range)?,
+        Value::Float(number) => whole(f64::from(*number))?,
+        Value::Double(number) => whole(*number)?,
         Value::Text(text) => text.parse().map_err(|_| invalid(text, target))?,
         other => return Err(type_mismatch(other, target)),
     };

@@ -15,13 +15,16 @@ use crate::error::Error;
 const PRECISION_MAX: u8 = Decimal::PRECISION_MAX;
 
 /// The scale range of a rounded result. At the minimum scale, every BIGINT fits into the integer part.
-const ROUNDED_SCALE_MIN: u8 = 18;
+pub const ROUNDED_SCALE_MIN: u8 = 18;
 const ROUNDED_SCALE_MAX: u8 = 20;
 
 /// The number of integer digits at which a dividend, such as a DECIMAL(38,0), gets the smaller quotient scale
 /// [`HUGE_QUOTIENT_SCALE`].
 const HUGE_WHOLE_DIGITS: u8 = 38;
 const HUGE_QUOTIENT_SCALE: u8 = 10;
+
+/// The scale of a number of seconds with microseconds.
+const MICROSECOND_SCALE: u8 = 6;
 
 /// The precision and scale of a DECIMAL that declares neither.
 pub const DECIMAL_PRECISION_DEFAULT: u8 = PRECISION_MAX;
@@ -262,10 +265,19 @@ pub fn from_float(
     let shown = format!("{number:e}")
         .parse()
         .or_else(|_| format!("{number:.38}").parse());
-    round(
-        shown.map_err(|_| Error::out_of_range(target.data_type()))?,
-        target,
-    )
+    let shown: Decimal = shown.map_err(|_| Error::out_of_range(target.data_type()))?;
+    // As in PostgreSQL, 15 digits decide a tie, so 108.52499999999999 is rounded to 108.53. A larger number keeps all of its
+    // digits, because the microseconds of an epoch are exact in PostgreSQL.
+    let log = shown.unscaled().unsigned_abs().checked_ilog10();
+    let digits = log.map_or(1, |log| log as u8 + 1);
+    let reliable = PrecisionScale {
+        precision: PRECISION_MAX,
+        scale: (shown.scale() + f64::DIGITS as u8).saturating_sub(digits),
+    };
+    if (MICROSECOND_SCALE.max(target.scale + 1)..shown.scale()).contains(&reliable.scale) {
+        return round(round(shown, reliable)?, target);
+    }
+    round(shown, target)
 }
 
 /// Returns the nearest DOUBLE.

@@ -46,6 +46,7 @@ pub(crate) use json::normalize_jsonb;
 pub use json::order::{JSON_ORDER_KEY, json_choice};
 pub use regexp::search::{SearchTimer, translate_anchors};
 pub use regexp::{REGEXP_MATCH, TRANSLATE_ANCHORS};
+pub use rounding::{REMOVE_NOISE, is_rounding};
 pub use signature::{Argument, Kind, Type};
 pub use strings::STRING_TO_ARRAY;
 

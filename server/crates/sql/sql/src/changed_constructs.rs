@@ -97,6 +97,18 @@ const CONSTRUCTS: &[Construct] = &[
     (V6, "rounding a DOUBLE to decimal places", |part| {
         part.calls("round trunc") && part.operands.len() == 2 && part.value.is(DataType::Double)
     }),
+    (V6, "rounding a computed DOUBLE", |part| {
+        let integers = [DataType::SmallInt, DataType::Int, DataType::BigInt];
+        let rounds = functions::is_rounding(&part.function)
+            || integers.into_iter().any(|own| part.casts_to(own));
+        rounds && part.has(|own| own.is(DataType::Double) && own.origin() < Origin::Declared)
+    }),
+    (V6, "a DOUBLE as a DECIMAL", |part| {
+        let is_decimal = |own: Option<DataType>| matches!(own, Some(DataType::Decimal { .. }));
+        let is_cast = matches!(part.value.ast, ast::Expr::Cast { .. });
+        (is_cast && is_decimal(part.value.ty().known()) && part.has_type(DataType::Double))
+            || (is_decimal(part.column_type) && part.value.is(DataType::Double))
+    }),
     (V6, "a cast of a string to TIME", |part| {
         (part.value.is(DataType::Time) || part.has_type(DataType::Time))
             && part.function != "to_time"

@@ -62,6 +62,15 @@ pub fn table_function(
         {
             (start, stop, step)
         }
+        _ if args
+            .iter()
+            .filter_map(Expr::as_literal)
+            .any(|own| own.data_type().is_decimal() || own.data_type().is_floating()) =>
+        {
+            let what = format!("{name} of decimals or floats");
+            let hint = "scale a series of integers: SELECT n * 0.1 FROM generate_series(0, 3) AS n";
+            return Err(Error::unsupported_with_hint(what, hint).external());
+        }
         _ => return stream(&args),
     };
     let types = [start, stop, step].map(|own| Type::Of(wire_type_of(&own.data_type())));

@@ -90,6 +90,8 @@ struct Input {
 struct TypeResolver {
     /// The inputs that a column can refer to: those of the enclosing queries first, and those of the current node last.
     inputs: Vec<Input>,
+    /// The recursive CTEs whose recursive term is being resolved, each with the origins of its columns.
+    work_tables: Vec<(String, Vec<Origin>)>,
 }
 
 impl TypeResolver {
@@ -102,7 +104,7 @@ impl TypeResolver {
                 let outer = self.inputs.len();
                 let resolved = self.plain_node(other, outer);
                 self.inputs.truncate(outer);
-                resolved
+                self.inherit_origins(resolved?)
             }
         }
     }

@@ -3,6 +3,7 @@
 //! - In DataFusion 55, `rank() OVER (ORDER BY CAST('x' AS BYTEA))` fails, as it does for a TIME or a difference of timestamps.
 //! - `count(*) OVER (ORDER BY a RANGE BETWEEN CURRENT ROW AND 2147483647 FOLLOWING)` includes the row in which `a` is
 //!   NULL, because a bound that overflows the key's type counts as unbounded.
+//! - An offset is rounded to the scale of a decimal key.
 
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::DFSchema;
@@ -10,6 +11,9 @@ use datafusion::logical_expr::expr::WindowFunctionParams;
 use datafusion::logical_expr::{
     ExprSchemable as _, WindowFrame, WindowFrameBound, WindowFrameUnits, cast,
 };
+use kalam_sql::decimal_arithmetic::PrecisionScale;
+
+use crate::semantics::functions::decimal_arithmetic::{decimal_type, digits_of};
 
 /// Rewrites a RANGE frame that DataFusion cannot evaluate for the type of its first sort key.
 pub(crate) fn correct_range_frame(window: &mut WindowFunctionParams, schema: &DFSchema) {
@@ -20,6 +24,18 @@ pub(crate) fn correct_range_frame(window: &mut WindowFunctionParams, schema: &DF
     match (key.expr.get_type(schema), has_offset(frame)) {
         (Ok(ArrowType::Int16 | ArrowType::Int32), true) => {
             key.expr = cast(std::mem::take(&mut key.expr), ArrowType::Int64)
+        }
+        (Ok(own @ ArrowType::Decimal128(..)), true) => {
+            let offsets = [&frame.start_bound, &frame.end_bound].map(offset_digits);
+            if let Some(own) = digits_of(&own)
+                && let Some(finest) = offsets.into_iter().flatten().max_by_key(|it| it.scale)
+                && finest.scale > own.scale
+            {
+                key.expr = cast(
+                    std::mem::take(&mut key.expr),
+                    decimal_type(own.common(finest)),
+                );
+            }
         }
         (
             Ok(
@@ -42,4 +58,12 @@ pub(crate) fn has_offset(frame: &WindowFrame) -> bool {
     [&frame.start_bound, &frame.end_bound]
         .into_iter()
         .any(|bound| !bound.is_unbounded() && *bound != WindowFrameBound::CurrentRow)
+}
+
+/// Returns the digits of a numeric offset, which is a string until DataFusion coerces it.
+fn offset_digits(bound: &WindowFrameBound) -> Option<PrecisionScale> {
+    let (WindowFrameBound::Preceding(offset) | WindowFrameBound::Following(offset)) = bound else {
+        return None;
+    };
+    offset.try_as_str()??.parse().ok().map(PrecisionScale::of)
 }

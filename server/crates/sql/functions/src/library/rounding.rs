@@ -3,7 +3,7 @@
 use kalam_link_core::{DataType, Decimal};
 
 use super::Kind::{Integer, Number};
-use super::signature::Returns;
+use super::signature::{DOUBLE, Returns};
 use super::{Argument, Call, Datum, Function, Type};
 use crate::cast::exact_double;
 use crate::error::Error;
@@ -41,6 +41,22 @@ pub(super) const FUNCTIONS: &[Function] = &[
     })
     .with_kernel(),
 ];
+
+/// The step before a DOUBLE that is a decimal in PostgreSQL, such as `100 * avg(n)`, is rounded to a whole number. It moves
+/// 28.999999999999996 to 29, and 28.499999999999996 to 28.5.
+pub static REMOVE_NOISE: Function = Function::new("remove_noise", &[Number], DOUBLE, |call| {
+    // A greater tolerance would move the epoch of 23:59:59.999999 to the next day.
+    Ok(Datum::Double(snap_to_boundary(
+        call.double(0)?,
+        f64::EPSILON,
+    )))
+});
+
+/// Returns whether a function removes decimal places.
+#[must_use]
+pub fn is_rounding(name: &str) -> bool {
+    matches!(name, "ceil" | "floor" | "round" | "trunc")
+}
 
 /// The way in which removed digits change the last kept digit.
 #[derive(Clone, Copy)]
@@ -148,8 +164,6 @@ fn rounded<'a>(call: &Call<'a>, direction: Direction) -> Result<Datum<'a>, Error
 fn rounded_double(number: f64, places: i32, direction: Direction) -> f64 {
     /// The relative error of a few operations.
     const NOISE: f64 = 2.0 * f64::EPSILON;
-    /// Above this, the noise is no longer small compared with the last kept digit.
-    const SCALED_MAX: f64 = 1e13;
     if places == 0 {
         return direction.whole(number);
     }
@@ -162,14 +176,23 @@ fn rounded_double(number: f64, places: i32, direction: Direction) -> f64 {
     if !scaled.is_finite() {
         return number;
     }
-    let boundary = (scaled * 2.0).round() / 2.0;
-    let is_on_boundary =
-        scaled.abs() < SCALED_MAX && (scaled - boundary).abs() <= scaled.abs() * NOISE;
-    let whole = direction.whole(if is_on_boundary { boundary } else { scaled });
+    let whole = direction.whole(snap_to_boundary(scaled, NOISE));
     if places > 0 {
         whole / unit
     } else {
         whole * unit
+    }
+}
+
+/// Returns the nearest multiple of 0.5 if its relative distance is at most `noise`, and otherwise `number`.
+fn snap_to_boundary(number: f64, noise: f64) -> f64 {
+    /// Above this, the noise is no longer small compared with the last kept digit.
+    const NUMBER_MAX: f64 = 1e13;
+    let boundary = (number * 2.0).round() / 2.0;
+    if number.abs() < NUMBER_MAX && (number - boundary).abs() <= number.abs() * noise {
+        boundary
+    } else {
+        number
     }
 }
 

@@ -214,6 +214,9 @@ impl Compiler<'_> {
             if origin == Origin::Unconstrained && function.name() == routine_arguments::NAME {
                 value = self.shared(&functions::casts::NUMERIC_TO_TEXT, vec![value], ast)?;
             }
+            if index == 0 && functions::is_rounding(function.name()) {
+                value = without_noise(value, origin, ast)?;
+            }
             if index == 0 {
                 function = for_origin(function, (&value, argument), origin);
             }
@@ -307,6 +310,18 @@ impl Compiler<'_> {
             _ => self.operand(ast),
         }
     }
+}
+
+/// Prepares a number for rounding, if it is a DOUBLE that stands for a decimal.
+pub(super) fn without_noise(
+    number: TypedNode,
+    origin: Origin,
+    ast: &ast::Expr,
+) -> Result<TypedNode, Error> {
+    if number.ty != Ty::Known(DataType::Double) || origin >= Origin::Declared {
+        return Ok(number);
+    }
+    SharedCall::new(&functions::REMOVE_NOISE).with_arguments(vec![number], ast)
 }
 
 fn widen_floats(name: &str, arguments: &mut [TypedNode], ast: &ast::Expr) -> Result<(), Error> {

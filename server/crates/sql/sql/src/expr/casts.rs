@@ -7,6 +7,7 @@ use kalam_functions::result_types::{is_decimal, is_integer};
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
 
+use super::calls::without_noise;
 use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
 use super::origin::Origin;
 use super::session_zone::before_cast;
@@ -85,6 +86,7 @@ impl Compiler<'_> {
             && input.ty == Ty::Known(DataType::Double)
             && self.origin < Origin::Declared
         {
+            input = without_noise(input, self.origin, ast)?;
             input = self.shared(named("round"), vec![input, constant(Value::BigInt(0))], ast)?;
         }
         if is_integer(target) && input.ty == Ty::Known(DataType::Json) && is_strict {

@@ -22,7 +22,8 @@ use crate::common::plan_inspection::contains_expr;
 /// subqueries.
 ///
 /// These are columns that repeat an earlier one or one of a wildcard, and columns that contain a subquery, because
-/// DataFusion leaves the text of a subquery out of the names that it generates.
+/// DataFusion leaves the text of a subquery out of the names that it generates. It also leaves out casts, as in
+/// `SELECT 1, 1::numeric`.
 pub(super) fn disambiguate_columns(query: &mut Query) {
     struct Numbers;
     impl VisitorMut for Numbers {
@@ -39,6 +40,19 @@ pub(super) fn disambiguate_columns(query: &mut Query) {
         fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
             resolve_unnamed_columns(terms(&mut None, &mut select.distinct), &select.projection);
             let is_in_wildcard = wildcard_columns(select);
+            let mut literals = BTreeMap::<_, usize>::new();
+            for item in &select.projection {
+                if let SelectItem::UnnamedExpr(expr) = item
+                    && let Some(literal) = literal_in_casts(expr)
+                {
+                    *literals.entry(literal).or_default() += 1;
+                }
+            }
+            let casts_repeated_literal = |expr: &Expr| {
+                !matches!(expr, Expr::Value(_))
+                    && literal_in_casts(expr)
+                        .is_some_and(|own| literals.get(&own).is_some_and(|count| *count > 1))
+            };
             let mut uses = BTreeMap::new();
             for item in &mut select.projection {
                 let Some((expr, name)) = unnamed(item) else {
@@ -49,7 +63,7 @@ pub(super) fn disambiguate_columns(query: &mut Query) {
                     .or_insert(usize::from(is_in_wildcard(expr)));
                 if *uses > 0 {
                     *item = named(expr.clone(), format!("{name}:{uses}"));
-                } else if contains_subquery(expr) {
+                } else if contains_subquery(expr) || casts_repeated_literal(expr) {
                     *item = named(expr.clone(), name);
                 }
                 *uses += 1;
@@ -58,6 +72,14 @@ pub(super) fn disambiguate_columns(query: &mut Query) {
         }
     }
     let _ = walk::visit_mut(query, &mut Numbers);
+}
+
+/// Returns the text of a literal without its casts and parentheses.
+fn literal_in_casts(mut expr: &Expr) -> Option<String> {
+    while let Expr::Cast { expr: inner, .. } | Expr::Nested(inner) = expr {
+        expr = inner;
+    }
+    matches!(expr, Expr::Value(_)).then(|| expr.to_string())
 }
 
 /// Returns a test for the columns that a wildcard of `select` already includes.

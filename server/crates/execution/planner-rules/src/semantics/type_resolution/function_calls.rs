@@ -42,6 +42,9 @@ use crate::semantics::uuid_embedding_literals::CHOICE_FUNCTIONS;
 /// Converts the arguments that PostgreSQL widens, or whose text differs from Arrow's. Returns the whole call if
 /// the origin of an argument selects a variant of the function.
 pub(super) fn prepare_for_shared(name: &str, args: &mut [Operand<'_>]) -> Option<Expr> {
+    if let Some(number) = args.first_mut().filter(|_| functions::is_rounding(name)) {
+        remove_noise(number);
+    }
     let types = Vec::from_iter(args.iter().map(|own| Some(wire_type_of(own.data_type()))));
     if functions::widens_floats(name, &types) {
         cast_each(args, ArrowType::is_numeric, &ArrowType::Float64);
@@ -74,6 +77,15 @@ pub(super) fn prepare_for_shared(name: &str, args: &mut [Operand<'_>]) -> Option
         _ => return None,
     };
     Some(shared::scalar_function(variant).call(take_arguments(args)))
+}
+
+/// Prepares a number for rounding, if it is a DOUBLE that stands for a decimal.
+fn remove_noise(number: &mut Operand<'_>) {
+    if *number.data_type() == ArrowType::Float64 && number.typed.origin == Origin::Plain {
+        number.wrap(ArrowType::Float64, |number| {
+            shared::scalar_function(&functions::REMOVE_NOISE).call(vec![number])
+        });
+    }
 }
 
 /// Calls a shared function with the implicit casts that DataFusion's version of it would add.
@@ -302,6 +314,16 @@ fn shift_arguments(mut args: Vec<Operand<'_>>) -> Result<()> {
     {
         value.cast(default.data_type());
     }
+    // DataFusion casts the default to the type of the value. A literal may be a parameter, which a REAL does round.
+    if let [value, _, default] = &mut args[..]
+        && default.data_type().is_floating()
+        && (value.data_type().is_integer()
+            || (*value.data_type() == ArrowType::Float32
+                && *default.data_type() == ArrowType::Float64
+                && default.expr.as_literal().is_none()))
+    {
+        value.cast(default.data_type());
+    }
     unify_alternatives(
         &mut Vec::from_iter(args.into_iter().step_by(2)),
         CoercionContext::Choice,
@@ -327,6 +349,7 @@ pub(super) fn cast_input(mut input: Operand<'_>, target: &ArrowType) {
     }
     match input.typed.origin {
         Origin::Plain if input.data_type().is_floating() && target.is_integer() => {
+            remove_noise(&mut input);
             input.wrap(input.data_type().clone(), |number| round(vec![number]));
         }
         Origin::Literal if *target == ArrowType::Boolean => input.cast(&ArrowType::Float64),

@@ -12,7 +12,8 @@ use datafusion::logical_expr::logical_plan::RecursiveQuery;
 use datafusion::logical_expr::type_coercion::binary::type_union_resolution;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Projection, Union, Values};
 use kalam_arrow_results::wire_type;
-use kalam_link_core::DataType;
+use kalam_link_core::{DataType, Decimal};
+use kalam_sql::decimal_arithmetic::{PrecisionScale, ROUNDED_SCALE_MIN};
 use kalam_sql::expr_tree::Origin;
 
 use super::common_types::{CoercionContext, cast_each, unify, unify_alternatives};
@@ -21,6 +22,7 @@ use super::operand::{Operand, TypeInfo};
 use super::{ResolvedPlan, TypeResolver};
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::semantics::declared_arrays::element_in;
+use crate::semantics::functions::decimal_arithmetic::{decimal_type, digits_of};
 use crate::semantics::functions::decimal_to_float::without_decimals;
 use crate::semantics::numeric_casts::OnCastFailure;
 use crate::semantics::uuid_json_casts::validating_cast;
@@ -98,17 +100,36 @@ impl OutputColumns {
     }
 }
 
-fn literals_as_doubles(resolved: ResolvedPlan) -> Result<ResolvedPlan> {
-    if !resolved.origins.contains(&Origin::Literal) {
-        return Ok(resolved);
+/// Widens a column of the non-recursive term, so that it holds the values of the recursive term. Returns whether it has
+/// changed. PostgreSQL accepts a wider recursive term only if the column is a NUMERIC without a precision.
+fn widen(mut first: Operand<'_>, next: &ArrowType) -> bool {
+    let is_numeric = first.is_decimal() || first.typed.origin == Origin::Extracted;
+    let Some(own) = digits_of(first.data_type()).filter(|_| is_numeric) else {
+        return false;
+    };
+    if next.is_floating() && !first.is_declared_decimal() {
+        first.cast(&ArrowType::Float64);
+        return true;
     }
-    let mut columns = OutputColumns::of(resolved);
-    for mut column in Operand::all(&mut columns.exprs, &mut columns.types) {
-        if column.typed.origin == Origin::Literal {
-            column.cast(&ArrowType::Float64);
+    let scale = match digits_of(next) {
+        _ if next.is_floating() => ROUNDED_SCALE_MIN,
+        _ if !next.is_decimal() && !first.is_decimal() => return false,
+        // The column was widened before, so its scale grows in every iteration.
+        Some(next) if next.scale > own.scale && own.precision == Decimal::PRECISION_MAX => {
+            ROUNDED_SCALE_MIN
         }
+        Some(next) if next != own => next.scale.min(ROUNDED_SCALE_MIN),
+        _ => return false,
+    };
+    let wide = PrecisionScale {
+        precision: Decimal::PRECISION_MAX,
+        scale: scale.max(own.scale),
+    };
+    first.cast(&decimal_type(wide));
+    if wide.scale > own.scale && wide.scale == ROUNDED_SCALE_MIN {
+        first.typed.origin = Origin::Unconstrained;
     }
-    columns.finish()
+    wide != own
 }
 
 /// Gives the type JSON to the result columns that have lost it, as `coalesce(tags, '[]')` has.
@@ -192,47 +213,24 @@ impl TypeResolver {
         })
     }
 
-    /// Resolves a recursive CTE. The non-recursive term fixes the column types for all iterations. A literal such as
-    /// `1.0` becomes a DOUBLE there, because its decimal type would be too narrow for later values.
+    /// Resolves a recursive CTE. The non-recursive term fixes the column types for all iterations, so its decimals are
+    /// widened until the recursive term needs no more digits.
     pub(super) fn recursion(&mut self, query: RecursiveQuery) -> Result<ResolvedPlan> {
-        let first = literals_as_doubles(self.node(Arc::unwrap_or_clone(query.static_term))?)?;
-        let types = || {
-            first
-                .plan
-                .schema()
-                .fields()
-                .iter()
-                .map(|field| field.data_type())
-        };
-        let next =
-            Arc::unwrap_or_clone(query.recursive_term).transform_up_with_subqueries(|node| {
-                match &node {
-                    LogicalPlan::TableScan(scan)
-                        if scan.table_name.table() == query.name
-                            && source_as_provider(&scan.source)?.is::<CteWorkTable>() =>
-                    {
-                        let schema = with_types(&scan.projected_schema, types())?;
-                        let table =
-                            Arc::new(CteWorkTable::new(&query.name, Arc::clone(schema.inner())));
-                        let scan = LogicalPlanBuilder::scan(
-                            scan.table_name.clone(),
-                            provider_as_source(table),
-                            None,
-                        )?;
-                        scan.build().map(Transformed::yes)
-                    }
-                    _ => Ok(Transformed::no(node)),
-                }
-            })?;
-        let next = match next.data {
-            next @ LogicalPlan::Projection(_) => {
-                rewrite_expressions(next, |column| Ok(Transformed::yes(as_written(column))))?.data
+        let mut first = self.node(Arc::unwrap_or_clone(query.static_term))?;
+        let mut next = loop {
+            let next = self.recursive_term(&query.name, &query.recursive_term, &first)?;
+            let mut columns = OutputColumns::of(first);
+            let mut is_widened = false;
+            for (at, typed) in next.types.iter().enumerate() {
+                is_widened |= widen(columns.operand(at), &typed.data_type);
             }
-            other => other,
+            first = columns.finish()?;
+            if !is_widened {
+                break next;
+            }
         };
-        let mut next = OutputColumns::of(self.node(next)?);
-        for (at, data_type) in types().enumerate() {
-            next.operand(at).cast(data_type);
+        for (at, field) in first.plan.schema().fields().iter().enumerate() {
+            next.operand(at).cast(field.data_type());
         }
         let query = RecursiveQuery::try_new(
             query.name,
@@ -244,6 +242,70 @@ impl TypeResolver {
             plan: LogicalPlan::RecursiveQuery(query),
             origins: first.origins,
         })
+    }
+
+    /// Resolves the recursive term of the CTE `name` for a work table with the columns of `first`.
+    fn recursive_term(
+        &mut self,
+        name: &str,
+        term: &LogicalPlan,
+        first: &ResolvedPlan,
+    ) -> Result<OutputColumns> {
+        let fields = first.plan.schema().fields();
+        let term = term
+            .clone()
+            .transform_up_with_subqueries(|node| match &node {
+                LogicalPlan::TableScan(scan)
+                    if scan.table_name.table() == name
+                        && source_as_provider(&scan.source)?.is::<CteWorkTable>() =>
+                {
+                    let types = fields.iter().map(|field| field.data_type());
+                    let schema = with_types(&scan.projected_schema, types)?;
+                    let table = Arc::new(CteWorkTable::new(name, Arc::clone(schema.inner())));
+                    let scan = LogicalPlanBuilder::scan(
+                        scan.table_name.clone(),
+                        provider_as_source(table),
+                        None,
+                    )?;
+                    scan.build().map(Transformed::yes)
+                }
+                _ => Ok(Transformed::no(node)),
+            })?;
+        let uncast = |column: Expr| {
+            let column = as_written(column);
+            let is_implicit = is_implicit_cast(&column);
+            Ok(Transformed::yes(match column {
+                Expr::Cast(cast) if is_implicit && cast.field.data_type().is_integer() => {
+                    *cast.expr
+                }
+                other => other,
+            }))
+        };
+        let term = match term.data {
+            term @ LogicalPlan::Projection(_) => rewrite_expressions(term, uncast)?.data,
+            other => other,
+        };
+        self.work_tables
+            .push((name.to_owned(), first.origins.clone()));
+        let term = self.node(term);
+        self.work_tables.pop();
+        term.map(OutputColumns::of)
+    }
+
+    /// Marks the integer columns of a work table that are decimals in PostgreSQL.
+    pub(super) fn inherit_origins(&self, mut resolved: ResolvedPlan) -> Result<ResolvedPlan> {
+        let mut tables = self.work_tables.iter();
+        if let LogicalPlan::TableScan(scan) = &resolved.plan
+            && let Some((_, first)) = tables.rfind(|(name, _)| name == scan.table_name.table())
+            && source_as_provider(&scan.source)?.is::<CteWorkTable>()
+        {
+            for (own, first) in resolved.origins.iter_mut().zip(first) {
+                if *first == Origin::Extracted {
+                    *own = *first;
+                }
+            }
+        }
+        Ok(resolved)
     }
 }
 
