@@ -37,6 +37,7 @@ use datafusion::physical_optimizer::limit_pushdown::LimitPushdown;
 use datafusion::physical_optimizer::output_requirements::OutputRequirements;
 use datafusion::physical_optimizer::projection_pushdown::ProjectionPushdown;
 use datafusion::physical_optimizer::pushdown_sort::PushdownSort;
+use datafusion::physical_optimizer::sanity_checker::input_requirements_hold;
 use datafusion::physical_optimizer::update_aggr_exprs::OptimizeAggregateOrder;
 use datafusion::physical_optimizer::{PhysicalOptimizerContext, PhysicalOptimizerRule};
 use datafusion::physical_plan::ExecutionPlan;
@@ -146,12 +147,12 @@ pub fn physical_optimizer_rules() -> Vec<PhysicalRule> {
         // An aggregate with ORDER BY does not sort rows that are sorted already. The gain has not been measured.
         Arc::new(OptimizeAggregateOrder::new()),
         // Joins and filters copy only the columns that are used. The gain has not been measured.
-        Arc::new(ProjectionPushdown::new()),
+        physical_rule("ProjectionPushdown", push_down_projections),
         Arc::new(OutputRequirements::new_remove_mode()),
         // Sorts keep only the rows within their limit, and scans stop early.
         Arc::new(LimitPushdown::new()),
         // The previous two rules have removed operators that blocked it.
-        Arc::new(ProjectionPushdown::new()),
+        physical_rule("ProjectionPushdown", push_down_projections),
         // `ORDER BY _seq DESC` reads a table backwards.
         Arc::new(PushdownSort::new()),
         Arc::new(EnsureCooperative::new()),
@@ -220,12 +221,23 @@ impl OptimizerRule for Bounded<Rule> {
     }
 }
 
-impl Bounded<PhysicalRule> {
-    fn may_run(&self, plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
-        cancellation::check()?;
-        Ok(self.0.name() != "ProjectionPushdown"
-            || (allows_physical_merging(plan) && !plan.exists(joins_on_case)?))
+/// Runs the projection pushdown, unless it would harm the plan.
+///
+/// The rule runs after the rows have been partitioned, and DataFusion 56 lets it drop the column that describes a partitioning.
+/// An example is the cast of an INT join key to BIGINT. A later join on that key then has an input with an unknown
+/// partitioning, and the plan is rejected.
+fn push_down_projections(
+    plan: Arc<dyn ExecutionPlan>,
+    config: &ConfigOptions,
+) -> Result<Arc<dyn ExecutionPlan>> {
+    if !allows_physical_merging(&plan) || plan.exists(joins_on_case)? {
+        return Ok(plan);
     }
+    let pushed = ProjectionPushdown::new().optimize(Arc::clone(&plan), config)?;
+    if Arc::ptr_eq(&pushed, &plan) || input_requirements_hold(&pushed) {
+        return Ok(pushed);
+    }
+    Ok(plan)
 }
 
 /// Returns whether the node is a nested loop join with CASE in its condition. The projection pushdown of DataFusion 56
@@ -254,9 +266,7 @@ impl PhysicalOptimizerRule for Bounded<PhysicalRule> {
         plan: Arc<dyn ExecutionPlan>,
         config: &ConfigOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        if !self.may_run(&plan)? {
-            return Ok(plan);
-        }
+        cancellation::check()?;
         self.0.optimize(plan, config)
     }
 
@@ -265,9 +275,7 @@ impl PhysicalOptimizerRule for Bounded<PhysicalRule> {
         plan: Arc<dyn ExecutionPlan>,
         context: &dyn PhysicalOptimizerContext,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        if !self.may_run(&plan)? {
-            return Ok(plan);
-        }
+        cancellation::check()?;
         self.0.optimize_with_context(plan, context)
     }
 }
