@@ -443,7 +443,7 @@ async fn errors_are_reported_in_plain_words() {
         ),
         (
             "SELECT * FROM generate_series(1, 1e10)",
-            ErrorCode::InvalidSql,
+            ErrorCode::Unsupported,
         ),
         (
             "SELECT * FROM read_csv('/etc/passwd')",

@@ -87,6 +87,9 @@ fn is_function(factor: &TableFactor) -> bool {
             args: Some(_),
             alias: Some(alias),
             ..
+        }
+        | TableFactor::Function {
+            alias: Some(alias), ..
         } => alias.columns.is_empty(),
         _ => false,
     }
