@@ -13,6 +13,7 @@ use kalam_functions::scan_budget::ScanBudget;
 use kalam_link_core::{DataType, Value};
 
 use crate::error::Error;
+use crate::expr::bind_parameters::text_choices;
 use crate::expr::concat::json_operands;
 use crate::expr::{
     Arithmetic, CaseSensitivity, Comparison, EvalContext, Node, RowValues, TypedNode,
@@ -158,7 +159,11 @@ impl TypedNode {
                 function,
                 arguments,
             } => {
-                let value = function.eval(arguments, rows, context)?;
+                let params = context.statement.map_or(&[][..], |own| own.params);
+                let value = match text_choices(*function, arguments, params) {
+                    Some(texts) => Cow::Owned(function.eval(&texts, rows, context)?.into_owned()),
+                    None => function.eval(arguments, rows, context)?,
+                };
                 context.budget.charge_for(&value)?;
                 return Ok(value);
             }

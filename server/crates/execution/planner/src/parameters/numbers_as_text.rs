@@ -8,7 +8,7 @@ use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursio
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{Expr, ExprSchemable as _, LogicalPlan, lit};
+use datafusion::logical_expr::{Expr, ExprSchemable as _, LogicalPlan, Subquery, lit};
 use kalam_link_core::statements::parameter_number;
 use kalam_planner_rules::{CHOICE_FUNCTIONS, is_comparison};
 use serde_json::Value as Json;
@@ -31,7 +31,8 @@ pub(super) fn bind(plan: LogicalPlan, params: &[&Json]) -> Result<LogicalPlan> {
     let bound = plan.transform_up_with_subqueries(|node| {
         let is_candidate = |part: &Expr| {
             let mut operands = same_type_operands(part).into_iter();
-            Ok(operands.any(|operand| digits(operand, params).is_some()))
+            Ok(operands.any(|operand| digits(operand, params).is_some())
+                || matches!(part, Expr::InSubquery(test) if selected_digits(&test.subquery, params).is_some()))
         };
         let mut has_candidate = false;
         node.apply_expressions(|expr| {
@@ -52,6 +53,14 @@ pub(super) fn bind(plan: LogicalPlan, params: &[&Json]) -> Result<LogicalPlan> {
 }
 
 fn bind_operands(whole: Expr, schema: &DFSchema, params: &[&Json]) -> Result<Transformed<Expr>> {
+    if let Expr::InSubquery(test) = &whole
+        && let Some(text) = selected_digits(&test.subquery, params)
+        && test.expr.any_column_refs()
+        && is_text(&test.expr, schema)
+    {
+        let compare = if test.negated { Expr::not_eq } else { Expr::eq };
+        return Ok(Transformed::yes(compare((*test.expr).clone(), lit(text))));
+    }
     let (numbers, mut others): (Vec<&Expr>, Vec<&Expr>) = same_type_operands(&whole)
         .into_iter()
         .partition(|operand| digits(operand, params).is_some());
@@ -72,7 +81,10 @@ fn same_type_operands(whole: &Expr) -> Vec<&Expr> {
     match whole {
         Expr::BinaryExpr(test) if is_comparison(test.op) => {
             let sides = [&*test.left, &*test.right];
-            let is_inferred = sides.iter().any(|own| matches!(own, Expr::Placeholder(_)));
+            // The comparisons that replace `$1 IN (name)` are made after the inference.
+            let is_inferred = (sides.iter()).any(
+                |own| matches!(own, Expr::Placeholder(parameter) if parameter.field.is_some()),
+            );
             Vec::from_iter(sides.into_iter().filter(|_| !is_inferred))
         }
         Expr::Between(test) => vec![&*test.expr, &*test.low, &*test.high],
@@ -94,16 +106,18 @@ fn digits(operand: &Expr, params: &[&Json]) -> Option<String> {
             let json = params.get(parameter_number(&parameter.id)?.checked_sub(1)?)?;
             json.is_number().then(|| json.to_string())
         }
-        Expr::ScalarSubquery(query) => {
-            let LogicalPlan::Projection(select) = &*query.subquery else {
-                return None;
-            };
-            let has_one_row =
-                matches!(&*select.input, LogicalPlan::EmptyRelation(own) if own.produce_one_row);
-            digits(select.expr.first().filter(|_| has_one_row)?, params)
-        }
+        Expr::ScalarSubquery(query) => selected_digits(query, params),
         _ => None,
     }
+}
+
+fn selected_digits(query: &Subquery, params: &[&Json]) -> Option<String> {
+    let LogicalPlan::Projection(select) = &*query.subquery else {
+        return None;
+    };
+    let has_one_row =
+        matches!(&*select.input, LogicalPlan::EmptyRelation(own) if own.produce_one_row);
+    digits(select.expr.first().filter(|_| has_one_row)?, params)
 }
 
 /// Returns whether an operand is TEXT or an array of TEXT. Until binding, a function of parameters alone has a default type.

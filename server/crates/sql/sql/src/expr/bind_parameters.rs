@@ -35,6 +35,49 @@ pub struct Binder<'a> {
     pub ast: &'a ast::Expr,
 }
 
+/// Returns the arguments of a choice among TEXT values with each numeric parameter as its digits, if there is such a
+/// parameter. A write or a lookup by key needs this, because it evaluates its expressions without binding them.
+pub(crate) fn text_choices(
+    function: Function,
+    arguments: &[TypedNode],
+    params: &[Json],
+) -> Option<Vec<TypedNode>> {
+    let has_number = (arguments.iter()).any(|own| untyped_number(own, params).is_some());
+    let as_text = |own: &TypedNode| match untyped_number(own, params) {
+        Some(number) => constant(Value::Text(number.to_string())),
+        None => own.clone(),
+    };
+    (has_number && chooses_text(function, arguments))
+        .then(|| arguments.iter().map(as_text).collect())
+}
+
+/// Returns whether a call returns one of its arguments, and those are TEXT apart from constants and parameters.
+fn chooses_text(function: Function, arguments: &[TypedNode]) -> bool {
+    let mut typed = (arguments.iter())
+        .filter(|own| !matches!(own.node, Node::Parameter { .. } | Node::Constant(_)))
+        .peekable();
+    function.common_type().is_some()
+        && typed.peek().is_some()
+        && typed.all(|own| match &own.node {
+            Node::Call {
+                function,
+                arguments,
+            } if own.ty == Ty::Unknown => chooses_text(*function, arguments),
+            _ => own.ty == Ty::Known(DataType::Text),
+        })
+}
+
+/// Returns the value of a parameter that has no type and was sent as a number.
+fn untyped_number<'a>(operand: &TypedNode, params: &'a [Json]) -> Option<&'a serde_json::Number> {
+    match operand.node {
+        Node::Parameter {
+            index,
+            data_type: None,
+        } => params.get(index)?.as_number(),
+        _ => None,
+    }
+}
+
 impl Binder<'_> {
     /// Binds an expression. Rejects volatile functions, and time functions if `now` is `None`.
     pub(crate) fn expr(&self, typed: TypedNode) -> Result<TypedNode, Error> {
@@ -292,12 +335,7 @@ impl Binder<'_> {
         let mut types: Vec<DataType> = Vec::new();
         for operand in list {
             let is_typed = !matches!(operand.node, Node::Parameter { .. } | Node::Constant(_));
-            if let Node::Parameter {
-                index,
-                data_type: None,
-            } = operand.node
-                && let Some(Json::Number(number)) = self.params.get(index)
-            {
+            if let Some(number) = untyped_number(&operand, self.params) {
                 numbers.push((bound.len(), number));
             }
             let operand = self.expr(operand)?;

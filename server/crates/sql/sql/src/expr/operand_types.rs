@@ -268,9 +268,18 @@ pub(crate) const fn determines_parameter_type(data_type: DataType) -> bool {
 /// Coerces `input` and `others` to the common type in which DataFusion compares them.
 pub(super) fn unify_compared(
     others: Vec<TypedNode>,
-    input: TypedNode,
+    mut input: TypedNode,
     ast: &ast::Expr,
 ) -> Result<(Vec<TypedNode>, TypedNode), Error> {
+    // As in `$1 = name`, a numeric parameter must not convert TEXT to a number.
+    let is_parameter = |own: &TypedNode| matches!(own.node, Node::Parameter { .. });
+    let typed = || others.iter().filter(|own| !is_parameter(own));
+    if is_parameter(&input)
+        && typed().any(|own| !matches!(own.node, Node::Constant(_)))
+        && typed().all(|own| matches!(own.ty, Ty::Known(DataType::Text) | Ty::Null))
+    {
+        input = to_comparable(input, Some(DataType::Text), ast)?;
+    }
     let types = std::iter::once(input.ty).chain(others.iter().map(|other| other.ty));
     let common = fold_types(types, comparison_type)
         .ok_or_else(|| needs_planner(ast))?
