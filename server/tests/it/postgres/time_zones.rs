@@ -81,6 +81,8 @@ const RESULTS: &[(&str, &[(&str, &str)])] = &[
             ),
             ("array_position(ARRAY[at], ts)", "1"),
             ("row_to_json(t) ->> 'at'", "2024-03-09T22:30:00-05:00"),
+            ("quote_literal(at)", "'2024-03-09 22:30:00-05'"),
+            ("quote_nullable(at)", "'2024-03-09 22:30:00-05'"),
             ("extract(timezone FROM at)", "-18000"),
             ("extract(timezone_hour FROM at)", "-5"),
             (

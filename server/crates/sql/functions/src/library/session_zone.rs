@@ -88,7 +88,9 @@ pub fn for_call(name: &str, types: &[Type], field: Option<&str>) -> Option<CallC
         }
         ("date_part", _) if !field.is_some_and(is_epoch) => cast(1, 2, DataType::Timestamp),
         ("date" | "to_local_time", _) => cast(0, 1, DataType::Timestamp),
-        ("concat" | "concat_ws" | "format", _) => cast(0, types.len(), DataType::Text),
+        ("concat" | "concat_ws" | "format" | "quote_literal" | "quote_nullable", _) => {
+            cast(0, types.len(), DataType::Text)
+        }
         _ if matches!(name, "to_json" | "to_jsonb")
             || name.starts_with("json") && name.contains("_build_") =>
         {
