@@ -152,16 +152,22 @@ async fn unique_values_move_between_more_rows_than_one_command_holds() {
     let dir = back_up(&node).await;
     node.sql_ok("root", "ALTER TABLE items ADD COLUMN added INT")
         .await;
-    // One cycle through all rows.
-    node.sql_ok(
-        "ann",
-        "UPDATE items SET place = (place + 5999) % 6000, added = id",
-    )
-    .await;
+    let topic = "CREATE TOPIC deleted; ALTER TOPIC deleted ADD SOURCE items ON DELETE";
+    node.sql_ok("root", topic).await;
+    // A row is deleted on the way only if a repeated restore could bring all of its values back.
+    for (added, keeps_rows) in [("id", true), ("NULL", false)] {
+        // One cycle through all rows.
+        let rotate = format!("UPDATE items SET place = (place + 5999) % 6000, added = {added}");
+        node.sql_ok("ann", &rotate).await;
 
-    assert_eq!(restore(&node, &dir).await, json!([0, 6_000, 0, ""]));
-    let intact = "SELECT CAST(count(*) AS INT) FROM items WHERE place = id AND added = id";
-    assert_eq!(rows(&node, "ann", intact).await, json!([[6_000]]));
+        assert_eq!(restore(&node, &dir).await, json!([0, 6_000, 0, ""]));
+        let intact = format!(
+            "SELECT CAST(count(*) AS INT) FROM items WHERE place = id AND added IS NOT DISTINCT FROM {added}"
+        );
+        assert_eq!(rows(&node, "ann", &intact).await, json!([[6_000]]));
+        let deleted = rows(&node, "root", "CONSUME FROM deleted FROM EARLIEST").await;
+        assert_eq!(deleted == json!([]), keeps_rows, "{deleted}");
+    }
     rejected(
         &node,
         "ann",

@@ -3,6 +3,7 @@
 //! A restored row may need a unique value that another row holds now. That *holder* is restored in the same command,
 //! which may in turn need another holder. If such a chain outgrows the command, its last holder is *displaced*: this
 //! command deletes it, and the next one inserts it. Rows of a table with foreign keys or files are never displaced.
+//! Nor is a row with values that the backup lacks, because an interruption between the two commands would lose them.
 //!
 //! A row that was written after the restore started is kept. If a constraint needs it to change, the restore fails.
 
@@ -31,7 +32,7 @@ pub(super) const COMMAND_BYTES: usize = 1 << 20;
 const CHAIN_ROWS_MAX: usize = 4_000;
 const CHAIN_BYTES_MAX: usize = 8 << 20;
 
-/// The size up to which a command grows if foreign keys forbid splitting it. It leaves room below the engine's limit.
+/// The size up to which a command grows if it cannot be split. It leaves room below the engine's limit.
 pub(super) const RELATED_ROWS_MAX: usize = 50_000;
 pub(super) const RELATED_BYTES_MAX: usize = 12 << 20;
 
@@ -256,16 +257,17 @@ impl<'a> CommandPlanner<'a> {
         }
         let is_full = self.mutations.len() >= CHAIN_ROWS_MAX
             || self.bytes + bytes_of(old.as_ref(), new.as_ref()) > CHAIN_BYTES_MAX;
-        let is_unrelated = self.foreign_keys.of(pair.number()).is_empty()
+        let can_displace = self.foreign_keys.of(pair.number()).is_empty()
             && self.foreign_keys.referencing(pair.number()).is_empty()
-            && !pair.table.def.has_file_column();
-        if !is_unrelated
+            && !pair.table.def.has_file_column()
+            && !new.as_ref().is_some_and(|row| pair.has_added_values(row));
+        if !can_displace
             && (self.mutations.len() > RELATED_ROWS_MAX || self.bytes > RELATED_BYTES_MAX)
         {
-            return Err(pair.too_many_related_rows());
+            return Err(pair.too_many_holders(&holder.index.name));
         }
         match new {
-            Some(row) if is_full && is_unrelated => {
+            Some(row) if is_full && can_displace => {
                 self.displaced.push((key.clone(), Wanted::Displaced(row)));
                 self.add(key, old, None)
             }

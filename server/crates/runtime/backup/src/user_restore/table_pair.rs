@@ -335,6 +335,19 @@ impl TablePair {
         Ok(())
     }
 
+    /// Returns whether the row's added columns could get other values if it were deleted and then restored.
+    pub fn has_added_values(&self, row: &Row) -> bool {
+        let columns = self.sources.iter().zip(&self.table.def.columns);
+        columns
+            .zip(&row.0)
+            .any(|((source, column), value)| match source {
+                ColumnSource::Added { default } if column.generation().is_none() => {
+                    default.is_some() || *value != column.initial
+                }
+                ColumnSource::Added { .. } | ColumnSource::Backup(_) => false,
+            })
+    }
+
     /// Fails if a deleted row cannot be inserted again, because an added column needs a value and has no default.
     pub fn check_insertable(&self) -> Result<(), UserDataError> {
         for (source, column) in self.sources.iter().zip(&self.table.def.columns) {
@@ -367,6 +380,12 @@ impl TablePair {
     pub fn too_many_related_rows(&self) -> UserDataError {
         let reason = "too many rows depend on each other: drop the table's foreign keys, restore, and add them again";
         self.violation(reason.to_owned())
+    }
+
+    pub fn too_many_holders(&self, index: &str) -> UserDataError {
+        self.violation(format!(
+            "too many rows have exchanged values in the unique index '{index}': drop it, restore, and create it again"
+        ))
     }
 
     /// Returns the error for a table that was altered or dropped during the restore.
