@@ -7,13 +7,13 @@ import { Badge, type Tone } from "./page-elements";
 import { ErrorBox } from "./placeholders";
 
 export const ACCESS_EXCEPTIONS =
-  "These rules apply to the role user. Services, administrators and SECURITY DEFINER routines can read and write all shared rows.";
+  "These rules apply to the role user. Services, administrators and SECURITY DEFINER routines can read and write all shared rows. Triggers and cascades can also reach other rows.";
 
 const TONES: Record<TableAccess["level"], Tone | undefined> = {
   Open: "warning",
   "Read-only": "info",
   "Per user": "good",
-  Policies: "good",
+  Policies: undefined,
   Locked: undefined,
 };
 

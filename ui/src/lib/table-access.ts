@@ -44,7 +44,7 @@ const SENTENCES: Record<Reach, (operations: Operation[]) => string> = {
   all: (verbs) => `Every user can ${and.format(verbs)} any row.`,
   own: (verbs) => `Each user can ${and.format(verbs)} only their own rows.`,
   policy: (verbs) =>
-    `Policies decide which rows a user can ${and.format(verbs)}.`,
+    `Policies decide which rows a user can ${and.format(verbs)}, and may allow every row.`,
   none: (verbs) => `Users cannot ${or.format(verbs)} rows.`,
 };
 
