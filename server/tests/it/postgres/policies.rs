@@ -24,29 +24,66 @@ async fn subqueries_apply_row_level_security() {
     let create = format!("CREATE POLICY p ON docs USING ({OWN_TEAMS})");
     let negate =
         format!("ALTER POLICY p ON docs USING (NOT {OWN_TEAMS}) WITH (security_invoker = auto)");
-    for (sql, rows, warning) in [
-        (create.as_str(), json!([[1], [2]]), ""),
-        ("ALTER TABLE teams ENABLE ROW LEVEL SECURITY", json!([]), ""),
+    for (sql, rows) in [
+        (create.as_str(), json!([[1], [2]])),
+        ("ALTER TABLE teams ENABLE ROW LEVEL SECURITY", json!([])),
         (
             "CREATE POLICY active ON teams USING (is_active)",
             json!([[1]]),
-            "",
         ),
-        (negate.as_str(), json!([[2], [3]]), ""),
-        (
-            "DROP POLICY active ON teams",
-            json!([[1], [2], [3]]),
-            "is always satisfied",
-        ),
+        (negate.as_str(), json!([[2], [3]])),
     ] {
         let response = root.sql(sql).await;
         assert_eq!(response["status"], "success", "{sql}: {response}");
-        let notices = response["notices"].to_string();
-        assert!(
-            notices.contains(warning) && warning.is_empty() == (notices == "[]"),
-            "{sql}: {notices}"
-        );
+        assert_eq!(response["notices"], json!([]), "{sql}");
         assert_eq!(docs(&mut alice).await, rows, "{sql}");
+    }
+    let response = root.sql("DROP POLICY active ON teams").await.to_string();
+    assert!(response.contains("would break policy 'p'"), "{response}");
+    assert_eq!(docs(&mut alice).await, json!([[2], [3]]));
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_list_of_bans_fails_closed_in_each_order_of_a_dump() {
+    const ENABLE: &str = "ALTER TABLE bans ENABLE ROW LEVEL SECURITY";
+    const OWN: &str = "CREATE POLICY own ON bans USING (name = CURRENT_USER)";
+    const UNBANNED: &str = "CREATE POLICY unbanned ON docs USING (NOT EXISTS (SELECT 1 FROM bans WHERE name = CURRENT_USER))";
+    let (node, mut root) = start(TABLES).await;
+    node.create_user("alice", "user").await;
+    node.create_user("bob", "user").await;
+    let mut alice = PgClient::open(&node, "alice").await;
+    let mut bob = PgClient::open(&node, "bob").await;
+    root.ok("CREATE POLICY nested ON teams USING (id IN (SELECT team FROM docs)) WITH (security_invoker = true)").await;
+    for order in [
+        &[ENABLE, UNBANNED][..],
+        &[UNBANNED, ENABLE],
+        &[OWN, UNBANNED, "DROP POLICY own ON bans"],
+    ] {
+        root.ok(
+            "CREATE SHARED TABLE bans (name TEXT PRIMARY KEY); INSERT INTO bans VALUES ('alice')",
+        )
+        .await;
+        let mut notices = String::new();
+        for sql in order {
+            let response = root.sql(sql).await;
+            assert_eq!(response["status"], "success", "{sql}: {response}");
+            notices = response["notices"].to_string();
+        }
+        assert!(notices.contains("allows nothing"), "{order:?}: {notices}");
+        for sql in ["SELECT * FROM docs", "SELECT * FROM teams"] {
+            assert_ne!(
+                alice.sql(sql).await["status"],
+                "success",
+                "{order:?}: {sql}"
+            );
+        }
+        root.ok(OWN).await;
+        assert_eq!(docs(&mut alice).await, json!([]));
+        assert_eq!(docs(&mut bob).await, json!([[1], [2], [3]]));
+        assert_eq!(bob.ok("SELECT count(*) FROM teams").await, json!([[3]]));
+        root.ok("DROP POLICY unbanned ON docs; DROP TABLE bans")
+            .await;
     }
     node.stop().await;
 }

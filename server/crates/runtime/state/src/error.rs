@@ -162,7 +162,7 @@ pub enum Error {
     )]
     NeededByConstraint { constraint: String, table: TableId },
     #[error(
-        "policy '{policy}' on `{table}` allows nothing since an upgrade: an administrator must check it and run ALTER POLICY"
+        "policy '{policy}' on `{table}` allows nothing until an administrator corrects it: SHOW POLICIES gives the reason"
     )]
     ClosedPolicy { policy: String, table: TableId },
     #[error(

@@ -287,8 +287,10 @@ fn expanded(
             })?;
             negated_subqueries::check_complete(catalog, &asked, &condition)?;
         }
+        let closed_table = (expander.closed_table.take())
+            .or_else(|| negated_subqueries::awaited_table(catalog, &expander.used, &condition));
         *stored = Some(Condition {
-            closed_table: expander.closed_table.take(),
+            closed_table,
             ..condition
         });
     }

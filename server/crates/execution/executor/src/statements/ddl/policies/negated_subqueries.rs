@@ -2,13 +2,15 @@
 //! and its policies must not hide the rows that the subquery asks for.
 
 use kalam_engine::Catalog;
-use kalam_model::{AccessLevel, Condition, MemberQuery, Policy, TableDef};
+use kalam_model::{
+    AccessLevel, Condition, MemberQuery, Policy, PolicyExpansion, TableDef, TableId,
+};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_sql::ast::{self, BinaryOperator, Expr};
 
 /// Rejects a new policy with a negated subquery on a table that users cannot read. The listener accepts a table with
-/// row-level security, because `pg_dump` may create its SELECT policy later.
+/// row-level security, because `pg_dump` may create its SELECT policy later. Until then, [`awaited_table`] closes the policy.
 pub(super) fn check_new(env: &StatementEnv<'_>, policy: &Policy) -> Result<(), Error> {
     let (catalog, may_be_dump) = (env.catalog(), env.meta.settings.is_postgres_listener);
     let rejected =
@@ -21,6 +23,26 @@ pub(super) fn check_new(env: &StatementEnv<'_>, policy: &Policy) -> Result<(), E
         .into()),
         None => Ok(()),
     }
+}
+
+/// Returns the table whose missing SELECT policy closes a condition, because a negated subquery on it would allow every user.
+/// The subquery belongs to a policy without a named mode: the condition's own, or one that it includes.
+pub(super) fn awaited_table(
+    catalog: &Catalog,
+    expansion: &PolicyExpansion,
+    condition: &Condition,
+) -> Option<TableId> {
+    let included = (expansion.tables.iter())
+        .filter_map(|id| catalog.table(id))
+        .flat_map(|table| table.def.read_policies())
+        .filter(|policy| policy.expansion.is_default);
+    let included = Vec::from_iter(included.flat_map(Policy::member_queries));
+    let def = condition.member_queries().find_map(|query| {
+        let is_guarded = expansion.is_default
+            || (included.iter()).any(|own| own.is_negated && own.table == query.table);
+        unreadable_table(catalog, expansion, query).filter(|_| is_guarded)
+    })?;
+    Some(def.id.clone())
 }
 
 /// Rejects a condition in which other policies have changed a negated subquery. `asked` is the condition without those policies. The
@@ -62,9 +84,11 @@ pub(crate) fn check_change(
         let table = next
             .table_by_number(old_table.def.number)
             .ok_or(Error::Conflict)?;
-        // In a dump of PostgreSQL, row-level security can be enabled before the table's policies exist.
-        let is_checked =
-            |one: &&Policy| !(one.expansion.is_auto && env.meta.settings.is_postgres_listener);
+        // In a dump of PostgreSQL, row-level security can be enabled before the table's policies exist. The policy is then closed.
+        let is_checked = |one: &&Policy| {
+            let mode = &one.expansion;
+            !(mode.is_auto && mode.is_default && env.meta.settings.is_postgres_listener)
+        };
         for policy in table.def.each_policy().filter(is_checked) {
             let Some(unreadable) = unreadable_tables(next, policy).next() else {
                 continue;
@@ -106,12 +130,19 @@ pub(super) fn unreadable_tables<'a>(
     catalog: &'a Catalog,
     policy: &'a Policy,
 ) -> impl Iterator<Item = &'a TableDef> {
-    policy.member_queries().filter_map(move |query| {
-        let def = &*catalog.table_by_number(query.table)?.def;
-        let applies_policies = policy.expansion.tables.contains(&def.id);
-        (query.is_negated && applies_policies && is_unreadable(def) && has_false_filter(query))
-            .then_some(def)
-    })
+    (policy.member_queries())
+        .filter_map(move |query| unreadable_table(catalog, &policy.expansion, query))
+}
+
+fn unreadable_table<'a>(
+    catalog: &'a Catalog,
+    expansion: &PolicyExpansion,
+    query: &MemberQuery,
+) -> Option<&'a TableDef> {
+    let def = &*catalog.table_by_number(query.table)?.def;
+    let applies_policies = expansion.tables.contains(&def.id);
+    (query.is_negated && applies_policies && is_unreadable(def) && has_false_filter(query))
+        .then_some(def)
 }
 
 pub(super) fn is_unreadable(table: &TableDef) -> bool {

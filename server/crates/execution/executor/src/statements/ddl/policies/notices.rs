@@ -55,7 +55,8 @@ pub(super) fn warnings(catalog: &Catalog) -> BTreeSet<String> {
     let mut warnings = BTreeSet::new();
     for table in catalog.tables().map(|table| &table.def) {
         warnings.extend(catalog.closed_policies(table));
-        for policy in table.each_policy() {
+        let is_open = |one: &&Policy| one.conditions().all(|own| own.closed_table.is_none());
+        for policy in table.each_policy().filter(is_open) {
             let subject = format!("policy '{}' on `{}`", policy.name, table.id);
             for inner in unreadable_tables(catalog, policy) {
                 warnings.insert(format!("in {subject}, {}", always_satisfied(inner)));
