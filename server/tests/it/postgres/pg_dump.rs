@@ -28,15 +28,7 @@ impl Source {
 
     /// Runs the shell commands of a section of the guide.
     async fn move_to(&self, node: &TestNode, heading: &str) {
-        let guide = read("../docs/guides/move-from-postgresql.md");
-        let section = guide
-            .split("\n## ")
-            .find(|one| one.starts_with(heading))
-            .unwrap();
-        let blocks = section
-            .split("```")
-            .filter_map(|block| block.strip_prefix("bash"));
-        self.shell(node, &String::from_iter(blocks)).await;
+        self.shell(node, &guide_commands(heading)).await;
     }
 
     async fn assert_same_output(&self, nodes: &[&TestNode]) {
@@ -106,6 +98,18 @@ impl Source {
     }
 }
 
+fn guide_commands(heading: &str) -> String {
+    let guide = read("../docs/guides/move-from-postgresql.md");
+    let section = guide
+        .split("\n## ")
+        .find(|one| one.starts_with(heading))
+        .unwrap();
+    let blocks = section
+        .split("```")
+        .filter_map(|block| block.strip_prefix("bash"));
+    String::from_iter(blocks)
+}
+
 fn read(path: &str) -> String {
     fs::read_to_string(package_dir().join(path)).unwrap()
 }
@@ -128,6 +132,9 @@ async fn a_dump_loads_on_one_node_and_in_a_split_cluster() {
 #[ignore = "slow"]
 async fn users_of_supabase_keep_their_rows_and_policies() {
     let (source, node) = (Source::start("supabase").await, TestNode::start().await);
+    let refused = format!("! {{ {} }} 2>&1", guide_commands("Load a dump"));
+    let output = source.shell(&node, &refused).await;
+    assert!(output.contains("use kalam import"), "{output}");
     source.move_to(&node, "Import a database").await;
     source.assert_same_output(&[&node]).await;
 }
