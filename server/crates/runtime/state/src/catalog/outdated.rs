@@ -23,7 +23,7 @@ impl Catalog {
     #[must_use]
     pub fn why_closed(&self, table: &TableDef, condition: &Condition) -> Option<String> {
         match &condition.closed_table {
-            Some(read) if self.lacks_select_policy(read) => Some(format!(
+            Some(read) if self.awaits_select_policy(condition, read) => Some(format!(
                 "users cannot read `{read}`, so its negated subquery would allow everyone; a SELECT policy on that table also opens it"
             )),
             Some(read) => Some(format!("it reads `{read}`, which has a closed policy")),
@@ -31,9 +31,11 @@ impl Catalog {
         }
     }
 
-    fn lacks_select_policy(&self, id: &TableId) -> bool {
-        self.table(id)
-            .is_some_and(|table| table.def.read_policies().all(|one| one.is_restrictive))
+    fn awaits_select_policy(&self, condition: &Condition, id: &TableId) -> bool {
+        (condition.member_queries()).any(|query| query.is_negated && query.table_id == *id)
+            && self
+                .table(id)
+                .is_some_and(|table| table.def.read_policies().all(|one| one.is_restrictive))
     }
 
     /// Describes a row filter whose result has changed, also in a subquery, a function or an included policy.
