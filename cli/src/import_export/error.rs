@@ -179,6 +179,10 @@ pub enum Error {
     },
     #[error("cannot resume: the earlier run ended a batch at line {line}, but this run does not")]
     BatchMismatch { line: u64 },
+    #[error(
+        "cannot resume: rows after line {line} could be stored twice, because their request ids may have expired and no primary key would detect them"
+    )]
+    ResumeTooLate { line: u64, state: PathBuf },
     #[error("{rejected} rows were rejected, more than --max-rejects {max}")]
     TooManyRejected { rejected: u64, max: u64 },
     #[error("cannot get random bytes from the operating system")]
@@ -211,6 +215,10 @@ impl SubcommandError for Error {
                     state.display()
                 )
             }
+            Self::ResumeTooLate { state, .. } => format!(
+                "delete the imported rows, remove {} and omit --resume; or import a file with only the missing rows",
+                state.display()
+            ),
             Self::NoHeader { columns, .. } => format!(
                 "the columns are {}; use --no-header to fill them in this order, --skip-lines to skip leading lines, or --delimiter to set the field separator",
                 format_list(columns)

@@ -248,6 +248,7 @@ async fn send(
         .drive(receiver, read(source, state, sender), interrupts)
         .await;
     let mut progress = run.writer.progress();
+    progress.state.is_settled = progress.unrecorded == 0;
     let may_have_stored = args.resume || progress.possible_writes > 0;
     // Keep a new table if it may have rows and the import finished, or was interrupted by Ctrl-C or a server error.
     if may_have_stored && matches!(drive_result, Ok(_) | Err(Error::Link(_))) {

@@ -159,6 +159,7 @@ enum InsertOutcome {
 
 impl BatchWriter {
     pub async fn write(&self, batch: Batch) -> Result<(u64, BatchOutcome), Error> {
+        self.progress().unrecorded += 1;
         let mut written = BatchOutcome {
             last_line: batch.last_line,
             rejected: batch.rejected,

@@ -39,6 +39,8 @@ pub struct Progress {
     pub state: ImportState,
     /// Number of requests in this run that wrote rows or may have.
     pub possible_writes: u64,
+    /// Number of batches that this run has started, and that the state does not include yet.
+    pub unrecorded: u64,
     /// Finished batches that are waiting for an earlier batch.
     ahead: BTreeMap<u64, BatchOutcome>,
     path: Option<PathBuf>,
@@ -58,6 +60,7 @@ impl Progress {
         let mut progress = Self {
             state,
             possible_writes: 0,
+            unrecorded: 0,
             ahead: BTreeMap::new(),
             path,
             saved: Instant::now(),
@@ -93,6 +96,7 @@ impl Progress {
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
         };
         self.state.halved.retain(|id| !belongs_to_batch(id));
+        self.unrecorded -= 1;
         self.state.batches += 1;
         self.state.rows += written.rows;
         self.state.skipped += written.skipped;

@@ -67,6 +67,12 @@ pub struct ImportState {
     /// Whether the server has expired the request ids of batches that may have been written.
     #[serde(default)]
     pub ids_forgotten: bool,
+    /// Whether the last run recorded the outcome of every batch that it sent.
+    #[serde(default)]
+    pub is_settled: bool,
+    /// The last save of the first run that was not settled. The request ids of its batches expire first.
+    #[serde(default)]
+    pub unsettled_ms: Option<u64>,
     /// The foreign keys that determine the order of the rows. A resumed import must keep that order.
     #[serde(default)]
     pub self_references: SelfReferences,
@@ -92,6 +98,8 @@ impl ImportState {
             rejects_bytes: 0,
             halved: BTreeSet::new(),
             ids_forgotten: false,
+            is_settled: false,
+            unsettled_ms: None,
             self_references,
             sends_arrow: false,
             saved_ms: now_ms(),

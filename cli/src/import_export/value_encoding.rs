@@ -319,7 +319,7 @@ pub fn parameter_of(value: &Value) -> Json {
     }
 }
 
-/// Returns whether a value is a date or time whose number an import would misread.
+/// Returns whether a value is a date or time whose number an import would misread or reject.
 pub fn has_mistakable_number(value: &Value) -> bool {
     match value {
         Value::Timestamp(micros) | Value::DateTime(micros) => {
@@ -349,11 +349,16 @@ pub fn text_of(value: &Value) -> Option<String> {
         Value::Null => return None,
         Value::Text(text) | Value::Json(text) => text.clone(),
         Value::Bytes(bytes) => base64::engine::general_purpose::STANDARD.encode(bytes),
-        // The sign distinguishes the number from a compact date such as `20240131`.
-        Value::Date(days) => time_text(value).unwrap_or_else(|| format!("{days:+}")),
+        // A leading `+`, even before a minus sign, tells an import that the number is in the protocol's unit.
+        Value::Date(days) => {
+            time_text(value).unwrap_or_else(|| match *days > 0 || has_mistakable_number(value) {
+                true => format!("+{days}"),
+                false => days.to_string(),
+            })
+        }
         Value::Timestamp(micros) | Value::DateTime(micros) | Value::Time(micros) => {
             time_text(value).unwrap_or_else(|| match has_mistakable_number(value) {
-                true => format!("{micros:+}"),
+                true => format!("+{micros}"),
                 false => micros.to_string(),
             })
         }

@@ -166,7 +166,12 @@ async fn ndjson_export_uses_the_protocol_encoding() {
     let exported = node
         .run(&["export", "--query", sql, "--format", "ndjson"])
         .ok();
-    let expected = node.rows(sql).await;
+    let mut expected = node.rows(sql).await;
+    // An import could not infer the unit of 1 or -1, so these values are strings.
+    expected[3][13] = json!("00:00:00.000001");
+    expected[4][10] = json!("1969-12-31T23:59:59.999999");
+    expected[4][11] = json!("1969-12-31T23:59:59.999999Z");
+    expected[4][13] = json!("00:00:00.000001");
     let lines: Vec<Vec<Json>> = exported
         .stdout
         .lines()

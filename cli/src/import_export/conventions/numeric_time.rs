@@ -158,7 +158,7 @@ impl NumericTime {
             .iter()
             .find(|(sizes, _)| sizes.contains(&whole.abs()));
         match (by_size.map(|(_, unit)| *unit), data_type) {
-            // Exports contain such values for dates long before the year 1.
+            // This is either a date before 1967, or a count of days long before the year 1.
             (Some(_), DataType::Date) if (-last..0).contains(&whole) => Magnitude::Unusual,
             (Some(TimeUnit::Nanoseconds), _) if whole < 0 => Magnitude::Unusual,
             (Some(unit), _) => Magnitude::Of(unit),
@@ -198,7 +198,7 @@ impl NumericTime {
     }
 }
 
-/// Returns whether an import would misread this number, which is in the protocol's unit.
+/// Returns whether an import would misread or reject this number, which is in the protocol's unit.
 pub fn is_mistakable(number: i64, data_type: DataType) -> bool {
     let count = NumericTime {
         number: Decimal::new(number.into(), 0).expect("an i64 has at most 19 digits"),
@@ -207,8 +207,7 @@ pub fn is_mistakable(number: i64, data_type: DataType) -> bool {
     };
     match count.magnitude(data_type) {
         Magnitude::Neutral => false,
-        Magnitude::Unusual => parse_compact_date(&number.to_string()).is_some(),
         Magnitude::Of(unit) => unit != TimeUnit::protocol_default(data_type),
-        Magnitude::NotACount | Magnitude::Excel => true,
+        Magnitude::Unusual | Magnitude::NotACount | Magnitude::Excel => true,
     }
 }

@@ -146,6 +146,7 @@ impl NumericTime {
     /// Parses a value as a numeric time. Returns `None` if it is not a number.
     pub fn from_cell(cell: &Cell<'_>) -> Option<Self> {
         match cell {
+            Cell::Text(text) if text.starts_with("+-") => Self::read(&text[1..], Origin::Signed),
             Cell::Text(text) if text.starts_with('+') => Self::read(text, Origin::Signed),
             Cell::Text(text) => Self::read(text.trim(), Origin::Other),
             Cell::Number(digits) => Self::read(digits, Origin::Json),

@@ -5,7 +5,7 @@ use kalam_link::DataType;
 use super::InputConventions;
 use crate::import_export::ambiguity::{Ambiguity, SampleValue};
 use crate::import_export::conventions::{
-    Convention as _, Magnitude, NumericTime, Origin, TimeUnit, word_for,
+    Convention as _, Magnitude, NumericTime, Origin, TimeUnit,
 };
 use crate::import_export::print_warnings::Notices;
 
@@ -17,8 +17,8 @@ pub struct TimeUnitInference {
     pub has_written_times: bool,
     /// The first number of each magnitude.
     magnitudes: Vec<(Magnitude, SampleValue)>,
-    /// Whether all numbers so far could come from a KalamDB export.
-    may_be_export: bool,
+    /// Whether all numbers so far are JSON numbers, in which a date is a count of days.
+    is_json: bool,
 }
 
 impl TimeUnitInference {
@@ -27,7 +27,7 @@ impl TimeUnitInference {
             data_type,
             has_written_times: false,
             magnitudes: Vec::new(),
-            may_be_export: true,
+            is_json: true,
         }
     }
 
@@ -38,7 +38,7 @@ impl TimeUnitInference {
         {
             return;
         }
-        self.may_be_export &= count.origin == Origin::Json;
+        self.is_json &= count.origin == Origin::Json;
         if self.first(magnitude).is_none() {
             self.magnitudes.push((magnitude, sample()));
         }
@@ -46,7 +46,7 @@ impl TimeUnitInference {
 
     /// Decides the unit and prints it. Returns `None` if there are no numbers or they are to be rejected.
     pub fn decide(
-        &mut self,
+        &self,
         conventions: Option<InputConventions>,
         column: &str,
         notices: &mut Notices,
@@ -58,58 +58,34 @@ impl TimeUnitInference {
             data_type,
         };
         let units: Vec<_> = self.units().collect();
-        let no_count = match units[..] {
-            [] => self
-                .first(Magnitude::Excel)
-                .or(self.first(Magnitude::NotACount)),
+        let (excel, unusual) = (self.first(Magnitude::Excel), self.first(Magnitude::Unusual));
+        let doubtful = match &units[..] {
+            [] => match (excel.or(self.first(Magnitude::NotACount)), unusual) {
+                (None, None) => return Ok(None),
+                // A later number may still reveal the unit.
+                (None, Some(value)) if conventions.is_none() && data_type != DataType::Date => {
+                    return Err(ask(value));
+                }
+                (Some(value), _) | (None, Some(value)) => value,
+            },
             // Excel serial dates before 1982 look like days since 1970.
-            [(TimeUnit::Days, _)] => self.first(Magnitude::Excel),
-            _ => None,
-        };
-        if let Some(value) = no_count {
-            return if self.has_written_times {
-                Ok(None)
-            } else {
-                Err(ask(value))
-            };
-        }
-        let doubtful = match (&units[..], self.first(Magnitude::Unusual)) {
-            ([], None) => return Ok(None),
-            ([], Some(value)) if conventions.is_none() && data_type != DataType::Date => {
-                return Err(ask(value));
-            }
-            ([] | [(TimeUnit::Days, _)], Some(value)) => value,
-            ([(TimeUnit::Days, value)], _) if !self.may_be_export => value,
-            ([(unit, _)], _) if *unit == usual => return Ok(Some(usual)),
-            ([(unit, _)], _) => {
-                notices.note(format_args!("{column}: {}", unit.description()));
-                // Rows from a pipe are now stored with this unit, so the decision must not change to microseconds
-                // later.
-                self.may_be_export = false;
+            [(TimeUnit::Days, days)] => match excel.or(unusual) {
+                Some(value) => value,
+                None if self.is_json => return Ok(Some(usual)),
+                None => days,
+            },
+            [(unit, _)] => {
+                if *unit != usual {
+                    notices.note(format_args!("{column}: {}", unit.description()));
+                }
                 return Ok(Some(*unit));
             }
-            // This is an export that has times in early 1970 as well as later ones.
-            ([first, second, ..], _)
-                if self.may_be_export && self.first(Magnitude::Of(usual)).is_some() =>
-            {
-                if first.0 == usual {
-                    &second.1
-                } else {
-                    &first.1
-                }
-            }
-            ([first, second, ..], _) => return Err(Ambiguity::mixed(first, second)),
+            [first, second, ..] => return Err(Ambiguity::mixed(first, second)),
         };
-        let start = if data_type == DataType::Time {
-            "midnight"
-        } else {
-            "1970"
-        };
-        notices.warn(format_args!(
-            "{column}: {doubtful} is read as {} since {start}; use --time-unit to choose another unit, such as excel",
-            word_for(&usual)
-        ));
-        Ok(Some(usual))
+        match self.has_written_times {
+            true => Ok(None),
+            false => Err(ask(doubtful)),
+        }
     }
 
     pub fn is_certain(&self) -> bool {

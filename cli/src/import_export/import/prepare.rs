@@ -84,7 +84,18 @@ pub async fn prepare(
         }
     }
     state.check(&plan, path)?;
-    state.ids_forgotten |= have_request_ids_expired(&state, client).await;
+    if !std::mem::take(&mut state.is_settled) {
+        state.unsettled_ms = state.unsettled_ms.or(Some(state.saved_ms));
+    }
+    if let Some(since_ms) = state.unsettled_ms {
+        state.ids_forgotten |= have_request_ids_expired(since_ms, client).await;
+    }
+    if state.ids_forgotten && !detects_duplicates(&table, &plan, client).await? {
+        return Err(Error::ResumeTooLate {
+            line: state.last_line,
+            state: path.clone(),
+        });
+    }
     Ok(PreparedImport {
         source,
         table,
@@ -247,9 +258,21 @@ fn plan(
     }
 }
 
-/// Returns whether the server may have expired the request ids of the interrupted run. Only administrators can read the
+/// Returns whether the primary key stops a resent row from being stored twice. The input must supply the whole key, and
+/// a STREAM table does not enforce it.
+async fn detects_duplicates(
+    table: &TargetTable,
+    plan: &ImportPlan,
+    client: &Client,
+) -> Result<bool, Error> {
+    let has_key =
+        table.key().next().is_some() && table.key().all(|key| plan.columns.contains(&key.name));
+    Ok(has_key && !table.takes_arrow(client).await?)
+}
+
+/// Returns whether the server may have expired the request ids used around `since_ms`. Only administrators can read the
 /// retention setting, so the default is assumed for other users.
-async fn have_request_ids_expired(state: &ImportState, client: &Client) -> bool {
+async fn have_request_ids_expired(since_ms: u64, client: &Client) -> bool {
     let sql = "SELECT value FROM system.settings WHERE name = 'retention.request_hours'";
     let response = client.query(sql, &[]).await.ok();
     let cell = response.and_then(|response| {
@@ -258,6 +281,7 @@ async fn have_request_ids_expired(state: &ImportState, client: &Client) -> bool 
     });
     let hours = cell.and_then(|cell| cell.as_str()?.parse().ok());
     let hours: u64 = hours.unwrap_or(REQUEST_HOURS);
-    let age = Duration::from_millis(now_ms().saturating_sub(state.saved_ms));
-    age >= Duration::from_secs(hours.saturating_mul(3600))
+    let age = Duration::from_millis(now_ms().saturating_sub(since_ms));
+    // The margin covers batches that were sent before that time, and the time until they are resent.
+    age >= Duration::from_secs(hours.saturating_mul(3600) / 10 * 9)
 }

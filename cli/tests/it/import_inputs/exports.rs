@@ -45,7 +45,9 @@ async fn values_that_look_like_other_units_round_trip() {
     let table = Table::with(
         "id INT PRIMARY KEY, at TIMESTAMP, day DATE, clock TIME, n DECIMAL(6,3), v TEXT",
     );
-    let rows = "1,1970-01-21T06:06:40,2095-06-17,00:00:00.001830,1.234, n/a;| \n";
+    let rows = "1,1970-01-21T06:06:40,2095-06-17,00:00:00.001830,1.234, n/a;| \n\
+        2,1972-01-01T00:00:00,+-800000,00:00:00.000001,,\n\
+        3,+-631152000000000000,+3000000,,,\n";
     table
         .import("in.csv --no-header", rows)
         .succeeds_with_rows(rows);

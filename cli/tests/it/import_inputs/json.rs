@@ -86,16 +86,22 @@ async fn objects_may_have_different_keys() {
 }
 
 #[tokio::test]
-async fn protocol_time_numbers_keep_their_meaning() {
+async fn ambiguous_time_numbers_need_a_unit() {
     let table = Table::with("id INT PRIMARY KEY, at TIMESTAMP, day DATE");
+    let first = "[1,1750000000000000,20254]\n";
     table
-        .import(
-            "in.jsonl",
-            "[1,1750000000000000,20254]\n[2,172800000000,47482]\n",
-        )
-        .succeeds_with_rows("1,2025-06-15T15:06:40,2025-06-15\n2,1970-01-03T00:00:00,2100-01-01\n")
-        .prints("at: '172800000000' on line 2 is read as microseconds")
-        .prints("day: '47482' on line 2 is read as days");
+        .import("in.jsonl", first)
+        .succeeds_with_rows("1,2025-06-15T15:06:40,2025-06-15\n");
+    let both = format!("{first}[2,172800000000,47482]\n");
+    table
+        .import("in.jsonl", &both)
+        .fails("--time-unit milliseconds");
+    table
+        .import("in.jsonl --time-unit at=us", &both)
+        .fails("--time-unit excel");
+    table
+        .import("in.jsonl --time-unit at=us,day=days", &both)
+        .succeeds_with_rows("1,2025-06-15T15:06:40,2025-06-15\n2,1970-01-03T00:00:00,2100-01-01\n");
 }
 
 #[tokio::test]

@@ -67,3 +67,48 @@ async fn state_without_reading_options_resumes_with_the_same_statements() {
         "{ran:?}"
     );
 }
+
+#[tokio::test]
+async fn late_resume_fails_only_if_it_could_store_rows_twice() {
+    let generated = "id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), n INT";
+    let table = Table::with(generated);
+    let resume_late = |change: &dyn Fn(&mut Json)| {
+        let path = table.node.path("in.csv.import-state");
+        table
+            .import(&format!("in.csv {ABORT_ON_FIRST_REJECT}"), "n\n1\nx\n2\n")
+            .prints("--max-rejects");
+        let mut state: Json = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+        change(&mut state);
+        std::fs::write(&path, state.to_string()).unwrap();
+        let ran = table.node.run(&[
+            "import",
+            "in.csv",
+            "--into",
+            "t",
+            "--batch-rows",
+            "1",
+            "--resume",
+        ]);
+        let is_refused = ran.stderr.contains("could be stored twice");
+        if is_refused {
+            std::fs::remove_file(path).unwrap();
+        }
+        (is_refused, table.rows().lines().count())
+    };
+    let crashed = |state: &mut Json| {
+        state["saved_ms"] = json!(0);
+        state["is_settled"] = json!(false);
+    };
+    assert_eq!(
+        resume_late(&|state| state["saved_ms"] = json!(0)),
+        (false, 2)
+    );
+    assert_eq!(resume_late(&crashed), (true, 1));
+    // A run after the crash does not renew the request ids.
+    assert_eq!(
+        resume_late(&|state| state["unsettled_ms"] = json!(0)),
+        (true, 1)
+    );
+    table.change_to("n INT PRIMARY KEY");
+    assert_eq!(resume_late(&crashed), (false, 2));
+}

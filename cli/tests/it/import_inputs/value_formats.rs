@@ -110,10 +110,16 @@ async fn time_unit_is_inferred_or_reported_as_ambiguous() {
     check("TIMESTAMP", "--time-unit excel", "45823.6296296296").succeeds_with_rows(time);
     check("TIMESTAMP", "--time-unit s", "1750000000000").fails("does not match");
     check("DATE", "", "86400000|1749945600000").succeeds_with_rows("1970-01-02|2025-06-15");
-    check("DATE", "", "20254")
-        .succeeds_with_rows("2025-06-15")
-        .prints("days since 1970");
-    for values in ["45823", "2025", "202506", "20254|45823"] {
+    check("DATE", "--time-unit days", "20254").succeeds_with_rows("2025-06-15");
+    check("TIMESTAMP", "", "86400000").fails("--time-unit");
+    for values in [
+        "20254",
+        "-631152000",
+        "45823",
+        "2025",
+        "202506",
+        "20254|45823",
+    ] {
         check("DATE", "", values).fails("--time-unit excel");
     }
     check("DATE", "", "2025-06-15|2025")

@@ -487,7 +487,7 @@ settings! {
     /// The Prometheus endpoint, `/metrics`.
     metrics: MetricsConfig {
         /// Bearer token for reading `/metrics`. An access token with the role `dba` or `system` also works. If unset,
-        /// anyone can read the metrics while the server listens on a loopback address.
+        /// only external requests, such as those from another host or through a proxy, need an access token.
         token: Option<Secret> = None,
     }
 }
