@@ -1,5 +1,6 @@
 //! Helpers that the other modules of this crate share.
 
+pub(crate) mod decimal_types;
 pub(crate) mod identifiers;
 pub(crate) mod physical_rule;
 pub(crate) mod plan_inspection;

@@ -23,9 +23,10 @@ use kalam_link_core::Decimal;
 use kalam_sql::decimal_arithmetic::{self, PrecisionScale};
 
 use super::checked_arithmetic::is_float;
-use super::functions::decimal_arithmetic::{decimal_of, decimal_type, digits_of};
+use super::functions::decimal_arithmetic::decimal_of;
 use super::functions::round_to_even::RoundToEven;
 use super::functions::scalar_function::{Kernel, sql_error, strict_cast};
+use crate::common::decimal_types::{decimal_type, digits_of};
 
 /// Replaces a cast that may round with a function call. Returns any other expression unchanged.
 pub(super) fn cast_as_call(expr: Expr, schema: &DFSchema) -> Transformed<Expr> {

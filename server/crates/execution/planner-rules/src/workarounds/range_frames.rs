@@ -13,7 +13,7 @@ use datafusion::logical_expr::{
 };
 use kalam_sql::decimal_arithmetic::PrecisionScale;
 
-use crate::semantics::functions::decimal_arithmetic::{decimal_type, digits_of};
+use crate::common::decimal_types::{decimal_type, digits_of};
 
 /// Rewrites a RANGE frame that DataFusion cannot evaluate for the type of its first sort key.
 pub(crate) fn correct_range_frame(window: &mut WindowFunctionParams, schema: &DFSchema) {

@@ -14,21 +14,11 @@ use datafusion::common::{DFSchema, Result, plan_datafusion_err};
 use datafusion::logical_expr::ExprSchemable as _;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
-use kalam_arrow_results::wire_type_of;
 use kalam_link_core::Decimal;
-use kalam_segment::arrow_types::arrow_type;
 use kalam_sql::decimal_arithmetic::{self, Arithmetic, PrecisionScale};
 
 use super::scalar_function::{Kernel, strict_cast};
-
-/// Returns the decimal type that can hold every value of an integer or decimal type.
-pub(crate) fn digits_of(data_type: &ArrowType) -> Option<PrecisionScale> {
-    PrecisionScale::of_type(wire_type_of(data_type))
-}
-
-pub(crate) fn decimal_type(digits: PrecisionScale) -> ArrowType {
-    arrow_type(digits.data_type())
-}
+use crate::common::decimal_types::{decimal_type, digits_of};
 
 /// Converts a value of an Arrow decimal column to a [`Decimal`].
 pub(crate) fn decimal_of(unscaled: i128, scale: i8) -> Result<Decimal, kalam_sql::Error> {

@@ -14,9 +14,9 @@ use kalam_sql::expr_tree::{Origin, exceeds_float, rounds_decimals_to_float};
 
 use super::operand::Operand;
 use super::{json_values, session_zone, untyped_operands};
+use crate::common::decimal_types::{decimal_type, digits_of};
 use crate::common::scalar_values::decimal_scalar;
 use crate::semantics::functions::date_time::{INTERVAL, TIMESTAMP, ToInterval, time_type};
-use crate::semantics::functions::decimal_arithmetic::{decimal_type, digits_of};
 use crate::semantics::functions::scalar_function::{Kernel as _, sql_error};
 
 /// The construct that combines the operands, which selects the coercion rules.

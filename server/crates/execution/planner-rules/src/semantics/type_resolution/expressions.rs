@@ -27,6 +27,7 @@ use super::common_types::{
 use super::operand::{Operand, TypeInfo, decimal_literal};
 use super::union_and_values::OutputColumns;
 use super::{Input, ResolvedPlan, function_calls, json_values, session_zone, untyped_operands};
+use crate::common::decimal_types::{decimal_type, digits_of};
 use crate::common::plan_inspection::is_comparison;
 use crate::limits::cancellation;
 use crate::semantics::cast_types::{INSTANT, UNCONSTRAINED_DECIMAL};
@@ -34,7 +35,7 @@ use crate::semantics::declared_arrays::element_of;
 use crate::semantics::functions::aggregates::{correct_in_groups, sort_distinct_values};
 use crate::semantics::functions::array_call::ArrayCall;
 use crate::semantics::functions::date_time::ArrowText;
-use crate::semantics::functions::decimal_arithmetic::{DecimalOperator, decimal_type, digits_of};
+use crate::semantics::functions::decimal_arithmetic::DecimalOperator;
 use crate::semantics::functions::scalar_function::Kernel as _;
 use crate::semantics::functions::shared::{self, resolve_call};
 use crate::semantics::json_concat::json_concat;

@@ -22,13 +22,12 @@ use kalam_sql::functions::{self, INT_TO_HEX, INTERVAL_CHOICES, Kind, REGEXP_MATC
 
 use super::common_types::{CoercionContext, as_interval, cast_each, unify, unify_alternatives};
 use super::operand::{Operand, TypeInfo};
+use crate::common::decimal_types::{decimal_type, digits_of};
 use crate::common::scalar_values::decimal_scalar;
 use crate::error::Error;
 use crate::semantics::functions::aggregates::{correct_for_intervals, correct_in_window};
 use crate::semantics::functions::date_time::{DateBin, DateTrunc, MicrosOfMinute, TIMESTAMP};
-use crate::semantics::functions::decimal_arithmetic::{
-    DecimalOperator, DecimalRounding, decimal_type, digits_of,
-};
+use crate::semantics::functions::decimal_arithmetic::{DecimalOperator, DecimalRounding};
 use crate::semantics::functions::generate_series::SeriesValues;
 use crate::semantics::functions::list_conversions::SplitJson;
 use crate::semantics::functions::round_to_even::RoundToEven;

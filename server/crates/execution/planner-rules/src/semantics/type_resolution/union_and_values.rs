@@ -20,9 +20,9 @@ use super::common_types::{CoercionContext, cast_each, unify, unify_alternatives}
 use super::expressions::is_implicit_cast;
 use super::operand::{Operand, TypeInfo};
 use super::{ResolvedPlan, TypeResolver};
+use crate::common::decimal_types::{decimal_type, digits_of};
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::semantics::declared_arrays::element_in;
-use crate::semantics::functions::decimal_arithmetic::{decimal_type, digits_of};
 use crate::semantics::functions::decimal_to_float::without_decimals;
 use crate::semantics::numeric_casts::OnCastFailure;
 use crate::semantics::uuid_json_casts::validating_cast;
