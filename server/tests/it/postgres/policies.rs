@@ -81,7 +81,7 @@ async fn a_list_of_bans_fails_closed_in_each_order_of_a_dump() {
         root.ok(OWN).await;
         assert_eq!(docs(&mut alice).await, json!([]));
         assert_eq!(docs(&mut bob).await, json!([[1], [2], [3]]));
-        assert_eq!(bob.ok("SELECT count(*) FROM teams").await, json!([[3]]));
+        assert_eq!(bob.ok("SELECT count(*) FROM teams").await, json!([["3"]]));
         root.ok("DROP POLICY unbanned ON docs; DROP TABLE bans")
             .await;
     }
