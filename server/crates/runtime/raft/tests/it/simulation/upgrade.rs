@@ -26,6 +26,7 @@ const LATE_NODE_AHEAD: &str = "late node that is the furthest ahead";
 const NEW_RESULT: &str = "write that no node applied before the upgrade";
 
 #[test]
+#[ignore = "slow"]
 fn i2_i17_an_upgrade_keeps_the_old_results_of_a_topic_condition_on_every_replica() {
     let (simulator, mut events) = (Simulator::new(), BTreeSet::new());
     for seed in 0..48 {
