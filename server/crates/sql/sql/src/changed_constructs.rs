@@ -65,7 +65,7 @@ const CONSTRUCTS: &[Construct] = &[
     (V6, "chr(0)", |part| {
         part.calls("chr") && part.has(|own| own.ast.to_string() == "0")
     }),
-    (V6, "a word boundary in a regular expression", |part| {
+    (V6, "an escape or set in a regular expression", |part| {
         let differs =
             |text: &str| text.contains(r"\Y") || functions::translate_anchors(text).is_err();
         let is_match = part.function.starts_with("regexp_")

@@ -26,6 +26,10 @@ const AUTOMATON_BYTES_MAX: usize = 256 << 10;
 /// The number of small expressions that a call keeps, in case its pattern comes from a column.
 const CACHED_MAX: usize = 32;
 
+/// The names in `[[:alpha:]]`, which are the same in PostgreSQL and in the `regex` crate.
+const CLASS_NAMES: &str =
+    "alnum alpha ascii blank cntrl digit graph lower print punct space upper word xdigit";
+
 /// A limit on the time of searching, for a thread that may be busy for longer than a budget allows.
 pub trait SearchTimer: Debug + Send + Sync {
     /// Is called before each search, with the number of bytes that the search may read.
@@ -161,6 +165,7 @@ fn compile(call: &Call<'_>, pattern: &str, flags: &str, wanted: Wanted) -> Resul
 
 /// Replaces PostgreSQL's `\Z` (the end of the string), `\y` (a word boundary) and `\Y` by the `\z`, `\b` and `\B` of the `regex`
 /// crate. Rejects the forms that are a word boundary in only one of the two, such as `\b`, which is a backspace in PostgreSQL.
+/// Also rejects set operations.
 pub fn translate_anchors(pattern: &str) -> Result<String, Error> {
     let ambiguous = |form: &str| Error::UnsupportedValue {
         what: format!("`{form}` in a regular expression"),
@@ -171,6 +176,14 @@ pub fn translate_anchors(pattern: &str) -> Result<String, Error> {
     let brackets = ["[[:<:]]", "[[:>:]]"];
     if let Some(form) = brackets.into_iter().find(|form| pattern.contains(*form)) {
         return Err(ambiguous(form));
+    }
+    if let Some(form) = find_set_operation(pattern) {
+        return Err(Error::UnsupportedValue {
+            what: format!("`{form}` within brackets in a regular expression"),
+            hint: Some(
+                r"write \[, \&, \~ or \- for the character itself, and a class as in [[:alpha:]]",
+            ),
+        });
     }
     let mut is_escaped = false;
     let translate = |character: char| {
@@ -185,6 +198,46 @@ pub fn translate_anchors(pattern: &str) -> Result<String, Error> {
         Ok(translated)
     };
     pattern.chars().map(translate).collect()
+}
+
+/// Returns the first form within brackets that only the `regex` crate reads as a set operation or a nested set. In PostgreSQL,
+/// `[a&&b]` has three characters, and `[]-a]` is a range.
+fn find_set_operation(pattern: &str) -> Option<&'static str> {
+    let (mut characters, mut is_in_brackets) = (pattern.chars(), false);
+    while let Some(character) = characters.next() {
+        let rest = characters.as_str();
+        match (is_in_brackets, character) {
+            (_, '\\') => _ = characters.next(),
+            (false, '[') => {
+                let members = rest.strip_prefix('^').unwrap_or(rest);
+                if members.starts_with("]-") && !members.starts_with("]-]") {
+                    return Some("]-");
+                }
+                characters = members.strip_prefix(']').unwrap_or(members).chars();
+                is_in_brackets = true;
+            }
+            (true, '[') => match after_class_name(rest) {
+                Some(after) => characters = after.chars(),
+                None => return Some("["),
+            },
+            (true, ']') => is_in_brackets = false,
+            (true, '&') if rest.starts_with('&') => return Some("&&"),
+            (true, '-') if rest.starts_with('-') => return Some("--"),
+            (true, '~') if rest.starts_with('~') => return Some("~~"),
+            _ => {}
+        }
+    }
+    None
+}
+
+/// Returns the text after a leading `:alpha:]` or `:^alpha:]`.
+fn after_class_name(text: &str) -> Option<&str> {
+    let (name, after) = text.strip_prefix(':')?.split_once(":]")?;
+    let name = name.strip_prefix('^').unwrap_or(name);
+    CLASS_NAMES
+        .split(' ')
+        .any(|known| known == name)
+        .then_some(after)
 }
 
 impl Regex {
