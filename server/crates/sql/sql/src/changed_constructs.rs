@@ -78,6 +78,9 @@ const CONSTRUCTS: &[Construct] = &[
                 own.literal().is_some_and(differs) || walk::any_expression(&own.ast, is_differing)
             })
     }),
+    (V6, "a non-greedy regular expression", |part| {
+        part.locates_match() && part.literal(1).is_none_or(functions::may_be_non_greedy)
+    }),
     (V6, "a comparison of a REAL", |part| {
         let is_decimal = |own: &Operand| matches!(own.ty(), Ty::Known(DataType::Decimal { .. }));
         let is_large =
@@ -196,8 +199,7 @@ const CONSTRUCTS: &[Construct] = &[
         part.calls("array_dims") || (part.calls("array_to_string") && part.has(is_list))
     }),
     (V4, "a match of a regular expression", |part| {
-        (part.function.starts_with("regexp_") && !part.calls("regexp_like"))
-            || part.calls("substring_match")
+        part.locates_match()
     }),
     (V4, "a time zone in a conversion", |part| {
         let truncates =
@@ -373,6 +375,12 @@ impl Part<'_> {
     /// Returns whether the function or operator is one of `names`, which spaces separate.
     fn calls(&self, names: &str) -> bool {
         names.split(' ').any(|name| name == self.function)
+    }
+
+    /// Returns whether the result depends on where a regular expression matches.
+    fn locates_match(&self) -> bool {
+        (self.function.starts_with("regexp_") && !self.calls("regexp_like"))
+            || self.calls("substring_match")
     }
 
     const fn is_operator(&self) -> bool {

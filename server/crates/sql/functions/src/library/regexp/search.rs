@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use regex_automata::util::captures::Captures;
 use regex_automata::util::syntax;
 use regex_automata::{Anchored, Input, MatchKind, Span, meta};
+use regex_syntax::ast::parse::Parser;
+use regex_syntax::ast::{Ast, RepetitionKind, RepetitionRange};
 
 use crate::error::Error;
 use crate::library::Call;
@@ -49,6 +51,8 @@ pub(super) struct Regex {
     first: meta::Regex,
     /// Finds the longest match at a position, as PostgreSQL does. `None` if the first match is wanted or is always the longest.
     longest: Option<meta::Regex>,
+    /// Whether the shortest match at a position is wanted, as in PostgreSQL for a non-greedy expression.
+    prefers_shortest: bool,
     /// The cost of searching one byte.
     cost: usize,
 }
@@ -110,15 +114,17 @@ fn compile(call: &Call<'_>, pattern: &str, flags: &str, wanted: Wanted) -> Resul
         flags if flags.is_empty() => translate_anchors(pattern)?,
         flags => format!("(?{flags}){}", translate_anchors(pattern)?),
     };
-    let is_lazy = flags.contains('U')
-        || ["*?", "+?", "??", "}?"]
-            .iter()
-            .any(|quantifier| pattern.contains(quantifier));
+    // PostgreSQL has no flag `U`, which swaps the meanings of `*` and `*?`.
+    let needs_length = wanted != Wanted::Existence && !flags.contains('U');
+    let is_lazy = needs_length && may_be_non_greedy(pattern);
+    // The builder reports syntax errors.
+    let prefers_shortest =
+        is_lazy && (Parser::new().parse(&source)).is_ok_and(|ast| is_greedy(&ast) == Some(false));
     let has_choices = pattern.contains('|')
         || [")?", ")*", ")+", "){"]
             .iter()
             .any(|repeated| pattern.contains(repeated));
-    let needs_longest = wanted != Wanted::Existence && has_choices && !is_lazy;
+    let needs_longest = needs_length && !prefers_shortest && (has_choices || is_lazy);
     let mut builder = meta::Builder::new();
     builder.syntax(syntax::Config::new().dot_matches_new_line(!flags.contains('m')));
     for &(size, cost) in &SIZE_CLASSES[..if has_timer { 3 } else { 2 }] {
@@ -145,6 +151,7 @@ fn compile(call: &Call<'_>, pattern: &str, flags: &str, wanted: Wanted) -> Resul
                     flags: flags.to_owned(),
                     first,
                     longest,
+                    prefers_shortest,
                     cost,
                 });
             }
@@ -161,6 +168,30 @@ fn compile(call: &Call<'_>, pattern: &str, flags: &str, wanted: Wanted) -> Resul
         }
     }
     Err(too_large())
+}
+
+/// Returns `false` if the pattern certainly has no non-greedy quantifier.
+#[must_use]
+pub fn may_be_non_greedy(pattern: &str) -> bool {
+    ["*?", "+?", "??", "}?"]
+        .iter()
+        .any(|quantifier| pattern.contains(quantifier))
+}
+
+/// Returns PostgreSQL's greediness of a whole expression, which its first quantifier or alternation determines.
+fn is_greedy(ast: &Ast) -> Option<bool> {
+    use RepetitionRange::{Bounded, Exactly};
+    match ast {
+        Ast::Alternation(_) => Some(true),
+        Ast::Concat(parts) => parts.asts.iter().find_map(is_greedy),
+        Ast::Group(group) => is_greedy(&group.ast),
+        Ast::Repetition(repetition) => match repetition.op.kind {
+            RepetitionKind::Range(Exactly(0) | Bounded(0, 0)) => None,
+            RepetitionKind::Range(Exactly(_)) => is_greedy(&repetition.ast),
+            _ => Some(repetition.greedy),
+        },
+        _ => None,
+    }
 }
 
 /// Replaces PostgreSQL's `\Z` (the end of the string), `\y` (a word boundary) and `\Y` by the `\z`, `\b` and `\B` of the `regex`
@@ -281,14 +312,16 @@ impl<'c, 'a> Matches<'c, 'a> {
     /// Finds the next match, and returns its byte range.
     pub fn advance(&mut self) -> Result<Option<Span>, Error> {
         let found = match self.last {
-            None => self.find(self.start),
+            None => self.find(self.start)?,
             Some(last) => {
                 // Each search may read all of the remaining text, as it does for `.*[^A-Z]|[A-Z]`.
                 charge(self.call, self.text.len() - last.end, 1)?;
-                match self.find(last.end) {
+                match self.find(last.end)? {
                     Some(next) if next.end == last.end && last.is_empty() => {
-                        let skipped = self.text[last.end..].chars().next();
-                        skipped.and_then(|skipped| self.find(last.end + skipped.len_utf8()))
+                        match self.text[last.end..].chars().next() {
+                            Some(skipped) => self.find(last.end + skipped.len_utf8())?,
+                            None => None,
+                        }
                     }
                     other => other,
                 }
@@ -298,18 +331,41 @@ impl<'c, 'a> Matches<'c, 'a> {
         Ok(found)
     }
 
-    fn find(&mut self, start: usize) -> Option<Span> {
+    fn find(&mut self, start: usize) -> Result<Option<Span>, Error> {
         let (mut regex, mut input) = (&self.regex.first, Input::new(self.text).range(start..));
-        if let Some(longest) = &self.regex.longest {
-            input.set_start(regex.search(&input)?.start());
+        if self.regex.prefers_shortest || self.regex.longest.is_some() {
+            let Some(first) = regex.search(&input) else {
+                return Ok(None);
+            };
+            input.set_start(first.start());
             input.set_anchored(Anchored::Yes);
-            regex = longest;
+            match &self.regex.longest {
+                Some(longest) => regex = longest,
+                None => input.set_end(self.shortest_end(first.span())?),
+            }
         }
         let Some(groups) = &mut self.groups else {
-            return Some(regex.search(&input)?.span());
+            return Ok(regex.search(&input).map(|found| found.span()));
         };
         regex.search_captures(&input, groups);
-        groups.get_group(0)
+        Ok(groups.get_group(0))
+    }
+
+    /// Returns the end of the shortest match that starts where `found` does, by bisection.
+    fn shortest_end(&self, found: Span) -> Result<usize, Error> {
+        let (mut low, mut high) = (found.start, found.end);
+        // Most matches are already the shortest, which the first probe proves.
+        let mut probe = high.saturating_sub(1);
+        while low < high {
+            charge(self.call, probe - found.start, 1)?;
+            let input = Input::new(self.text).range(found.start..probe);
+            match self.regex.first.search(&input.anchored(Anchored::Yes)) {
+                Some(shorter) => high = shorter.end(),
+                None => low = probe + 1,
+            }
+            probe = low.midpoint(high);
+        }
+        Ok(high)
     }
 
     /// Returns the number of groups in parentheses.
