@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::tree_node::TreeNode as _;
-use datafusion::common::{DFSchema, Result};
+use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::functions_aggregate::expr_fn::min;
 use datafusion::logical_expr::utils::grouping_set_to_exprlist;
-use datafusion::logical_expr::{Aggregate, Distinct, Expr, LogicalPlan, Projection, ident};
+use datafusion::logical_expr::{Aggregate, Distinct, Expr, LogicalPlan, Projection, ident, lit};
 use kalam_arrow_results::wire_type;
 use kalam_link_core::DataType;
 use kalam_sql::expr_tree::Origin;
@@ -17,6 +17,7 @@ use kalam_sql::functions::enums::ENUM_POSITION;
 use kalam_sql::functions::{JSON_ORDER_KEY, json_choice};
 
 use super::operand::{Operand, TypeInfo};
+use crate::error::Error;
 use crate::semantics::enum_order::SELECTORS;
 use crate::semantics::functions::shared::{choices, holds_json, scalar_function};
 use crate::semantics::interval_comparison::length_of;
@@ -150,14 +151,12 @@ pub(super) fn resolve_node_keys(
                 origins,
             );
         }
-        LogicalPlan::Aggregate(aggregate)
-            if !uses_grouping_sets(aggregate)
-                && has_keys(
-                    &aggregate.schema,
-                    &origins[..aggregate.group_expr.len().min(origins.len())],
-                ) =>
-        {
-            return group_by_value(aggregate.clone(), origins);
+        LogicalPlan::Aggregate(aggregate) => {
+            let key_count = grouping_set_to_exprlist(&aggregate.group_expr)?.len();
+            if has_keys(&aggregate.schema, &origins[..key_count]) {
+                return group_by_value(aggregate.clone(), origins);
+            }
+            Vec::new()
         }
         _ => Vec::new(),
     };
@@ -183,19 +182,28 @@ fn has_keys(schema: &DFSchema, origins: &[Origin]) -> bool {
     (0..origins.len()).any(|index| key_function(schema, origins, index).is_some())
 }
 
-fn uses_grouping_sets(aggregate: &Aggregate) -> bool {
-    let is_grouping = |expr: &Expr| matches!(expr.clone().unalias(), Expr::AggregateFunction(call) if call.func.name() == "grouping");
-    matches!(aggregate.group_expr[..], [Expr::GroupingSet(_)])
-        || aggregate.aggr_expr.iter().any(is_grouping)
-}
-
 /// Groups by the keys of the JSON values and intervals. Each group returns the smallest of its forms, so that the result does not
 /// depend on the order of the rows.
 fn group_by_value(mut aggregate: Aggregate, origins: &[Origin]) -> Result<LogicalPlan> {
+    if matches!(aggregate.group_expr[..], [Expr::GroupingSet(_)]) {
+        let what = "JSON or an interval in ROLLUP, CUBE or GROUPING SETS";
+        let hint = "cast the value to TEXT, or combine one query per grouping with UNION ALL";
+        return Err(Error::unsupported_with_hint(what, hint).external());
+    }
     // The output has only one column for a repeated key.
     let keys = grouping_set_to_exprlist(&aggregate.group_expr)?;
     aggregate.group_expr = keys.into_iter().cloned().collect();
     let mut outputs = Vec::from_iter(aggregate.schema.columns().into_iter().map(Expr::Column));
+    // `grouping` would not find a replaced key. Without grouping sets, its result is 0.
+    for (index, call) in (aggregate.group_expr.len()..).zip(take(&mut aggregate.aggr_expr)) {
+        if is_grouping_of(&call, &aggregate.group_expr) {
+            let (table, field) = aggregate.schema.qualified_field(index);
+            let zero = lit(ScalarValue::new_zero(field.data_type())?);
+            outputs[index] = zero.alias_qualified(table.cloned(), field.name());
+        } else {
+            aggregate.aggr_expr.push(call);
+        }
+    }
     for (index, key) in aggregate.group_expr.iter_mut().enumerate() {
         let Some(key_of) = key_function(&aggregate.schema, origins, index) else {
             continue;
@@ -215,6 +223,13 @@ fn group_by_value(mut aggregate: Aggregate, origins: &[Origin]) -> Result<Logica
     let grouped = Aggregate::try_new(aggregate.input, aggregate.group_expr, aggregate.aggr_expr)?;
     Projection::try_new(outputs, Arc::new(LogicalPlan::Aggregate(grouped)))
         .map(LogicalPlan::Projection)
+}
+
+/// Returns whether an aggregate is a valid call of `grouping`, whose arguments must be keys.
+fn is_grouping_of(aggregate: &Expr, keys: &[Expr]) -> bool {
+    let is_key = |argument: &Expr| keys.iter().any(|key| key.clone().unalias() == *argument);
+    matches!(aggregate.clone().unalias(), Expr::AggregateFunction(call)
+        if call.func.name() == "grouping" && call.params.args.iter().all(is_key))
 }
 
 fn are_compared_as_json<'a>(mut operands: impl Iterator<Item = &'a TypeInfo> + Clone) -> bool {
