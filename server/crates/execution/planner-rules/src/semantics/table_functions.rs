@@ -16,6 +16,7 @@ use datafusion::logical_expr::{Cast, Expr, LogicalPlanBuilder, col, lit};
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use kalam_arrow_results::wire_type_of;
 use kalam_sql::Zone;
+use kalam_sql::expr_tree::Origin;
 use kalam_sql::functions::Type;
 
 use super::cast_types::INSTANT;
@@ -23,8 +24,8 @@ use super::checked_arithmetic::checked_expr;
 use super::functions::date_time::{as_intervals, time_type};
 use super::functions::generate_series::SeriesValues;
 use super::functions::scalar_function::Kernel as _;
-use super::type_resolution::resolve_constant;
 use super::type_resolution::session_zone::{is_series_in_zone, series};
+use super::type_resolution::{BIGINT_SERIES, resolve_constant};
 use crate::error::Error;
 use crate::limits::deep_expressions::add_checkpoints;
 use crate::limits::repeated_operands::limit_repetition;
@@ -47,7 +48,7 @@ pub fn table_function(
     let stream = |args: &[Expr]| {
         function.create_table_provider_with_args(TableFunctionArgs::new(args, state))
     };
-    let (args, has_instant) = constants(args, state)?;
+    let (args, origin) = constants(args, state)?;
     let (start, stop, step) = match &args[..] {
         [
             Expr::Literal(start, _),
@@ -70,6 +71,11 @@ pub fn table_function(
             let what = format!("{name} of decimals or floats");
             let hint = "scale a series of integers: SELECT n * 0.1 FROM generate_series(0, 3) AS n";
             return Err(Error::unsupported_with_hint(what, hint).external());
+        }
+        _ if origin > Origin::Plain => {
+            let series = provider_as_source(stream(&args)?);
+            let rows = LogicalPlanBuilder::scan(BIGINT_SERIES, series, None)?;
+            return Ok(Arc::new(ViewTable::new(rows.build()?, None)));
         }
         _ => return stream(&args),
     };
@@ -98,7 +104,7 @@ pub fn table_function(
             let step = ScalarValue::try_from_array(&as_intervals(&step.to_array()?)?, 0)?;
             let series = stream(&[lit(first?), lit(last?), lit(step)])?;
             // PostgreSQL converts a date to a timestamp with a time zone here.
-            let is_instant = has_instant
+            let is_instant = origin == Origin::Instant
                 || [start, stop]
                     .iter()
                     .all(|own| own.data_type() == ArrowType::Date32);
@@ -115,19 +121,19 @@ pub fn table_function(
     Ok(Arc::new(ViewTable::new(rows.build()?, None)))
 }
 
-/// Evaluates constant argument expressions to literals. Also returns whether one of them denotes an instant.
-fn constants(args: Vec<Expr>, state: &SessionState) -> Result<(Vec<Expr>, bool)> {
+/// Evaluates constant argument expressions to literals. Also returns the greatest of their origins.
+fn constants(args: Vec<Expr>, state: &SessionState) -> Result<(Vec<Expr>, Origin)> {
     let context = SimplifyContext::builder()
         .with_config_options(Arc::clone(state.config_options()))
         .with_query_execution_start_time(state.execution_props().query_execution_start_time);
     let simplifier = ExprSimplifier::new(context.build());
-    let (schema, mut has_instant) = (DFSchema::empty(), false);
+    let (schema, mut origin) = (DFSchema::empty(), Origin::Plain);
     let constant = |arg| {
-        let (arg, is_instant) = resolve_constant(arg)?;
-        has_instant |= is_instant;
+        let (arg, own) = resolve_constant(arg)?;
+        origin = origin.max(own);
         let arg = simplifier.coerce(add_checkpoints(arg)?.data, &schema)?;
         simplifier.simplify(limit_repetition(checked_expr(arg, &schema)?)?.data)
     };
     let args = args.into_iter().map(constant).collect::<Result<_>>()?;
-    Ok((args, has_instant))
+    Ok((args, origin))
 }

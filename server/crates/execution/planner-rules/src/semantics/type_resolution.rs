@@ -26,6 +26,8 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType as ArrowType, FieldRef};
 use datafusion::common::tree_node::{Transformed, TreeNode as _};
 use datafusion::common::{Column, DFSchema, DFSchemaRef, JoinType, Result};
+use datafusion::datasource::source_as_provider;
+use datafusion::functions_table::generate_series::GenerateSeriesTable;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Distinct, Expr, Join, LogicalPlan};
 use kalam_arrow_results::hidden_type;
@@ -39,6 +41,9 @@ use crate::semantics::sort_keys::{correct_sort_keys, use_length};
 use common_types::{CoercionContext, unify};
 use expressions::{ExprScope, is_condition};
 use operand::Operand;
+
+/// The table name that marks the scan of a series whose values are BIGINTs in PostgreSQL too.
+pub(super) const BIGINT_SERIES: &str = "bigint series";
 
 /// The origin that each hidden type stands for.
 const HIDDEN_TYPES: [(HiddenType, Origin); 6] = [
@@ -66,10 +71,10 @@ pub fn resolve_types(plan: LogicalPlan) -> Result<(LogicalPlan, Vec<Option<Hidde
     Ok((resolved.plan, hidden))
 }
 
-/// Resolves the types of an expression that is not part of a plan. Also returns whether it is a TIMESTAMP that denotes an instant.
-pub(super) fn resolve_constant(expr: Expr) -> Result<(Expr, bool)> {
+/// Resolves the types of an expression that is not part of a plan. Also returns its origin.
+pub(super) fn resolve_constant(expr: Expr) -> Result<(Expr, Origin)> {
     let (expr, typed) = ExprScope::new(DFSchema::empty(), &[]).resolve(expr)?;
-    Ok((expr, typed.origin == Origin::Instant))
+    Ok((expr, typed.origin))
 }
 
 /// A plan whose types are resolved.
@@ -220,6 +225,13 @@ fn origins_of(
                 other => other,
             };
             return columns.map(origin).collect();
+        }
+        LogicalPlan::TableScan(scan)
+            if scan.table_name.table() != BIGINT_SERIES
+                && source_as_provider(&scan.source)
+                    .is_ok_and(|own| own.is::<GenerateSeriesTable>()) =>
+        {
+            return vec![Origin::Plain];
         }
         LogicalPlan::Projection(_)
         | LogicalPlan::Aggregate(_)

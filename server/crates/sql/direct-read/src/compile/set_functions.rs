@@ -183,13 +183,20 @@ fn interval(text: &ast::Expr) -> ast::Expr {
 
 fn series_type(start: &SqlType, stop: &SqlType, step: Option<&Operand>) -> Option<SqlType> {
     use DataType::{Date, DateTime, Timestamp};
+    let mut arguments = [start, stop]
+        .into_iter()
+        .chain(step.map(|own| &own.sql_type));
     let step = step.map(|step| step.sql_type.ty());
     if step != Some(Ty::Interval) {
         let types = || [start.ty(), stop.ty()].into_iter().chain(step);
         // Three parameters may be times and an interval.
         let counts = types().filter_map(Ty::known).all(is_integer)
             && (step.is_none() || types().any(|own| own.known().is_some()));
-        return counts.then(|| SqlType::of_column(DataType::BigInt, None));
+        let origin = match arguments.any(|own| own.origin() > Origin::Plain) {
+            true => Origin::BigInt,
+            false => Origin::Plain,
+        };
+        return counts.then_some(SqlType::Stored(DataType::BigInt, origin));
     }
     let (data_type, origin) = match (start.ty().known()?, stop.ty().known()?) {
         // PostgreSQL converts dates to timestamps with a time zone here.

@@ -94,9 +94,13 @@ impl Compiler<'_, '_> {
             }
             _ => return None,
         };
+        let origin = match function {
+            F::Ntile(_) => Origin::Plain,
+            _ => Origin::Declared,
+        };
         Some((
             function,
-            BoundValue::new(result, SqlType::computed(data_type, Origin::Declared)),
+            BoundValue::new(result, SqlType::computed(data_type, origin)),
         ))
     }
 

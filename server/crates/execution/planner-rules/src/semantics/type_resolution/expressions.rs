@@ -293,6 +293,18 @@ impl<'a> ExprScope<'a> {
         {
             return TypeInfo::new(data_type, origin);
         }
+        // The list passes the origin on to the values that `unnest` returns.
+        if matches!(expr, Expr::ScalarFunction(call) if call.name() == "series_values")
+            && parts
+                .iter()
+                .any(|own| own.data_type.is_integer() && own.origin > Origin::Plain)
+        {
+            return TypeInfo {
+                data_type,
+                origin: Origin::BigInt,
+                element: None,
+            };
+        }
         if data_type.is_list() && json_values::is_json_list(expr, operand_origin, parts) {
             return TypeInfo::new(data_type, Origin::JsonList);
         }
