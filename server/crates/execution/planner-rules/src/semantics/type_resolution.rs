@@ -46,13 +46,14 @@ use operand::Operand;
 pub(super) const BIGINT_SERIES: &str = "bigint series";
 
 /// The origin that each hidden type stands for.
-const HIDDEN_TYPES: [(HiddenType, Origin); 6] = [
+const HIDDEN_TYPES: [(HiddenType, Origin); 7] = [
     (HiddenType::Json, Origin::Json),
     (HiddenType::Instant, Origin::Instant),
     (HiddenType::Numeric, Origin::Unconstrained),
     (HiddenType::Uuid, Origin::Uuid),
     (HiddenType::Char, Origin::Char),
     (HiddenType::Literal, Origin::Literal),
+    (HiddenType::Literal, Origin::Extracted),
 ];
 
 /// Resolves the types of all expressions in `plan`. Also returns the hidden type of each result column.

@@ -194,6 +194,7 @@ pub fn computed_field(name: String, index: usize, sql_type: &SqlType) -> Field {
         SqlType::Stored(_, Origin::Instant) => Some(HiddenType::Instant),
         SqlType::Stored(_, Origin::Unconstrained) => Some(HiddenType::Numeric),
         SqlType::Stored(_, Origin::Uuid) => Some(HiddenType::Uuid),
+        SqlType::Stored(_, Origin::Extracted) => Some(HiddenType::Literal),
         SqlType::Char => Some(HiddenType::Char),
         _ if sql_type.is_literal_decimal() => Some(HiddenType::Literal),
         _ => None,

@@ -139,6 +139,10 @@ async fn derive_columns(
             {
                 numeric
             }
+            // An integer column would drop the fraction when a result of `extract` is divided.
+            (Some(HiddenType::Literal), DataType::SmallInt | DataType::Int | DataType::BigInt) => {
+                numeric
+            }
             (hidden, shown) => hidden.map_or(shown, |own| own.data_type(shown)),
         };
         let is_numeric = matches!(
