@@ -14,14 +14,20 @@ use kalam_planner_rules::{CHOICE_FUNCTIONS, is_comparison};
 use serde_json::Value as Json;
 
 /// The functions whose arguments are elements or arrays of one type.
-const ARRAY_FUNCTIONS: [&str; 6] = [
+const ARRAY_FUNCTIONS: [&str; 9] = [
     "make_array",
     "array_append",
     "array_prepend",
+    "array_concat",
     "array_has",
+    "array_has_all",
+    "array_has_any",
     "array_remove",
     "array_replace",
 ];
+
+/// The functions whose result has only the elements that their arguments provide.
+const ARRAY_WRAPPERS: [&str; 3] = ["make_array", "array_compact", "list_argument"];
 
 /// `params` has the value of each placeholder of the plan.
 pub(super) fn bind(plan: LogicalPlan, params: &[&Json]) -> Result<LogicalPlan> {
@@ -30,7 +36,7 @@ pub(super) fn bind(plan: LogicalPlan, params: &[&Json]) -> Result<LogicalPlan> {
     }
     let bound = plan.transform_up_with_subqueries(|node| {
         let is_candidate = |part: &Expr| {
-            let mut operands = same_type_operands(part).into_iter();
+            let mut operands = with_elements(same_type_operands(part), params).into_iter();
             Ok(operands.any(|operand| digits(operand, params).is_some())
                 || matches!(part, Expr::InSubquery(test) if selected_digits(&test.subquery, params).is_some()))
         };
@@ -61,19 +67,45 @@ fn bind_operands(whole: Expr, schema: &DFSchema, params: &[&Json]) -> Result<Tra
         let compare = if test.negated { Expr::not_eq } else { Expr::eq };
         return Ok(Transformed::yes(compare((*test.expr).clone(), lit(text))));
     }
-    let (numbers, mut others): (Vec<&Expr>, Vec<&Expr>) = same_type_operands(&whole)
-        .into_iter()
-        .partition(|operand| digits(operand, params).is_some());
+    let (numbers, mut others): (Vec<&Expr>, Vec<&Expr>) =
+        with_elements(same_type_operands(&whole), params)
+            .into_iter()
+            .partition(|operand| digits(operand, params).is_some());
     others.retain(|operand| !matches!(operand, Expr::Literal(..) | Expr::Placeholder(_)));
     if numbers.is_empty() || others.is_empty() || !others.iter().all(|own| is_text(own, schema)) {
         return Ok(Transformed::no(whole));
     }
-    whole.map_children(|operand| {
-        Ok(match digits(&operand, params) {
-            Some(text) => Transformed::yes(lit(text)),
-            None => Transformed::no(operand),
-        })
+    replace_numbers(whole, params)
+}
+
+fn replace_numbers(whole: Expr, params: &[&Json]) -> Result<Transformed<Expr>> {
+    whole.map_children(|operand| match digits(&operand, params) {
+        Some(text) => Ok(Transformed::yes(lit(text))),
+        None if wrapped(&operand).is_empty() => Ok(Transformed::no(operand)),
+        None => replace_numbers(operand, params),
     })
+}
+
+/// Replaces each array that has a numeric parameter, such as `ARRAY[$1]`, with its elements.
+fn with_elements<'a>(operands: Vec<&'a Expr>, params: &[&Json]) -> Vec<&'a Expr> {
+    let mut all = Vec::with_capacity(operands.len());
+    for operand in operands {
+        let elements = with_elements(wrapped(operand).iter().collect(), params);
+        if elements.iter().any(|own| digits(own, params).is_some()) {
+            all.extend(elements);
+        } else {
+            all.push(operand);
+        }
+    }
+    all
+}
+
+/// Returns the arguments of one of the [`ARRAY_WRAPPERS`].
+fn wrapped(operand: &Expr) -> &[Expr] {
+    match operand {
+        Expr::ScalarFunction(call) if ARRAY_WRAPPERS.contains(&call.name()) => &call.args,
+        _ => &[],
+    }
 }
 
 /// Returns the operands of `whole` that must have the same type, unless DataFusion infers that type.
