@@ -283,6 +283,13 @@ fn marked(expr: &mut Expr, comparison: &str, schema: &DFSchema) -> Result<Option
             if let [(first, _), _, (third, _), ..] = &mut case.when_then_expr[..]
                 && let (Expr::IsNull(array), Expr::IsNull(value)) = (&mut **first, &mut **third)
             {
+                // `= ANY($1)` is planned before its array is expanded, when a statement is prepared.
+                if is_untyped_array(array) && comparison != "<>" {
+                    return Err(sql_error(kalam_sql::Error::Invalid {
+                        message: "the array in ANY or ALL has no type".to_owned(),
+                        hint: Some("cast the array, as in `n > ALL($1::bigint[])`"),
+                    }));
+                }
                 return call(Op::quantified(comparison, true), vec![value, array], schema);
             }
             return Ok(None);
@@ -386,6 +393,13 @@ fn call(
     )))
 }
 
+const fn is_untyped_array(array: &Expr) -> bool {
+    matches!(
+        array,
+        Expr::Placeholder(_) | Expr::Literal(ScalarValue::Utf8(_), _)
+    )
+}
+
 /// Returns the type of the value that is searched for in an untyped array, as in `array_position($1, id)`.
 fn searched_element(
     operation: Op,
@@ -393,11 +407,7 @@ fn searched_element(
     schema: &DFSchema,
 ) -> Option<ColumnType> {
     let is_search = matches!(operation, Op::Position | Op::PositionFrom | Op::Positions);
-    let is_untyped = matches!(
-        **operands.first()?,
-        Expr::Placeholder(_) | Expr::Literal(ScalarValue::Utf8(_), _)
-    );
-    (is_search && is_untyped).then_some(())?;
+    (is_search && is_untyped_array(operands.first()?)).then_some(())?;
     let value = match &**operands.get(1)? {
         Expr::ScalarFunction(call) if is_wrapper(call) => &call.args[0],
         other => other,
