@@ -3,18 +3,25 @@
 use std::fs;
 use std::path::Path;
 
-use clap::Parser as _;
+use clap::Parser;
 use kalam_cli_common::color::Color;
 
 use super::{ProjectError, print};
 use crate::connection::ConnectionArgs;
 use crate::error::Error;
 use crate::format_error::print_error;
-use crate::run_sql::{self, Source};
+use crate::run_sql::{self, Source, SqlArgs};
 
 pub(super) const SEED: &str = "seed.sql";
 /// The file next to the data directory that marks a new database. It outlives a run whose migrations have failed.
 const PENDING: &str = "seed-pending";
+
+/// A command line with only the options of a script, from which they get their defaults.
+#[derive(Parser)]
+struct ScriptOptions {
+    #[command(flatten)]
+    script: SqlArgs,
+}
 
 /// Marks the database as new if the server has yet to create it.
 pub(super) fn mark_if_new(data: &Path) -> Result<(), Error> {
@@ -39,7 +46,7 @@ pub(super) async fn load_if_new(
     if !Path::new(SEED).exists() {
         return Ok(());
     }
-    let mut script = crate::args::Args::parse_from(["kalam", "--quiet", "--yes"]).script;
+    let mut script = ScriptOptions::parse_from(["kalam", "--quiet", "--yes"]).script;
     script.color = color;
     let sources = vec![Source::File(SEED.into())];
     if let Err(error) = run_sql::run(script, connection, sources).await {
