@@ -294,11 +294,7 @@ impl<'a> ExprScope<'a> {
             return TypeInfo::new(data_type, origin);
         }
         // The list passes the origin on to the values that `unnest` returns.
-        if matches!(expr, Expr::ScalarFunction(call) if call.name() == "series_values")
-            && parts
-                .iter()
-                .any(|own| own.data_type.is_integer() && own.origin > Origin::Plain)
-        {
+        if data_type.is_list() && has_bigint_elements(expr, parts) {
             return TypeInfo {
                 data_type,
                 origin: Origin::BigInt,
@@ -349,6 +345,18 @@ impl<'a> ExprScope<'a> {
         unify(&mut [value, rows.operand(0)], CoercionContext::Comparison)?;
         subquery.subquery = Arc::new(rows.finish()?.plan);
         Ok(())
+    }
+}
+
+/// Returns whether a list is a series of integers that are BIGINTs in PostgreSQL too.
+fn has_bigint_elements(list: &Expr, parts: &[TypeInfo]) -> bool {
+    let is_bigint = |own: &TypeInfo| own.data_type.is_integer() && own.origin > Origin::Plain;
+    match (list, parts) {
+        (Expr::Alias(_), [inner]) => inner.origin == Origin::BigInt,
+        (Expr::ScalarFunction(call), _) => {
+            call.name() == "series_values" && parts.iter().any(is_bigint)
+        }
+        _ => false,
     }
 }
 
