@@ -233,11 +233,7 @@ impl Conn {
                 "a connection can have at most {} subscriptions",
                 self.options.subscriptions_max
             );
-            return self.fail_without_slot(
-                id,
-                LiveErrorCode::SubscriptionLimitExceeded,
-                &message,
-            );
+            return self.fail_without_slot(id, LiveErrorCode::SubscriptionLimitExceeded, &message);
         }
         let request = SubscribeRequest {
             id,
