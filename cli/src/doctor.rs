@@ -297,12 +297,12 @@ async fn check_rows(
     }
 }
 
-/// Lists the policies that an upgrade has closed, which are the warnings of SHOW POLICIES.
+/// Lists the closed policies, which are the warnings of SHOW POLICIES.
 async fn policies(client: &Client) -> Option<Finding> {
     match client.query("SHOW POLICIES", &[]).await {
         Ok(response) => checks::policies(response.results.first()?),
         Err(error) => Some(Finding::warn(
-            "upgrade",
+            "policies",
             format!("not checked: {}", with_causes(&error)),
             "run SHOW POLICIES",
         )),

@@ -50,8 +50,8 @@ pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
     }
     sink.write(script(&statements).as_bytes(), Pager::Off)?;
     sink.finish()?;
-    for warning in response.results.into_iter().filter_map(|one| one.message) {
-        let _ = writeln!(io::stderr(), "{}", escape_for_terminal(warning));
+    for notice in response.results.into_iter().flat_map(|one| one.notices) {
+        let _ = writeln!(io::stderr(), "{}", escape_for_terminal(notice.to_string()));
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -257,9 +257,8 @@ fn names(rows: &[Vec<Json>]) -> impl Iterator<Item = String> {
 /// Lists the closed policies from the result of SHOW POLICIES.
 pub fn policies(shown: &QueryResult) -> Option<Finding> {
     let closed = shown.notices.iter().map(|notice| notice.message.clone());
-    let hint =
-        "check which rows each condition selects today, then repeat or correct it in ALTER POLICY";
-    list_problems("upgrade", closed, hint)
+    let hint = "take the step that each line names; before you repeat a condition in ALTER POLICY, check which rows it selects today";
+    list_problems("policies", closed, hint)
 }
 
 /// Lists the broken objects from the result of SHOW CREATE NAMESPACE, apart from policies, which have their own checks.

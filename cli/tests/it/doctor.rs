@@ -84,8 +84,8 @@ async fn accounts_that_need_a_review_are_named() {
         "warn  upgrade: account ann\n",
         "warn  definitions: view `default.v` is broken: ",
         "warn  restore: `default.t` is closed to users\n",
-        "warn  upgrade: policy 'p' on `default.t` allows nothing until ALTER POLICY",
-        "\nwarn  upgrade: policy 'q' on `default.t` allows nothing until ALTER POLICY",
+        "warn  policies: policy 'p' on `default.t` allows nothing until ALTER POLICY",
+        "\nwarn  policies: policy 'q' on `default.t` allows nothing until ALTER POLICY",
     ] {
         assert!(ran.stdout.contains(line), "{ran:?}");
     }

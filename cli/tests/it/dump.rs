@@ -229,7 +229,8 @@ fn a_broken_routine_and_its_trigger_become_comments() {
     let warnings = String::from_utf8(source.run(&["dump", "--schema"], "").stderr).unwrap();
     for subject in ["routine `default.keep`", "trigger 'keep' on `default.u`"] {
         assert!(
-            warnings.contains(&format!("{subject} is broken")),
+            (warnings.lines())
+                .any(|line| line.starts_with(&format!("Warning: {subject} is broken"))),
             "{warnings}"
         );
     }

@@ -49,6 +49,9 @@ async fn a_list_of_bans_fails_closed_in_each_order_of_a_dump() {
     const ENABLE: &str = "ALTER TABLE bans ENABLE ROW LEVEL SECURITY";
     const OWN: &str = "CREATE POLICY own ON bans USING (name = CURRENT_USER)";
     const UNBANNED: &str = "CREATE POLICY unbanned ON docs USING (NOT EXISTS (SELECT 1 FROM bans WHERE name = CURRENT_USER))";
+    const AS_INVOKER: &str = "CREATE POLICY unbanned ON docs USING (NOT EXISTS (SELECT 1 FROM bans WHERE name = (SELECT CURRENT_USER)))";
+    const MODERATOR: &str = "CREATE POLICY moderator ON bans USING (CURRENT_USER = 'dan')";
+    const REMEDY: &str = "allows nothing until you add a SELECT policy to `default.bans`";
     let (node, mut root) = start(TABLES).await;
     node.create_user("alice", "user").await;
     node.create_user("bob", "user").await;
@@ -58,6 +61,10 @@ async fn a_list_of_bans_fails_closed_in_each_order_of_a_dump() {
     for order in [
         &[ENABLE, UNBANNED][..],
         &[UNBANNED, ENABLE],
+        &[AS_INVOKER],
+        &[AS_INVOKER, ENABLE],
+        &[MODERATOR, UNBANNED],
+        &[ENABLE, UNBANNED, MODERATOR],
         &[OWN, UNBANNED, "DROP POLICY own ON bans"],
     ] {
         root.ok(
@@ -68,9 +75,16 @@ async fn a_list_of_bans_fails_closed_in_each_order_of_a_dump() {
         for sql in order {
             let response = root.sql(sql).await;
             assert_eq!(response["status"], "success", "{sql}: {response}");
-            notices = response["notices"].to_string();
+            notices.push_str(&response["notices"].to_string());
         }
-        assert!(notices.contains("allows nothing"), "{order:?}: {notices}");
+        assert!(notices.contains(REMEDY), "{order:?}: {notices}");
+        let renamed = root.sql("ALTER TABLE bans RENAME TO b").await.to_string();
+        assert!(renamed.contains(REMEDY), "{order:?}: {renamed}");
+        let dump = root.sql("SHOW CREATE TABLE docs").await.to_string();
+        assert!(
+            dump.contains(REMEDY) && !dump.contains("is broken"),
+            "{order:?}: {dump}"
+        );
         for sql in ["SELECT * FROM docs", "SELECT * FROM teams"] {
             assert_ne!(
                 alice.sql(sql).await["status"],

@@ -5,8 +5,8 @@
 
 use kalam_model::topic::{Operation, TopicDef, TopicSource};
 use kalam_model::{
-    Condition, ConstraintRule, IndexDef, Mutation, SqlVersion, TableDef, TableId, TableNumber,
-    WriteCommand,
+    Condition, ConstraintRule, IndexDef, Mutation, Policy, SqlVersion, TableDef, TableId,
+    TableNumber, WriteCommand,
 };
 use kalam_sql::changed_constructs::{in_column, in_condition, with_parentheses};
 use kalam_sql::functions::time_zones::database_version;
@@ -23,19 +23,23 @@ impl Catalog {
     #[must_use]
     pub fn why_closed(&self, table: &TableDef, condition: &Condition) -> Option<String> {
         match &condition.closed_table {
-            Some(read) if self.awaits_select_policy(condition, read) => Some(format!(
-                "users cannot read `{read}`, so its negated subquery would allow everyone; a SELECT policy on that table also opens it"
+            Some(read) if self.awaited_table(condition).is_some() => Some(format!(
+                "a row that `{read}` hides from a negated subquery could not deny access"
             )),
             Some(read) => Some(format!("it reads `{read}`, which has a closed policy")),
             None => self.change_in_filters(table, condition),
         }
     }
 
-    fn awaits_select_policy(&self, condition: &Condition, id: &TableId) -> bool {
-        (condition.member_queries()).any(|query| query.is_negated && query.table_id == *id)
-            && self
-                .table(id)
-                .is_some_and(|table| table.def.read_policies().all(|one| one.is_restrictive))
+    /// Returns the table that closes a condition by hiding rows from a negated subquery, and not by having an outdated policy.
+    #[must_use]
+    pub fn awaited_table<'a>(&self, condition: &'a Condition) -> Option<&'a TableId> {
+        let id = condition.closed_table.as_ref()?;
+        let read = &*self.table(id)?.def;
+        let is_outdated = (read.read_policies())
+            .filter_map(|one| one.using.as_ref())
+            .any(|using| self.change_in_filters(read, using).is_some());
+        (!is_outdated).then_some(id)
     }
 
     /// Describes a row filter whose result has changed, also in a subquery, a function or an included policy.
@@ -55,14 +59,29 @@ impl Catalog {
     /// Returns a message for administrators about each closed condition of the table's policies.
     #[must_use]
     pub fn closed_policies(&self, table: &TableDef) -> Vec<String> {
+        (table.each_policy())
+            .flat_map(|policy| self.closed_conditions(table, policy))
+            .collect()
+    }
+
+    /// Returns a message for administrators about each closed condition of a policy.
+    #[must_use]
+    pub fn closed_conditions(&self, table: &TableDef, policy: &Policy) -> Vec<String> {
         let mut messages = Vec::new();
-        for policy in table.each_policy() {
-            for (clause, condition) in [("USING", &policy.using), ("WITH CHECK", &policy.check)] {
-                let reason = (condition.as_ref()).and_then(|own| self.why_closed(table, own));
-                messages.extend(reason.map(|reason| format!(
-                    "policy '{}' on `{}` allows nothing until ALTER POLICY replaces its {clause} condition, because {reason}",
+        for (clause, condition) in [("USING", &policy.using), ("WITH CHECK", &policy.check)] {
+            if let Some(condition) = condition
+                && let Some(reason) = self.why_closed(table, condition)
+            {
+                let remedy = match self.awaited_table(condition) {
+                    Some(read) => format!(
+                        "you add a SELECT policy to `{read}` that shows users the rows that its {clause} condition asks for"
+                    ),
+                    None => format!("ALTER POLICY replaces its {clause} condition"),
+                };
+                messages.push(format!(
+                    "policy '{}' on `{}` allows nothing until {remedy}, because {reason}",
                     policy.name, table.id
-                )));
+                ));
             }
         }
         messages

@@ -32,12 +32,12 @@ use crate::statements::routines::{check_definition, check_trigger};
 use crate::statements::schedules;
 use kalam_sql::sql_text::{commented_out, escape_strings, identifier, qualified};
 
-/// The rows of the result, and the notes for its message.
+/// The rows of the result, and its notices. The result's message repeats them as `notes`.
 #[derive(Default)]
 struct Script {
     statements: Vec<String>,
     notes: Vec<String>,
-    warnings: Vec<Notice>,
+    notices: Vec<Notice>,
 }
 
 pub(crate) async fn run(
@@ -76,7 +76,7 @@ pub(crate) async fn run(
     let rows = Vec::from_iter(script.statements.into_iter().map(row));
     let mut result = env.rows(&[("create_statement", DataType::Text)], &rows);
     result.message = (!script.notes.is_empty()).then(|| script.notes.join(". "));
-    result.notices = script.warnings;
+    result.notices = script.notices;
     Ok(result)
 }
 
@@ -236,7 +236,7 @@ impl Script {
                 self.add_policies(env, catalog, &table.def)?;
             } else {
                 let note = "The table's policies are shown only to administrators";
-                self.notes.push(note.to_owned());
+                self.note(note);
             }
         }
         for table in tables.iter().filter(|table| !table.def.triggers.is_empty()) {
@@ -244,7 +244,7 @@ impl Script {
                 self.add_triggers(env, catalog, &table.def);
             } else {
                 let note = "The table's triggers are shown only to administrators";
-                self.notes.push(note.to_owned());
+                self.note(note);
             }
         }
         Ok(())
@@ -266,20 +266,26 @@ impl Script {
             let compiled = (policy.expansion.functions.iter())
                 .try_for_each(|id| check_function(env, catalog, id))
                 .and_then(|()| check_stored(env, catalog, def, policy));
-            let (check, replacement) = match compiled {
-                Ok(compiled) => match without_closed(catalog, def, compiled) {
-                    Some(open) => {
-                        let (policy, table) = (policy.name.clone(), def.id.clone());
-                        let error = kalam_engine::Error::ClosedPolicy { policy, table };
-                        (Err(error.into()), Some(table::policy(def, &open)?))
-                    }
-                    None => (Ok(()), None),
-                },
-                Err(error) => (Err(error), Some(table::denying_policy(def, policy))),
+            let statement = table::policy(def, policy)?;
+            let (message, replacement) = match compiled {
+                Ok(compiled) => {
+                    let message = catalog.closed_conditions(def, &compiled).join("; ");
+                    let Some(open) = without_closed(catalog, def, compiled) else {
+                        self.add(vec![statement]);
+                        continue;
+                    };
+                    (message, table::policy(def, &open)?)
+                }
+                Err(error) => (
+                    format!(
+                        "policy '{}' on `{}` is broken: {error}",
+                        policy.name, def.id
+                    ),
+                    table::denying_policy(def, policy),
+                ),
             };
-            let subject = format!("policy '{}' on `{}`", policy.name, def.id);
-            self.add_checked(&subject, vec![table::policy(def, policy)?], check);
-            self.add(Vec::from_iter(replacement));
+            self.add_broken(message, &format!("{statement};"));
+            self.add(vec![replacement]);
         }
         Ok(())
     }
@@ -338,13 +344,19 @@ impl Script {
             .push(commented_out(&format!("{warning}\n{statement}")));
     }
 
+    fn note(&mut self, text: &str) {
+        self.notes.push(text.to_owned());
+        let (severity, message) = (Severity::Notice, text.to_owned());
+        self.notices.push(Notice { severity, message });
+    }
+
     /// Adds a warning to the result, and returns its text.
     fn warn(&mut self, message: String) -> String {
         let severity = Severity::Warning;
         let warning = Notice { severity, message };
         let text = warning.to_string();
         self.notes.push(text.clone());
-        self.warnings.push(warning);
+        self.notices.push(warning);
         text
     }
 

@@ -235,8 +235,37 @@ fn calls_routine(env: &StatementEnv<'_>, condition: &ast::Expr) -> bool {
     })
 }
 
-/// Compiles the clauses and the policy's remaining conditions, with the functions and policies that they use.
+/// Compiles a policy with [`expanded_alone`], and closes the conditions that include a policy that waits for a SELECT policy.
 fn expanded(
+    env: &StatementEnv<'_>,
+    catalog: &Catalog,
+    table: &TableDef,
+    policy: Policy,
+    clauses: Clauses<'_>,
+) -> Result<Policy, Error> {
+    let mut policy = expanded_alone(env, catalog, table, policy, clauses)?;
+    let was_closed = |one: &&Policy| {
+        one.expansion.is_default && one.conditions().any(|own| own.closed_table.is_some())
+    };
+    let mut awaited: Vec<TableId> = Vec::new();
+    for read in (policy.expansion.tables.iter()).filter_map(|id| catalog.table(id)) {
+        for included in read.def.read_policies().filter(was_closed) {
+            // The stored form is stale if this statement opens the included policy.
+            let current = expanded_alone(env, catalog, &read.def, included.clone(), [None, None])?;
+            awaited.extend(current.using.and_then(|using| using.closed_table));
+        }
+    }
+    for condition in policy.using.iter_mut().chain(&mut policy.check) {
+        let inherited = (condition.member_queries())
+            .find(|query| awaited.contains(&query.table_id))
+            .map(|query| query.table_id.clone());
+        condition.closed_table = condition.closed_table.take().or(inherited);
+    }
+    Ok(policy)
+}
+
+/// Compiles the clauses and the policy's remaining conditions, with the functions and policies that they use.
+fn expanded_alone(
     env: &StatementEnv<'_>,
     catalog: &Catalog,
     table: &TableDef,
@@ -285,7 +314,15 @@ fn expanded(
             let asked = in_context(env, catalog, table, version, |context| {
                 compile_expanded(&written, &all_rows, usage, scans, context)
             })?;
-            negated_subqueries::check_complete(catalog, &asked, &condition)?;
+            // `pg_dump` may create the other SELECT policies of that table later.
+            let may_wait = match stored.as_ref() {
+                Some(old) => clause.is_none() && old.closed_table.is_some(),
+                None => env.meta.settings.is_postgres_listener,
+            };
+            match negated_subqueries::hiding_table(catalog, &asked, &condition) {
+                Some(read) if !may_wait => return Err(negated_subqueries::hidden_rows(&read)),
+                read => expander.closed_table = read,
+            }
         }
         let closed_table = (expander.closed_table.take())
             .or_else(|| negated_subqueries::awaited_table(catalog, &expander.used, &condition));

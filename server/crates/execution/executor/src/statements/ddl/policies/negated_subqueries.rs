@@ -9,12 +9,12 @@ use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_sql::ast::{self, BinaryOperator, Expr};
 
-/// Rejects a new policy with a negated subquery on a table that users cannot read. The listener accepts a table with
-/// row-level security, because `pg_dump` may create its SELECT policy later. Until then, [`awaited_table`] closes the policy.
+/// Rejects a new policy with a negated subquery on a table that users cannot read. The listener accepts the policy, because
+/// `pg_dump` may create that table's SELECT policy later. Until then, [`awaited_table`] closes the policy.
 pub(super) fn check_new(env: &StatementEnv<'_>, policy: &Policy) -> Result<(), Error> {
-    let (catalog, may_be_dump) = (env.catalog(), env.meta.settings.is_postgres_listener);
-    let rejected =
-        unreadable_tables(&catalog, policy).find(|def| def.policies.is_none() || !may_be_dump);
+    let catalog = env.catalog();
+    let may_wait = policy.expansion.is_default && env.meta.settings.is_postgres_listener;
+    let rejected = unreadable_tables(&catalog, policy).find(|_| !may_wait);
     match rejected {
         Some(private) => Err(kalam_sql::Error::invalid_with_hint(
             always_satisfied(private),
@@ -45,13 +45,13 @@ pub(super) fn awaited_table(
     Some(def.id.clone())
 }
 
-/// Rejects a condition in which other policies have changed a negated subquery. `asked` is the condition without those policies. The
+/// Returns a table whose policies have changed a negated subquery. `asked` is the condition without those policies. The
 /// compiler drops the terms that a subquery implies, so a policy that shows users their own rows changes nothing.
-pub(super) fn check_complete(
+pub(super) fn hiding_table(
     catalog: &Catalog,
     asked: &Condition,
     applied: &Condition,
-) -> Result<(), Error> {
+) -> Option<TableId> {
     for query in asked.member_queries().filter(|query| query.is_negated) {
         // The other checks report a table without readable rows.
         let table = catalog.table_by_number(query.table);
@@ -59,17 +59,20 @@ pub(super) fn check_complete(
             && (applied.member_queries())
                 .any(|own| own.table == query.table && has_false_filter(own));
         if !is_void && !applied.member_queries().any(|own| own == query) {
-            return Err(kalam_sql::Error::invalid_with_hint(
-                format!(
-                    "the SELECT policies of `{}` can hide rows from the negated subquery on it, which would then allow access",
-                    query.table_id
-                ),
-                "add WITH (security_invoker = false) so that the subquery sees all rows, or security_invoker = true to ignore hidden rows",
-            )
-            .into());
+            return Some(query.table_id.clone());
         }
     }
-    Ok(())
+    None
+}
+
+pub(super) fn hidden_rows(table: &TableId) -> Error {
+    kalam_sql::Error::invalid_with_hint(
+        format!(
+            "the SELECT policies of `{table}` can hide rows from the negated subquery on it, which would then allow access"
+        ),
+        "add WITH (security_invoker = false) so that the subquery sees all rows, or security_invoker = true to ignore hidden rows",
+    )
+    .into()
 }
 
 /// Rejects a change from `stored` to `next` after which a negated subquery of an existing policy finds no rows.

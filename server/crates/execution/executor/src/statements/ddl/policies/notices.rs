@@ -55,8 +55,7 @@ pub(super) fn warnings(catalog: &Catalog) -> BTreeSet<String> {
     let mut warnings = BTreeSet::new();
     for table in catalog.tables().map(|table| &table.def) {
         warnings.extend(catalog.closed_policies(table));
-        let is_open = |one: &&Policy| one.conditions().all(|own| own.closed_table.is_none());
-        for policy in table.each_policy().filter(is_open) {
+        for policy in table.each_policy().filter(|one| is_open(one)) {
             let subject = format!("policy '{}' on `{}`", policy.name, table.id);
             for inner in unreadable_tables(catalog, policy) {
                 warnings.insert(format!("in {subject}, {}", always_satisfied(inner)));
@@ -64,6 +63,10 @@ pub(super) fn warnings(catalog: &Catalog) -> BTreeSet<String> {
         }
     }
     warnings
+}
+
+fn is_open(policy: &Policy) -> bool {
+    policy.conditions().all(|own| own.closed_table.is_none())
 }
 
 fn scan(catalog: &Catalog, policy: &Policy) -> Option<String> {
@@ -82,7 +85,9 @@ fn scan(catalog: &Catalog, policy: &Policy) -> Option<String> {
 
 fn no_rows(subject: &str, policy: &Policy, inner: &TableDef) -> Option<String> {
     let mut queries = policy.member_queries();
-    let is_empty = queries.any(|query| query.reads(inner) && has_false_filter(query));
+    // A closed policy has its own warning.
+    let is_empty =
+        is_open(policy) && queries.any(|query| query.reads(inner) && has_false_filter(query));
     (is_empty && is_unreadable(inner) && policy.expansion.tables.contains(&inner.id)).then(|| {
         format!("{subject} finds no rows, because users cannot read `{}`: add a SELECT policy, or use a SECURITY DEFINER function", inner.id)
     })
