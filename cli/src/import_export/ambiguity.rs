@@ -100,7 +100,8 @@ impl Ambiguity {
                 "write a time of day as 18:30, or use --time-unit to set the unit of the numbers since midnight".to_owned()
             }
             Self::NoUnit { data_type, .. } => {
-                let choices = Choices::of(&[TimeUnit::Excel, TimeUnit::protocol_default(*data_type)]);
+                let usual = TimeUnit::protocol_default(*data_type);
+                let choices = Choices::of(&[TimeUnit::Seconds, TimeUnit::Milliseconds, usual, TimeUnit::Excel]);
                 format!("{choices}; a year needs its month and day")
             }
         }

@@ -159,7 +159,7 @@ pub enum Error {
     #[error("an import from standard input cannot be resumed")]
     ResumeFromPipe,
     #[error(
-        "an import of {source_name} was interrupted: {rows} rows were imported, up to line {line}"
+        "an import of {source_name} was interrupted: at least {rows} rows were imported, up to line {line}"
     )]
     UnfinishedImport {
         source_name: String,
@@ -176,6 +176,8 @@ pub enum Error {
         state: PathBuf,
         what: &'static str,
         before: String,
+        remedy: String,
+        rows: u64,
     },
     #[error("cannot resume: the earlier run ended a batch at line {line}, but this run does not")]
     BatchMismatch { line: u64 },
@@ -205,13 +207,22 @@ impl SubcommandError for Error {
             Self::AmbiguousFormat { question, .. } => question.hint(),
             Self::UnfinishedImport { state, .. } => {
                 format!(
-                    "use --resume to continue; to start over, remove {}",
+                    "use --resume to continue; to start over, delete the imported rows and remove {}",
                     state.display()
                 )
             }
-            Self::StateMismatch { state, .. } | Self::MalformedState { state } => {
+            Self::StateMismatch {
+                state,
+                remedy,
+                rows,
+                ..
+            } => format!(
+                "{remedy}; to start over instead, delete the imported rows (at least {rows}), remove {} and omit --resume",
+                state.display()
+            ),
+            Self::MalformedState { state } => {
                 format!(
-                    "to start over, remove {} and omit --resume",
+                    "to start over, delete the imported rows, remove {} and omit --resume",
                     state.display()
                 )
             }

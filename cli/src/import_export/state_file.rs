@@ -10,10 +10,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use kalam_link::core::parents_first::SelfReferences;
 use serde::{Deserialize, Serialize};
 
+use super::conventions::word_for;
 use super::error::Error;
 use super::file_format::Format;
 use super::file_options::{CsvOptions, Location};
-use super::input_options::ReadOptions;
+use super::input_options::{ForColumn, ReadOptions};
 use super::target_table::OnConflict;
 use crate::connection::split_urls;
 
@@ -142,46 +143,97 @@ impl ImportState {
     /// Checks that the state belongs to `plan`, and names the first difference if it does not.
     pub fn check(&self, plan: &ImportPlan, path: &Path) -> Result<(), Error> {
         let saved = &self.plan;
-        let differs = |what, before: String| {
+        let differs = |what, before: String, remedy: String| {
             Err(Error::StateMismatch {
                 state: path.to_owned(),
                 what,
                 before,
+                remedy,
+                rows: self.rows,
             })
         };
         // Any node of the same cluster can resume the import.
         if !split_urls(&saved.server)
             .any(|before| split_urls(&plan.server).any(|url| url == before))
         {
-            return differs("server", saved.server.clone());
+            let remedy = format!("resume with --url {}", saved.server);
+            return differs("server", saved.server.clone(), remedy);
         }
         if saved.user != plan.user {
-            return differs("user", saved.user.clone());
+            let remedy = format!("resume as {}", saved.user);
+            return differs("user", saved.user.clone(), remedy);
         }
         if saved.table != plan.table {
-            return differs("--into", saved.table.clone());
+            let remedy = format!("resume with --into {}", saved.table);
+            return differs("--into", saved.table.clone(), remedy);
         }
         if saved.columns != plan.columns {
-            return differs("list of columns", saved.columns.join(","));
-        }
-        if saved.batch_rows != plan.batch_rows {
-            return differs("--batch-rows", saved.batch_rows.to_string());
+            let remedy = "resume with the same columns".to_owned();
+            return differs("list of columns", saved.columns.join(","), remedy);
         }
         if saved.input != plan.input {
-            return differs(
-                "input",
-                format!(
-                    "{} bytes, and the file has changed since",
-                    saved.input.bytes
-                ),
-            );
+            let bytes = saved.input.bytes;
+            let before = format!("{bytes} bytes, and the file has changed since");
+            return differs("input", before, "resume with the original file".to_owned());
         }
-        if saved != plan {
-            let before = serde_json::to_string(saved).unwrap_or_default();
-            return differs("plan", before);
+        let mut options = saved.options().into_iter().zip(plan.options());
+        match options.find(|(before, now)| before != now) {
+            None => Ok(()),
+            Some(((name, None), _)) => {
+                differs(name, "not set".to_owned(), format!("resume without {name}"))
+            }
+            Some(((name, Some(value)), _)) if value.is_empty() => {
+                differs(name, "set".to_owned(), format!("resume with {name}"))
+            }
+            Some(((name, Some(value)), _)) => {
+                let remedy = format!("resume with {name} {value}");
+                differs(name, value, remedy)
+            }
         }
-        Ok(())
     }
+}
+
+impl ImportPlan {
+    /// Returns the name of each option, and its value if the option is set. The value of a flag is empty.
+    fn options(&self) -> [(&'static str, Option<String>); 13] {
+        let CsvOptions {
+            no_header,
+            delimiter,
+            null,
+            excel,
+        } = &self.csv;
+        let ReadOptions {
+            encoding,
+            skip_lines,
+            sheet,
+            decimal,
+            date_order,
+            time_unit,
+        } = self.reading.clone().unwrap_or_default();
+        [
+            ("--batch-rows", Some(self.batch_rows.to_string())),
+            ("--on-conflict", Some(word_for(&self.on_conflict))),
+            ("--format", Some(word_for(&self.format))),
+            ("--no-header", no_header.then(String::new)),
+            ("--null", (!null.is_empty()).then(|| format!("'{null}'"))),
+            ("--excel", excel.then(String::new)),
+            ("--encoding", encoding),
+            ("--skip-lines", skip_lines.map(|lines| lines.to_string())),
+            ("--sheet", sheet.map(|name| format!("'{name}'"))),
+            ("--delimiter", delimiter.map(|own| format!("{own:?}"))),
+            ("--decimal", as_argument(&decimal)),
+            ("--date-order", as_argument(&date_order)),
+            ("--time-unit", as_argument(&time_unit)),
+        ]
+    }
+}
+
+fn as_argument<T: clap::ValueEnum>(given: &[ForColumn<T>]) -> Option<String> {
+    let words = given.iter().map(|one| match &one.column {
+        Some(column) => format!("{column}={}", word_for(&one.value)),
+        None => word_for(&one.value),
+    });
+    (!given.is_empty()).then(|| Vec::from_iter(words).join(","))
 }
 
 impl InputFingerprint {

@@ -129,7 +129,13 @@ async fn kill_and_resume(file: &str) {
     let import = ["import", file, "--into", "io.t", "--resume"];
     let other = node.run(&[&import[..], &["--batch-rows", "7"]].concat());
     assert!(
-        other.stderr.contains("a different --batch-rows"),
+        other.stderr.contains("a different --batch-rows")
+            && (other.stderr).contains(&format!("resume with --batch-rows {};", batch_rows())),
+        "{other:?}"
+    );
+    let other = resume(&node, file, &["--time-unit", "ms"]);
+    assert!(
+        other.stderr.contains("resume without --time-unit;"),
         "{other:?}"
     );
 

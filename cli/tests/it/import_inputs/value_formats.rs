@@ -111,7 +111,9 @@ async fn time_unit_is_inferred_or_reported_as_ambiguous() {
     check("TIMESTAMP", "--time-unit s", "1750000000000").fails("does not match");
     check("DATE", "", "86400000|1749945600000").succeeds_with_rows("1970-01-02|2025-06-15");
     check("DATE", "--time-unit days", "20254").succeeds_with_rows("2025-06-15");
-    check("TIMESTAMP", "", "86400000").fails("--time-unit");
+    check("TIMESTAMP", "", "86400000")
+        .fails("--time-unit seconds")
+        .prints("--time-unit milliseconds");
     for values in [
         "20254",
         "-631152000",
