@@ -196,12 +196,25 @@ impl ImportState {
 impl ImportPlan {
     /// Returns the name of each option, and its value if the option is set. The value of a flag is empty.
     fn options(&self) -> [(&'static str, Option<String>); 13] {
+        // The patterns name every field, so that a new option cannot be left out of the comparison.
+        let Self {
+            server: _,
+            user: _,
+            table: _,
+            columns: _,
+            input: _,
+            format,
+            csv,
+            reading,
+            batch_rows,
+            on_conflict,
+        } = self;
         let CsvOptions {
             no_header,
             delimiter,
             null,
             excel,
-        } = &self.csv;
+        } = csv;
         let ReadOptions {
             encoding,
             skip_lines,
@@ -209,11 +222,11 @@ impl ImportPlan {
             decimal,
             date_order,
             time_unit,
-        } = self.reading.clone().unwrap_or_default();
+        } = reading.clone().unwrap_or_default();
         [
-            ("--batch-rows", Some(self.batch_rows.to_string())),
-            ("--on-conflict", Some(word_for(&self.on_conflict))),
-            ("--format", Some(word_for(&self.format))),
+            ("--batch-rows", Some(batch_rows.to_string())),
+            ("--on-conflict", Some(word_for(on_conflict))),
+            ("--format", Some(word_for(format))),
             ("--no-header", no_header.then(String::new)),
             ("--null", (!null.is_empty()).then(|| format!("'{null}'"))),
             ("--excel", excel.then(String::new)),

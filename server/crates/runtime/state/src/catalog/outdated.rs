@@ -24,7 +24,7 @@ impl Catalog {
     pub fn why_closed(&self, table: &TableDef, condition: &Condition) -> Option<String> {
         match &condition.closed_table {
             Some(read) if self.awaited_table(condition).is_some() => Some(format!(
-                "a row that `{read}` hides from a negated subquery could not deny access"
+                "a negated subquery would allow access when `{read}` hides a row from it"
             )),
             Some(read) => Some(format!("it reads `{read}`, which has a closed policy")),
             None => self.change_in_filters(table, condition),

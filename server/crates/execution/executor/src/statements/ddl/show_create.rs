@@ -32,11 +32,10 @@ use crate::statements::routines::{check_definition, check_trigger};
 use crate::statements::schedules;
 use kalam_sql::sql_text::{commented_out, escape_strings, identifier, qualified};
 
-/// The rows of the result, and its notices. The result's message repeats them as `notes`.
+/// The rows of the result, and its notices.
 #[derive(Default)]
 struct Script {
     statements: Vec<String>,
-    notes: Vec<String>,
     notices: Vec<Notice>,
 }
 
@@ -75,7 +74,11 @@ pub(crate) async fn run(
     let row = |statement: String| vec![Value::Text(statement)];
     let rows = Vec::from_iter(script.statements.into_iter().map(row));
     let mut result = env.rows(&[("create_statement", DataType::Text)], &rows);
-    result.message = (!script.notes.is_empty()).then(|| script.notes.join(". "));
+    let sentences = script.notices.iter().map(|notice| match notice.severity {
+        Severity::Warning => notice.to_string(),
+        _ => notice.message.clone(),
+    });
+    result.message = sentences.reduce(|all, next| format!("{all}. {next}"));
     result.notices = script.notices;
     Ok(result)
 }
@@ -345,7 +348,6 @@ impl Script {
     }
 
     fn note(&mut self, text: &str) {
-        self.notes.push(text.to_owned());
         let (severity, message) = (Severity::Notice, text.to_owned());
         self.notices.push(Notice { severity, message });
     }
@@ -355,7 +357,6 @@ impl Script {
         let severity = Severity::Warning;
         let warning = Notice { severity, message };
         let text = warning.to_string();
-        self.notes.push(text.clone());
         self.notices.push(warning);
         text
     }

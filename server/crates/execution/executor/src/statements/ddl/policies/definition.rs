@@ -325,7 +325,7 @@ fn expanded_alone(
             }
         }
         let closed_table = (expander.closed_table.take())
-            .or_else(|| negated_subqueries::awaited_table(catalog, &expander.used, &condition));
+            .or_else(|| negated_subqueries::closing_table(catalog, &expander.used, &condition));
         *stored = Some(Condition {
             closed_table,
             ..condition

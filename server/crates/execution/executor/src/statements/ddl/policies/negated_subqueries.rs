@@ -10,7 +10,7 @@ use kalam_query_runtime::Error;
 use kalam_sql::ast::{self, BinaryOperator, Expr};
 
 /// Rejects a new policy with a negated subquery on a table that users cannot read. The listener accepts the policy, because
-/// `pg_dump` may create that table's SELECT policy later. Until then, [`awaited_table`] closes the policy.
+/// `pg_dump` may create that table's SELECT policy later. Until then, [`closing_table`] closes the policy.
 pub(super) fn check_new(env: &StatementEnv<'_>, policy: &Policy) -> Result<(), Error> {
     let catalog = env.catalog();
     let may_wait = policy.expansion.is_default && env.meta.settings.is_postgres_listener;
@@ -27,7 +27,7 @@ pub(super) fn check_new(env: &StatementEnv<'_>, policy: &Policy) -> Result<(), E
 
 /// Returns the table whose missing SELECT policy closes a condition, because a negated subquery on it would allow every user.
 /// The subquery belongs to a policy without a named mode: the condition's own, or one that it includes.
-pub(super) fn awaited_table(
+pub(super) fn closing_table(
     catalog: &Catalog,
     expansion: &PolicyExpansion,
     condition: &Condition,
