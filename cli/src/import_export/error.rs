@@ -326,7 +326,9 @@ impl Error {
             Self::NoColumnType { .. } => "use --columns to import the other columns",
             Self::TooManyColumns { .. } => "use --columns to select fewer columns",
             Self::ColumnTwice { .. } => "rename or remove one of the two",
-            Self::NothingToResume { .. } => "omit --resume",
+            Self::NothingToResume { .. } => {
+                "repeat the interrupted import's file name and --state; omit --resume only if none of the file's rows are stored"
+            }
             Self::BatchMismatch { .. } => {
                 "remove the state file, and import again with --on-conflict nothing"
             }

@@ -232,7 +232,9 @@ fn number(digits: &str, digits_max: usize) -> Option<u32> {
 
 /// Parses a compact date such as `20240131` or `20240131235959` into microseconds since 1970.
 pub fn parse_compact_date(text: &str) -> Option<i64> {
-    if !matches!(text.len(), 8 | 12 | 14) || !are_digits(text) {
+    // Ten digits that start with another century, such as `1701011200`, are a Unix time.
+    let has_only_hour = text.len() == 10 && (text.starts_with("19") || text.starts_with("20"));
+    if !(matches!(text.len(), 8 | 12 | 14) || has_only_hour) || !are_digits(text) {
         return None;
     }
     let date = NaiveDate::parse_from_str(&text[..8], "%Y%m%d").ok()?;

@@ -166,8 +166,8 @@ impl NumericTime {
             (_, DataType::Date) if EXCEL_DAYS.contains(&whole) && is_json => Magnitude::Unusual,
             _ if EXCEL_DAYS.contains(&whole) => Magnitude::Excel,
             // `202401` and `31012024` are not day counts.
-            (_, DataType::Date) if whole >= EXCEL_DAYS.end && !is_json => Magnitude::NotACount,
-            _ if YEARS.contains(&whole) && !is_json => Magnitude::NotACount,
+            (_, DataType::Date) if whole >= EXCEL_DAYS.end => Magnitude::NotACount,
+            _ if YEARS.contains(&whole) => Magnitude::NotACount,
             (_, DataType::Date) if DAYS.contains(&whole) => Magnitude::Of(TimeUnit::Days),
             _ => Magnitude::Unusual,
         }

@@ -110,6 +110,7 @@ fn digits_that_could_be_a_date_are_rejected_as_a_number() {
     };
     check("20240131", DataType::Date, None);
     check("20240131", DataType::Timestamp, None);
+    check("2024013112", DataType::Timestamp, None);
     check("20240131235959", DataType::DateTime, None);
     check("+20240131", DataType::Date, Some(json!(20_240_131)));
     check("20249999", DataType::Date, Some(json!(20_249_999)));

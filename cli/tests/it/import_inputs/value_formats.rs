@@ -99,6 +99,9 @@ async fn time_unit_is_inferred_or_reported_as_ambiguous() {
     check("TIMESTAMP", "", "1750000000000")
         .succeeds_with_rows(time)
         .prints("v: milliseconds since 1970");
+    check("TIMESTAMP", "", "2024013112").fails("--date-order ymd");
+    check("TIMESTAMP", "--date-order ymd", "2024013112").succeeds_with_rows("2024-01-31T12:00:00");
+    check("TIMESTAMP", "", "1701011200").succeeds_with_rows("2023-11-26T15:06:40");
     check("TIMESTAMP", "", "1750000000000000").succeeds_with_rows(time);
     check("TIMESTAMP", "", "1750000000000000001")
         .succeeds_with_rows(time)
