@@ -94,7 +94,7 @@ async fn ambiguous_time_numbers_need_a_unit() {
         .succeeds_with_rows("1,2025-06-15T15:06:40,2025-06-15\n");
     for date in ["2024", "240131"] {
         table
-            .import("in.jsonl", &format!("[1,null,{date}]\n"))
+            .import("in.jsonl", format!("[1,null,{date}]\n"))
             .fails("--time-unit");
     }
     let both = format!("{first}[2,172800000000,47482]\n");
