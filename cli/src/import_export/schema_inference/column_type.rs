@@ -2,13 +2,15 @@
 
 use std::net::Ipv4Addr;
 
+use chrono::NaiveDate;
 use kalam_link::core::cell::parse_uuid;
 use kalam_link::core::decimal::Decimal;
 use kalam_link::{DataType, Value};
 
 use crate::import_export::conventions::date::ParsedDateTime;
 use crate::import_export::conventions::number::{not_finite, plain_number};
-use crate::import_export::conventions::{Convention as _, DecimalMark};
+use crate::import_export::conventions::numeric_time::DAY_MICROS;
+use crate::import_export::conventions::{Convention as _, DecimalMark, is_mistakable};
 use crate::import_export::convert::is_among;
 use crate::import_export::file_format::Format;
 use crate::import_export::reader::Cell;
@@ -17,6 +19,13 @@ use crate::import_export::reader::Cell;
 const PRECISION_MIN: u8 = 18;
 /// The maximum number of significant digits in a DOUBLE's text.
 const DOUBLE_DIGITS: u8 = 17;
+/// The types for which a JSON export writes both numbers and strings.
+const TIME_TYPES: [DataType; 4] = [
+    DataType::Date,
+    DataType::Time,
+    DataType::Timestamp,
+    DataType::DateTime,
+];
 
 /// The type inferred for a column from the values so far.
 #[derive(Clone, Default)]
@@ -27,6 +36,8 @@ pub struct TypeGuess {
     digits: [Digits; 2],
     /// False while every number came from a text cell of a workbook. Such a column is text.
     has_number: bool,
+    /// For each of `TIME_TYPES`, whether the column has a value that a JSON export of that type would not write.
+    is_ruled_out: [bool; TIME_TYPES.len()],
 }
 
 /// The largest digit counts among a column's numbers.
@@ -44,7 +55,13 @@ struct Digits {
 
 impl TypeGuess {
     pub fn observe(&mut self, cell: &Cell<'_>, format: Format) {
-        if self.kind == Some(DataType::Text) || cell.is_blank() {
+        if cell.is_blank() {
+            return;
+        }
+        for (is_ruled_out, data_type) in self.is_ruled_out.iter_mut().zip(TIME_TYPES) {
+            *is_ruled_out = *is_ruled_out || !format.is_json() || !is_exported_as(cell, data_type);
+        }
+        if self.kind == Some(DataType::Text) {
             return;
         }
         let kind = match cell {
@@ -96,6 +113,10 @@ impl TypeGuess {
 
     /// Returns the type before the decimal mark is known, with DOUBLE standing for every numeric type.
     pub fn kind(&self) -> DataType {
+        let exported = self.is_ruled_out.iter().position(|is_out| !is_out);
+        if let (Some(DataType::Text), Some(index)) = (self.kind, exported) {
+            return TIME_TYPES[index];
+        }
         let is_unfit = self
             .digits
             .iter()
@@ -106,6 +127,33 @@ impl TypeGuess {
 
     pub fn number_type(&self, mark: DecimalMark) -> DataType {
         self.digits[mark as usize].data_type()
+    }
+}
+
+/// Returns whether a JSON export writes a date or time of `data_type` like this: as a string exactly if its number would
+/// be misread.
+fn is_exported_as(cell: &Cell<'_>, data_type: DataType) -> bool {
+    let number_of = |text: &str| {
+        let written = ParsedDateTime::read(text)?;
+        let day = match written.date {
+            Some(date) => date.in_any_order()?,
+            None => NaiveDate::default(),
+        };
+        let time = day.and_time(written.clock.unwrap_or_default().time);
+        let micros = time.and_utc().timestamp_micros();
+        match data_type {
+            DataType::Date => i64::try_from(i128::from(micros) / DAY_MICROS).ok(),
+            _ => Some(micros),
+        }
+    };
+    match cell {
+        Cell::Number(digits) => digits
+            .parse::<i64>()
+            .is_ok_and(|number| !is_mistakable(number, data_type)),
+        Cell::Text(text) if kind_of_json_string(text) == data_type => {
+            number_of(text.trim()).is_some_and(|number| is_mistakable(number, data_type))
+        }
+        _ => false,
     }
 }
 

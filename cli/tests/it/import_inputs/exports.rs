@@ -66,6 +66,25 @@ async fn values_that_look_like_other_units_round_trip() {
 }
 
 #[tokio::test]
+async fn create_recognizes_the_mixed_dates_and_times_of_a_json_export() {
+    let table = Table::with("id INT PRIMARY KEY, day DATE, at TIMESTAMP, clock TIME");
+    let rows = "1,2024-06-01,2024-06-01T10:00:00,18:30:00\n\
+        2,1974-01-01,1972-01-01T00:00:00,00:00:05\n3,,,\n";
+    table
+        .import("in.csv --no-header", rows)
+        .succeeds_with_rows(rows);
+    let file = exported(&table, &["--format", "ndjson"]);
+    table
+        .import("in.ndjson --create --key id", file)
+        .succeeds_with_rows(rows);
+    // An export would write this date as a number.
+    let other = "{\"id\":1,\"day\":5}\n{\"id\":2,\"day\":\"2024-06-01\"}\n";
+    table
+        .import("in.ndjson --create --key id", other)
+        .succeeds_with_rows("1,5\n2,2024-06-01\n");
+}
+
+#[tokio::test]
 async fn row_of_nulls_is_imported_if_the_table_allows_it() {
     let table = Table::with("id INT PRIMARY KEY DEFAULT 1, a TEXT, b INT");
     table
