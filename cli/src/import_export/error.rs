@@ -158,15 +158,20 @@ pub enum Error {
     RejectsAreInput { path: PathBuf },
     #[error("an import from standard input cannot be resumed")]
     ResumeFromPipe,
+    #[error("an import of {source_name} was interrupted or is still running")]
+    UnfinishedImport { source_name: String, state: PathBuf },
     #[error(
-        "an import of {source_name} was interrupted: at least {rows} rows were imported, up to line {line}"
+        "{source_name} has changed since its import was interrupted, and starting over would store rows twice, because no primary key would detect them"
     )]
-    UnfinishedImport {
-        source_name: String,
-        rows: u64,
-        line: u64,
-        state: PathBuf,
-    },
+    RestartRepeatsRows { source_name: String, state: PathBuf },
+    #[error(
+        "cannot resume: the table was dropped and created again, so it lacks the imported rows"
+    )]
+    TableReplaced { state: PathBuf },
+    #[error(
+        "the import wrote {written} rows, but you can see only {found} in the table: rows were deleted, or row-level security hides them"
+    )]
+    RowsMissing { written: u64, found: u64 },
     #[error("there is nothing to resume: {} does not exist", state.display())]
     NothingToResume { state: PathBuf },
     #[error("{} is not a valid import state file", state.display())]
@@ -177,7 +182,6 @@ pub enum Error {
         what: &'static str,
         before: String,
         remedy: String,
-        rows: u64,
     },
     #[error("cannot resume: the earlier run ended a batch at line {line}, but this run does not")]
     BatchMismatch { line: u64 },
@@ -211,21 +215,20 @@ impl SubcommandError for Error {
                     state.display()
                 )
             }
-            Self::StateMismatch {
-                state,
-                remedy,
-                rows,
-                ..
-            } => format!(
-                "{remedy}; to start over instead, delete the imported rows (at least {rows}), remove {} and omit --resume",
+            Self::StateMismatch { state, remedy, .. } => format!(
+                "{remedy}; to start over instead, delete the imported rows, remove {} and omit --resume",
                 state.display()
             ),
-            Self::MalformedState { state } => {
+            Self::MalformedState { state } | Self::RestartRepeatsRows { state, .. } => {
                 format!(
                     "to start over, delete the imported rows, remove {} and omit --resume",
                     state.display()
                 )
             }
+            Self::TableReplaced { state } => format!(
+                "to start over, remove {} and omit --resume",
+                state.display()
+            ),
             Self::ResumeTooLate { state, .. } => format!(
                 "delete the imported rows, remove {} and omit --resume; or import a file with only the missing rows",
                 state.display()
@@ -330,7 +333,10 @@ impl Error {
                 "repeat the interrupted import's file name and --state; omit --resume only if none of the file's rows are stored"
             }
             Self::BatchMismatch { .. } => {
-                "remove the state file, and import again with --on-conflict nothing"
+                "to start over, delete the imported rows, remove the state file and omit --resume"
+            }
+            Self::RowsMissing { .. } => {
+                "if that is intended, remove the state file; otherwise also delete the remaining imported rows, and import again without --resume"
             }
             Self::TableExists { .. } => "omit --create to add the rows to the existing table",
             Self::TwoDelimiters { .. } => "specify it with --delimiter",

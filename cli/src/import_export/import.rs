@@ -31,7 +31,7 @@ use super::reader::{Input, ReadMonitor};
 use super::report::{Completion, Direction, Report, print_summary};
 use super::row_source::RowSource;
 use super::state_file::ImportState;
-use super::target_table::OnConflict;
+use super::target_table::{OnConflict, query_rows};
 use crate::error::{FAILED, INTERRUPTED};
 use crate::output::pluralize;
 
@@ -240,6 +240,7 @@ async fn send(
         max_rejects: args.max_rejects,
         watch: Arc::clone(&source.input.monitor),
         bar: bar.clone(),
+        is_resumed: args.resume,
         rows_before: state.rows,
         started: Instant::now(),
     };
@@ -260,7 +261,8 @@ async fn send(
         _ => progress.finish()?,
     }
     let state = &progress.state;
-    if drive_result.is_err() && keeps_rows && state.rows > 0 {
+    let lacks_rows = matches!(drive_result, Err(Error::RowsMissing { .. }));
+    if drive_result.is_err() && !lacks_rows && keeps_rows && state.rows > 0 {
         let (rows, line) = (pluralize(state.rows, "row"), state.last_line);
         Notices::new(bar.clone()).note(format_args!(
             "imported {rows} before the error, up to line {line}"
@@ -344,6 +346,7 @@ struct ImportRun {
     max_rejects: Option<u64>,
     watch: Arc<ReadMonitor>,
     bar: ProgressBar,
+    is_resumed: bool,
     rows_before: u64,
     started: Instant,
 }
@@ -394,8 +397,34 @@ impl ImportRun {
         }
         let filled = reader.await.map_err(|_| Error::ReaderGone)??;
         tokio::select! {
-            advanced = advance_serials(&self.writer.client, &self.writer.table.name, &filled, &self.bar) => advanced.map(|()| true),
+            completed = self.complete(&filled) => completed.map(|()| true),
             _ = interrupts.recv() => Ok(false),
+        }
+    }
+
+    /// Advances the serial columns among `filled`. After a resume, also checks that the table has at least as many rows
+    /// as the import will report, because the earlier run's rows may have been deleted since.
+    async fn complete(&self, filled: &[String]) -> Result<(), Error> {
+        let (client, table) = (&self.writer.client, &self.writer.table);
+        advance_serials(client, &table.name, filled, &self.bar).await?;
+        // An upsert can write one row several times, and the rows of a STREAM table expire.
+        let is_upsert = self.writer.on_conflict == OnConflict::Update;
+        if !self.is_resumed || is_upsert || table.takes_arrow(client).await? {
+            return Ok(());
+        }
+        let sql = format!("SELECT count(*) FROM {}", table.name);
+        let count = match query_rows(client, &sql, &[]).await {
+            Err(Error::Link(error)) if error.code() == Some("STATEMENT_TIMEOUT") => {
+                Notices::new(self.bar.clone())
+                    .warn(format_args!("the table's rows were not counted: {error}"));
+                return Ok(());
+            }
+            rows => rows?.concat().pop(),
+        };
+        let written = self.writer.progress().state.rows;
+        match count.and_then(|count| count.as_str()?.parse::<u64>().ok()) {
+            Some(found) if found < written => Err(Error::RowsMissing { written, found }),
+            _ => Ok(()),
         }
     }
 

@@ -7,6 +7,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use kalam_link::Json;
 use kalam_link::core::parents_first::SelfReferences;
 use serde::{Deserialize, Serialize};
 
@@ -36,9 +37,19 @@ pub struct ImportPlan {
     /// times as numbers, and a resent batch must be identical.
     #[serde(default)]
     pub reading: Option<ReadOptions>,
+    /// `None` if an older version, which did not record these options, started the import.
+    #[serde(default)]
+    pub creating: Option<CreateOptions>,
     pub batch_rows: usize,
     pub on_conflict: OnConflict,
     pub input: InputFingerprint,
+}
+
+/// The values of `--create` and `--key`. With `--create`, column types are inferred, so the statements can differ.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct CreateOptions {
+    pub create: bool,
+    pub key: Vec<String>,
 }
 
 /// The size and modification time of the input file when the import started.
@@ -61,6 +72,12 @@ pub struct ImportState {
     pub refused: u64,
     pub skipped: u64,
     pub last_line: u64,
+    /// The table's creation time, which distinguishes it from a later table with the same name.
+    #[serde(default)]
+    pub table_created_at: Option<Json>,
+    /// The absolute path of the `--rejects` file.
+    #[serde(default)]
+    pub rejects_path: Option<String>,
     /// The length of the `--rejects` file at this point.
     pub rejects_bytes: u64,
     /// Ids of unfinished batches and batch parts that were rejected and are being sent in halves.
@@ -96,6 +113,8 @@ impl ImportState {
             refused: 0,
             skipped: 0,
             last_line: 0,
+            table_created_at: None,
+            rejects_path: None,
             rejects_bytes: 0,
             halved: BTreeSet::new(),
             ids_forgotten: false,
@@ -140,6 +159,12 @@ impl ImportState {
         write().map_err(Error::writing(path.display()))
     }
 
+    /// Returns whether the import wrote to an earlier table than the one that was created at `created_at`.
+    pub fn is_table_replaced(&self, created_at: Option<&Json>) -> bool {
+        let times = self.table_created_at.as_ref().zip(created_at);
+        times.is_some_and(|(before, now)| before != now)
+    }
+
     /// Checks that the state belongs to `plan`, and names the first difference if it does not.
     pub fn check(&self, plan: &ImportPlan, path: &Path) -> Result<(), Error> {
         let saved = &self.plan;
@@ -149,7 +174,6 @@ impl ImportState {
                 what,
                 before,
                 remedy,
-                rows: self.rows,
             })
         };
         // Any node of the same cluster can resume the import.
@@ -164,16 +188,15 @@ impl ImportState {
             return differs("user", saved.user.clone(), remedy);
         }
         if saved.table != plan.table {
-            let remedy = format!("resume with --into {}", saved.table);
-            return differs("--into", saved.table.clone(), remedy);
+            let remedy = "resume with the same --into and --namespace".to_owned();
+            return differs("table", saved.table.clone(), remedy);
         }
         if saved.columns != plan.columns {
             let remedy = "resume with the same columns".to_owned();
             return differs("list of columns", saved.columns.join(","), remedy);
         }
         if saved.input != plan.input {
-            let bytes = saved.input.bytes;
-            let before = format!("{bytes} bytes, and the file has changed since");
+            let before = "a file with another size or modification time".to_owned();
             return differs("input", before, "resume with the original file".to_owned());
         }
         let mut options = saved.options().into_iter().zip(plan.options());
@@ -195,7 +218,7 @@ impl ImportState {
 
 impl ImportPlan {
     /// Returns the name of each option, and its value if the option is set. The value of a flag is empty.
-    fn options(&self) -> [(&'static str, Option<String>); 13] {
+    fn options(&self) -> [(&'static str, Option<String>); 15] {
         // The patterns name every field, so that a new option cannot be left out of the comparison.
         let Self {
             server: _,
@@ -206,6 +229,7 @@ impl ImportPlan {
             format,
             csv,
             reading,
+            creating,
             batch_rows,
             on_conflict,
         } = self;
@@ -223,7 +247,10 @@ impl ImportPlan {
             date_order,
             time_unit,
         } = reading.clone().unwrap_or_default();
+        let CreateOptions { create, key } = creating.clone().unwrap_or_default();
         [
+            ("--create", create.then(String::new)),
+            ("--key", (!key.is_empty()).then(|| key.join(","))),
             ("--batch-rows", Some(batch_rows.to_string())),
             ("--on-conflict", Some(word_for(on_conflict))),
             ("--format", Some(word_for(format))),

@@ -82,11 +82,20 @@ impl TargetTable {
 
     /// Returns whether this is a STREAM table, the only type that accepts Arrow input.
     pub async fn takes_arrow(&self, client: &Client) -> Result<bool, Error> {
+        Ok(self.listing(client).await?.get(2) == Some(&json!("STREAM")))
+    }
+
+    pub async fn created_at(&self, client: &Client) -> Result<Option<Json>, Error> {
+        Ok(self.listing(client).await?.get(5).cloned())
+    }
+
+    /// Returns the table's row of SHOW TABLES, which unlike `system.tables` needs no administrator.
+    async fn listing(&self, client: &Client) -> Result<Vec<Json>, Error> {
         let (namespace, name) = self.names();
         let sql = format!("SHOW TABLES IN {}", quote::identifier(&namespace));
-        let tables = query_rows(client, &sql, &[]).await?;
-        let is_stream = |row: &Vec<Json>| row.get(1..3) == Some(&[json!(name), json!("STREAM")]);
-        Ok(tables.iter().any(is_stream))
+        let mut tables = query_rows(client, &sql, &[]).await?.into_iter();
+        let own = tables.find(|row| row.get(1) == Some(&json!(name)));
+        Ok(own.unwrap_or_default())
     }
 
     /// Returns the namespace and the name, without quotes.

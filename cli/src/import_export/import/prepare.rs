@@ -18,7 +18,7 @@ use crate::import_export::print_warnings::Notices;
 use crate::import_export::reader::{ExpectedColumns, Input};
 use crate::import_export::row_source::RowSource;
 use crate::import_export::schema_inference;
-use crate::import_export::state_file::{self, ImportPlan, ImportState, now_ms};
+use crate::import_export::state_file::{self, CreateOptions, ImportPlan, ImportState, now_ms};
 use crate::import_export::target_table::generated_columns;
 use crate::import_export::target_table::{OnConflict, TargetTable, table_name};
 
@@ -42,19 +42,16 @@ pub async fn prepare(
     bar: &ProgressBar,
     new_table: &mut NewTable,
 ) -> Result<PreparedImport, Error> {
-    let mut notices = Notices::new(bar.clone());
+    let notices = Notices::new(bar.clone());
     let name = table_name(args.namespace.as_deref(), &args.into)?;
     let file = state_file::InputFingerprint::from_location(&input.location)?;
-    let (resumed, state_path) = match (&input.location, &file) {
+    let (earlier, state_path) = match (&input.location, &file) {
         (Location::File(path), Some(file)) => {
             let path = args
                 .state
                 .clone()
                 .unwrap_or_else(|| state_file::default_path(path));
-            (
-                state_to_resume(args, &name, file, &path, &mut notices)?,
-                Some(path),
-            )
+            (earlier_state(args, &name, file, &path)?, Some(path))
         }
         _ if args.resume || args.state.is_some() => return Err(Error::ResumeFromPipe),
         _ => (None, None),
@@ -63,38 +60,40 @@ pub async fn prepare(
         true => into_new_table(args, name, input, client, notices, new_table).await?,
         false => into_table(args, name, input, client, notices).await?,
     };
-    let mut plan = plan(args, &source, &table, file.unwrap_or_default());
-    let Some((mut state, path)) = resumed.zip(state_path.as_ref()) else {
-        let mut state = ImportState::new(plan, table.self_references(client).await?)?;
-        state.sends_arrow =
-            args.sending.on_conflict == OnConflict::Error && table.takes_arrow(client).await?;
-        return Ok(PreparedImport {
-            source,
-            state,
-            table,
-            state_path,
-        });
+    let plan = plan(args, &source, &table, file.unwrap_or_default());
+    let mut state = match earlier.zip(state_path.as_deref()) {
+        Some((state, path)) if args.resume => resume(state, path, plan, &table, client).await?,
+        earlier => {
+            let mut state = ImportState::new(plan, table.self_references(client).await?)?;
+            state.table_created_at = table.created_at(client).await?;
+            state.sends_arrow =
+                args.sending.on_conflict == OnConflict::Error && table.takes_arrow(client).await?;
+            if let Some((earlier, path)) = earlier {
+                let source_name = args.file.display().to_string();
+                if !can_start_over(&earlier, &state, &table, client).await? {
+                    let state = path.to_owned();
+                    return Err(Error::RestartRepeatsRows { source_name, state });
+                }
+                source.notices.warn(format_args!(
+                    "{source_name} has changed since its import was interrupted; starting over"
+                ));
+            }
+            state
+        }
     };
     if state.plan.reading.is_none() {
-        // The state file comes from an older version. Accept any reading options, because this version may need them to
-        // resolve an ambiguity that the older one ignored.
-        plan.reading = None;
         for converter in &mut source.columns.converters {
             converter.keeps_numbers = true;
         }
     }
-    state.check(&plan, path)?;
-    if !std::mem::take(&mut state.is_settled) {
-        state.unsettled_ms = state.unsettled_ms.or(Some(state.saved_ms));
-    }
-    if let Some(since_ms) = state.unsettled_ms {
-        state.ids_forgotten |= have_request_ids_expired(since_ms, client).await;
-    }
-    if state.ids_forgotten && !detects_duplicates(&table, &plan, client).await? {
-        return Err(Error::ResumeTooLate {
-            line: state.last_line,
-            state: path.clone(),
-        });
+    if let Some(path) = &args.rejects {
+        let absolute = std::path::absolute(path).map_err(Error::writing(path.display()))?;
+        let absolute = Some(absolute.display().to_string());
+        if args.resume && state.rejects_path != absolute {
+            // The saved length belongs to another file, so keep all of this one.
+            state.rejects_bytes = u64::MAX;
+        }
+        state.rejects_path = absolute;
     }
     Ok(PreparedImport {
         source,
@@ -104,40 +103,82 @@ pub async fn prepare(
     })
 }
 
-/// Returns the state to resume from, or `None` for a new import.
-fn state_to_resume(
+/// Returns the state to resume from. Without `--resume`, returns the state of an input that has changed since.
+fn earlier_state(
     args: &Args,
     table: &str,
     file: &state_file::InputFingerprint,
     path: &Path,
-    notices: &mut Notices,
 ) -> Result<Option<ImportState>, Error> {
-    let source_name = args.file.display().to_string();
     match (ImportState::load(path)?, args.resume) {
         (None, true) => Err(Error::NothingToResume {
             state: path.to_owned(),
         }),
+        (Some(state), true) => {
+            // Check these before reading the input, which could otherwise ask for an option that the state knows. Accept
+            // the options that an older version did not record: this version may need them to resolve an ambiguity.
+            let saved = &state.plan;
+            let given = ImportPlan {
+                table: table.to_owned(),
+                input: file.clone(),
+                reading: saved.reading.as_ref().map(|_| args.reading.clone()),
+                creating: saved.creating.as_ref().map(|_| create_options(args)),
+                ..saved.clone()
+            };
+            state.check(&given, path)?;
+            Ok(Some(state))
+        }
         (Some(state), false) if state.plan.input == *file || state.plan.table != table => {
             Err(Error::UnfinishedImport {
-                source_name,
-                rows: state.rows,
-                line: state.last_line,
+                source_name: args.file.display().to_string(),
                 state: path.to_owned(),
             })
         }
-        (
-            Some(ImportState {
-                rows, last_line, ..
-            }),
-            false,
-        ) => {
-            notices.warn(format_args!(
-                "{source_name} has changed since its import was interrupted ({rows} rows were imported, up to line {last_line}); starting over"
-            ));
-            Ok(None)
-        }
-        (state, _) => Ok(state),
+        (state, false) => Ok(state),
     }
+}
+
+/// Checks that continuing from `state` neither loses nor repeats rows, and returns the state for this run.
+async fn resume(
+    mut state: ImportState,
+    path: &Path,
+    mut plan: ImportPlan,
+    table: &TargetTable,
+    client: &Client,
+) -> Result<ImportState, Error> {
+    // `earlier_state` has checked these options.
+    plan.reading.clone_from(&state.plan.reading);
+    plan.creating.clone_from(&state.plan.creating);
+    state.check(&plan, path)?;
+    if state.is_table_replaced(table.created_at(client).await?.as_ref()) {
+        let state = path.to_owned();
+        return Err(Error::TableReplaced { state });
+    }
+    if !std::mem::take(&mut state.is_settled) {
+        state.unsettled_ms = state.unsettled_ms.or(Some(state.saved_ms));
+    }
+    if let Some(since_ms) = state.unsettled_ms {
+        state.ids_forgotten |= have_request_ids_expired(since_ms, client).await;
+    }
+    if state.ids_forgotten && !detects_duplicates(table, &plan, client).await? {
+        return Err(Error::ResumeTooLate {
+            line: state.last_line,
+            state: path.to_owned(),
+        });
+    }
+    Ok(state)
+}
+
+/// Returns whether the import `new` cannot store the rows of the interrupted import `earlier` again.
+async fn can_start_over(
+    earlier: &ImportState,
+    new: &ImportState,
+    table: &TargetTable,
+    client: &Client,
+) -> Result<bool, Error> {
+    Ok(earlier.is_table_replaced(new.table_created_at.as_ref())
+        || (detects_duplicates(table, &earlier.plan, client).await?
+            && detects_duplicates(table, &new.plan, client).await?))
 }
 
 async fn into_table(
@@ -253,8 +294,16 @@ fn plan(
             ..args.csv.clone()
         },
         reading: Some(args.reading.clone()),
+        creating: Some(create_options(args)),
         on_conflict: args.sending.on_conflict,
         input,
+    }
+}
+
+fn create_options(args: &Args) -> CreateOptions {
+    CreateOptions {
+        create: args.create,
+        key: args.key.clone(),
     }
 }
 

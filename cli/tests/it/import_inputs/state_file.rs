@@ -2,9 +2,82 @@
 
 use kalam_link::{Json, SqlRequest, Transport, json};
 
-use super::Table;
+use super::{Outcome, Table};
 
 const ABORT_ON_FIRST_REJECT: &str = "--max-rejects 0 --batch-rows 1 --in-flight 1";
+const GENERATED_KEY: &str = "id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), n INT";
+
+/// Returns a table whose import has stored the row 1, and then stopped at an invalid row.
+fn interrupted(options: &str) -> Table {
+    let table = Table::with(GENERATED_KEY);
+    let arguments = format!("in.csv {ABORT_ON_FIRST_REJECT}{options}");
+    table
+        .import(&arguments, "n\n1\nx\n2\n")
+        .prints("--max-rejects");
+    table
+}
+
+/// Imports `in.csv` again without emptying the table. The outcome has the column `n`.
+fn repeat(table: &Table, options: &str) -> Outcome {
+    let arguments = format!("import in.csv --into t --batch-rows 1 {options}");
+    let ran = table.node.run(&Vec::from_iter(arguments.split(' ')));
+    let query = "SELECT n FROM t ORDER BY n";
+    let export = table.node.run(&["export", "--no-header", "--query", query]);
+    let rows = export.stdout;
+    Outcome { ran, rows }
+}
+
+#[tokio::test]
+async fn changed_file_does_not_start_over_if_that_repeats_rows() {
+    let table = interrupted("");
+    std::fs::write(table.node.path("in.csv"), "n\n1\n2\n").unwrap();
+    repeat(&table, "--resume")
+        .fails_with_rows("1\n")
+        .prints("another size or modification time");
+    repeat(&table, "--on-conflict nothing")
+        .fails_with_rows("1\n")
+        .prints("would store rows twice");
+    table.change_to(GENERATED_KEY);
+    repeat(&table, "--on-conflict error").succeeds_with_rows("1\n2\n");
+}
+
+#[tokio::test]
+async fn resume_does_not_report_rows_that_the_table_lacks() {
+    let table = interrupted("");
+    table.sql("DELETE FROM t WHERE true");
+    let outcome = repeat(&table, "--resume")
+        .fails_with_rows("2\n")
+        .prints("wrote 2 rows, but you can see only 1");
+    assert!(!outcome.ran.stderr.contains("imported 2"), "{outcome:?}");
+    table.change_to(GENERATED_KEY);
+    repeat(&table, "--resume").fails("dropped and created again");
+}
+
+#[tokio::test]
+async fn resume_names_the_option_that_differs() {
+    let table = interrupted("");
+    for (options, hint) in [
+        ("--resume --create", "resume without --create;"),
+        ("--resume -n other", "the same --into and --namespace;"),
+        ("--resume --date-order n=dmy", "without --date-order;"),
+    ] {
+        repeat(&table, options).fails_with_rows("1\n").prints(hint);
+    }
+}
+
+#[tokio::test]
+async fn resume_truncates_only_its_own_rejects_file() {
+    let other = "an unrelated line\n".repeat(100);
+    for (name, is_kept) in [("rejects", false), ("other", true)] {
+        let table = interrupted(" --rejects rejects");
+        let path = table.node.path(name);
+        let before = std::fs::read_to_string(&path).unwrap_or_default();
+        std::fs::write(&path, format!("{before}{other}")).unwrap();
+        repeat(&table, &format!("--resume --rejects {name}")).fails_with_rows("1\n2\n");
+        let after = std::fs::read_to_string(path).unwrap();
+        assert_eq!(&after, if is_kept { &other } else { &before });
+    }
+}
 
 #[tokio::test]
 async fn run_that_stored_nothing_leaves_no_state_and_a_fixed_file_starts_over() {
@@ -70,8 +143,7 @@ async fn state_without_reading_options_resumes_with_the_same_statements() {
 
 #[tokio::test]
 async fn late_resume_fails_only_if_it_could_store_rows_twice() {
-    let generated = "id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), n INT";
-    let table = Table::with(generated);
+    let table = Table::with(GENERATED_KEY);
     let resume_late = |change: &dyn Fn(&mut Json)| {
         let path = table.node.path("in.csv.import-state");
         table
