@@ -4,21 +4,21 @@
 
 mod assign_to_groups;
 mod omitted_prefixes;
+mod result;
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 use kalam_link_core::{SeqId, UserId};
 use kalam_search::AnalyzerVersion;
 use serde::{Deserialize, Serialize};
 
 pub use omitted_prefixes::OmittedPrefixes;
+pub use result::{ApplyResult, Rejection, WriteOutcome};
 
 use crate::all_users_job::{AllUsersCommand, JobStep};
 use crate::api_key::ApiKey;
 use crate::audit_log::AuditRecord;
 use crate::connector::{ConnectorCommand, SourceStep};
-use crate::constraint::ForeignKeyViolation;
 use crate::definition_change::DefinitionChange;
 use crate::encoded_rows::EncodedRows;
 use crate::index::IndexOrigin;
@@ -31,6 +31,7 @@ use crate::refresh_token::RefreshFamily;
 use crate::replication_group::Slot;
 use crate::row::{Row, RowKey};
 use crate::saved_query::{QueryList, SavedQuery};
+use crate::schema_transaction::{LockCommand, LockId, SchemaCommit};
 use crate::segment::{FileRecordChange, PendingSegment, RowSizes, Segment, SliceDirectory};
 use crate::seq_range::SeqRange;
 use crate::slice_scope::Scope;
@@ -38,7 +39,7 @@ use crate::storage_definition::StorageDef;
 use crate::table::{ColumnId, TableDef, TableNumber};
 use crate::table_replacement::TableReplacement;
 use crate::timestamp::Timestamp;
-use crate::topic::{Author, TopicCommand, TopicDef, TopicNumber, TopicRejection};
+use crate::topic::{Author, TopicCommand, TopicDef, TopicNumber};
 use crate::transaction_read::Read;
 use crate::upload::UploadCommand;
 use crate::user::UserRecord;
@@ -46,8 +47,7 @@ use crate::versioned_msgpack::{self, RecordError};
 use crate::view::ViewDef;
 use crate::writer_record::WriterStep;
 
-/// An operation that one group orders and applies atomically. `Meta` goes to the meta group, and every other variant
-/// goes to a data group.
+/// An operation that one group orders and applies atomically. It goes to [the meta group](Self::is_meta) or to a data group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
     /// Inserts, updates and deletes rows.
@@ -163,13 +163,30 @@ pub enum Command {
         scope: Scope,
         last: SeqId,
     },
+    /// Changes the schema lock.
+    SchemaLock { lock: LockId, command: LockCommand },
+    /// Commits a schema transaction. One rejected command rejects all of them, and the lock then stays held.
+    Transaction(Box<SchemaCommit>),
 }
 
 impl Command {
     /// Returns whether the command goes to the meta group rather than a data group.
     #[must_use]
     pub fn is_meta(&self) -> bool {
-        matches!(self.without_audit(), Self::Meta(_))
+        matches!(
+            self.without_audit(),
+            Self::Meta(_) | Self::SchemaLock { .. } | Self::Transaction(_)
+        )
+    }
+
+    /// Returns whether the command changes a definition, and so must wait for the schema lock.
+    #[must_use]
+    pub fn changes_definitions(&self) -> bool {
+        match self.without_audit() {
+            Self::Meta(command) => command.changes_definitions(),
+            Self::Connector(_) => true,
+            _ => false,
+        }
     }
 
     /// Returns the command inside [`Audited`](Self::Audited), or else the command itself.
@@ -203,12 +220,13 @@ impl Command {
     }
 
     /// Replaces the time from which the command's rows get their sequence numbers. A cluster uses the leader's clock.
-    pub const fn set_write_time(&mut self, at: Timestamp) {
+    pub fn set_write_time(&mut self, at: Timestamp) {
         match self {
             Self::Write(write) | Self::Presence(PresenceCommand::Write { write, .. }) => {
                 write.time = at;
             }
             Self::Presence(PresenceCommand::End { time, .. }) => *time = at,
+            Self::Transaction(commit) => commit.time = at,
             _ => {}
         }
     }
@@ -677,107 +695,53 @@ pub enum MetaCommand {
     },
 }
 
-/// The result of applying a command.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a result is moved once, and never stored"
-)]
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum ApplyResult {
-    Written(WriteOutcome),
-    /// The request id was seen before, so nothing was written. `answer` is the response stored by the first command.
-    Replayed {
-        outcome: WriteOutcome,
-        answer: Vec<u8>,
-    },
-    /// The table's definition after CREATE or ALTER.
-    Table(TableDef),
-    /// The table's indexes after one was changed, oldest first.
-    Indexes {
-        table: TableNumber,
-        indexes: Vec<IndexDef>,
-    },
-    /// The topic's definition after the change.
-    Topic(Box<TopicDef>),
-    /// The result of `BeginSegment`.
-    Begun(PendingSegment),
-    Done,
-    /// A removal reached the limit of work for one command. Sending the same command again continues it.
-    Unfinished,
-    /// Nothing was written.
-    Rejected(Rejection),
-    /// The numbers that `ReserveSerials` has reserved.
-    Serials(Range<u64>),
-}
-
-/// The sequence numbers assigned to a write. They are consecutive, one for each mutation in order.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WriteOutcome {
-    /// Zero if the write had no mutations.
-    pub first_seq: SeqId,
-    pub last_seq: SeqId,
-    pub rows: u64,
-}
-
-/// The reason why a command was not applied.
-///
-/// A `mutation` field is the index of the offending mutation, counted across all writes of the command.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Rejection {
-    /// A live row already has this primary key.
-    DuplicateKey { table: TableNumber, mutation: u64 },
-    /// The primary key of a row is too long.
-    KeyTooLong { table: TableNumber, mutation: u64 },
-    /// Two live rows would have the same values in a unique index.
-    DuplicateValues { index: String, mutation: u64 },
-    /// The indexed values of a row are too long.
-    ValuesTooLong { index: String, mutation: u64 },
-    /// The row version to be replaced is no longer live (I10), a read is stale, or a segment conflicts with the existing
-    /// segments. The sender should read again and retry.
-    Stale,
-    /// The table's schema version has changed. The sender should read the catalog again and retry.
-    SchemaChanged { table: TableNumber },
-    /// The table was dropped.
-    NoSuchTable { table: TableNumber },
-    /// The request id was already used for a different statement.
-    RequestMismatch,
-    /// An object with this name already exists.
-    Exists { name: String },
-    /// No object with this name exists.
-    Missing { name: String },
-    /// The namespace is not empty.
-    NamespaceNotEmpty { name: String },
-    /// A policy on `table` depends on the table, column or index that the command would change.
-    NeededByPolicy { policy: String, table: TableId },
-    /// The command violates a rule or limit of topics.
-    Topic(TopicRejection),
-    /// A list of saved queries, API keys, connectors or unattached uploads is full.
-    ListFull,
-    /// A refresh token was used twice, or its account has changed. The token's family is now revoked.
-    RefreshReused,
-    /// A row does not match its table's schema, or a key column is NULL. This is a bug in the code that built the
-    /// command.
-    Malformed { table: TableNumber },
-    /// The write would leave a row of `table` without the parent that one of its foreign keys references.
-    ForeignKey {
-        table: TableNumber,
-        constraint: String,
-        violation: ForeignKeyViolation,
-    },
-    /// A constraint on `table` depends on the table, column or index that the command would change.
-    NeededByConstraint { constraint: String, table: TableId },
-    /// The write adds too many entries to full-text indexes.
-    TooManyPostings,
-    /// A new value of this FILE column is not that of a finished and unattached upload to the slice.
-    UnusableUpload { column: String },
-    /// The write's number is not higher than the last one of its writer.
-    WriteNumberUsed,
-    /// A trigger on `table` calls the function that the command would drop.
-    NeededByTrigger { trigger: String, table: TableId },
-    /// A function returns the rows of the table that the command would drop.
-    NeededByFunction { function: TableId },
-    /// The command would store data of a user whose account is purged.
-    UserPurged { user: UserId },
+impl MetaCommand {
+    const fn changes_definitions(&self) -> bool {
+        match self {
+            Self::CreateNamespace { .. }
+            | Self::SetNamespaceDescription { .. }
+            | Self::DropNamespace { .. }
+            | Self::CreateTable { .. }
+            | Self::CreateTableWithIndexes { .. }
+            | Self::AlterTable { .. }
+            | Self::RenameTable { .. }
+            | Self::ReplaceTable(_)
+            | Self::DropTable { .. }
+            | Self::ChangeDefinitions(_)
+            | Self::CreateIndex { .. }
+            | Self::FinishIndex { .. }
+            | Self::RebuildIndex { .. }
+            | Self::RefillIndex { .. }
+            | Self::AlterIndex { .. }
+            | Self::DropIndex { .. }
+            | Self::PutView { .. }
+            | Self::DropView { .. }
+            | Self::PutTopic { .. }
+            | Self::DropTopic { .. }
+            | Self::DropStorage { .. }
+            | Self::Member(MemberCommand::Split { .. }) => true,
+            Self::PutStorage { .. }
+            | Self::CreateUser { .. }
+            | Self::PutUser { .. }
+            | Self::PurgeUser { .. }
+            | Self::DropAndPurgeUser { .. }
+            | Self::CreateApiKey { .. }
+            | Self::DropApiKey { .. }
+            | Self::PutLastSeen { .. }
+            | Self::PutRefreshFamily { .. }
+            | Self::RotateRefresh { .. }
+            | Self::RevokeRefresh { .. }
+            | Self::PurgeRefreshFamilies { .. }
+            | Self::Audit { .. }
+            | Self::PurgeAudit { .. }
+            | Self::RaiseSnowflakeWatermark { .. }
+            | Self::PutSetting { .. }
+            | Self::SaveQuery { .. }
+            | Self::ForgetQueries { .. }
+            | Self::Member(_)
+            | Self::ReserveSerials { .. } => false,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -34,6 +34,7 @@ pub mod routine;
 pub mod row;
 pub mod row_change;
 pub mod saved_query;
+mod schema_transaction;
 pub mod segment;
 pub mod seq_range;
 mod serial;
@@ -103,6 +104,9 @@ pub use routine::RoutineDef;
 pub use row::{Row, RowKey};
 pub use row_change::{Change, ChangeKind};
 pub use saved_query::{QueryList, SavedQuery};
+pub use schema_transaction::{
+    LockCommand, LockHolder, LockId, RecordedCommand, SchemaCommit, SchemaLock,
+};
 pub use segment::{
     ColumnSummary, FileRecordChange, FileTask, LeaseTokens, PendingSegment, ReplacedFile, RowSizes,
     Segment, SliceDirectory, StorageLocation,

@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::topic::{Message, Partition};
-use crate::{Command, FileTask, JobStep, RaftGroup, SeqId, UserId};
+use crate::{
+    Command, FileTask, JobStep, LockCommand, LockId, RaftGroup, SchemaCommit, SeqId, UserId,
+};
 
 /// A change that one group asks another to apply. Every user group receives all records of the main group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -30,6 +32,11 @@ pub enum OutboxRecord {
     Messages(Partition, Vec<Message>),
     /// From a user group: work on files for the leader.
     FileTask(FileTask, SeqId),
+    /// From the main group: a change to the schema lock.
+    SchemaLock(LockId, LockCommand),
+    /// From the main group: the follow-up commands of a schema transaction, and its commands for per-user rows. They share one
+    /// record with the lock's release, so that no write sees half of them.
+    Transaction(Box<SchemaCommit>),
 }
 
 /// Consecutive records of another group's outbox. Applying them again has no effect.

@@ -56,6 +56,8 @@ impl Command {
             | Self::AllUsers { .. }
             | Self::Connector(_)
             | Self::FinishPurges { .. }
+            | Self::SchemaLock { .. }
+            | Self::Transaction(_)
             | Self::Audited { .. } => group.is_main(),
         }
     }
