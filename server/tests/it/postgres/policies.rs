@@ -45,60 +45,22 @@ async fn subqueries_apply_row_level_security() {
 }
 
 #[tokio::test]
-async fn a_list_of_bans_fails_closed_in_each_order_of_a_dump() {
-    const ENABLE: &str = "ALTER TABLE bans ENABLE ROW LEVEL SECURITY";
-    const OWN: &str = "CREATE POLICY own ON bans USING (name = CURRENT_USER)";
-    const UNBANNED: &str = "CREATE POLICY unbanned ON docs USING (NOT EXISTS (SELECT 1 FROM bans WHERE name = CURRENT_USER))";
-    const AS_INVOKER: &str = "CREATE POLICY unbanned ON docs USING (NOT EXISTS (SELECT 1 FROM bans WHERE name = (SELECT CURRENT_USER)))";
-    const MODERATOR: &str = "CREATE POLICY moderator ON bans USING (CURRENT_USER = 'dan')";
-    const REMEDY: &str = "allows nothing until you add a SELECT policy to `default.bans`";
+async fn a_dump_of_postgres_leaves_its_tables_closed() {
     let (node, mut root) = start(TABLES).await;
     node.create_user("alice", "user").await;
-    node.create_user("bob", "user").await;
     let mut alice = PgClient::open(&node, "alice").await;
-    let mut bob = PgClient::open(&node, "bob").await;
-    root.ok("CREATE POLICY nested ON teams USING (id IN (SELECT team FROM docs)) WITH (security_invoker = true)").await;
-    for order in [
-        &[ENABLE, UNBANNED][..],
-        &[UNBANNED, ENABLE],
-        &[AS_INVOKER],
-        &[AS_INVOKER, ENABLE],
-        &[MODERATOR, UNBANNED],
-        &[ENABLE, UNBANNED, MODERATOR],
-        &[OWN, UNBANNED, "DROP POLICY own ON bans"],
-    ] {
-        root.ok(
-            "CREATE SHARED TABLE bans (name TEXT PRIMARY KEY); INSERT INTO bans VALUES ('alice')",
-        )
-        .await;
-        let mut notices = String::new();
-        for sql in order {
-            let response = root.sql(sql).await;
-            assert_eq!(response["status"], "success", "{sql}: {response}");
-            notices.push_str(&response["notices"].to_string());
-        }
-        assert!(notices.contains(REMEDY), "{order:?}: {notices}");
-        let renamed = root.sql("ALTER TABLE bans RENAME TO b").await.to_string();
-        assert!(renamed.contains(REMEDY), "{order:?}: {renamed}");
-        let dump = root.sql("SHOW CREATE TABLE docs").await.to_string();
-        assert!(
-            dump.contains(REMEDY) && !dump.contains("is broken"),
-            "{order:?}: {dump}"
-        );
-        for sql in ["SELECT * FROM docs", "SELECT * FROM teams"] {
-            assert_ne!(
-                alice.sql(sql).await["status"],
-                "success",
-                "{order:?}: {sql}"
-            );
-        }
-        root.ok(OWN).await;
-        assert_eq!(docs(&mut alice).await, json!([]));
-        assert_eq!(docs(&mut bob).await, json!([[1], [2], [3]]));
-        assert_eq!(bob.ok("SELECT count(*) FROM teams").await, json!([["3"]]));
-        root.ok("DROP POLICY unbanned ON docs; DROP TABLE bans")
-            .await;
-    }
+    let allow = "CREATE POLICY allow ON docs USING (true)";
+    root.ok("SET row_security = off").await;
+    let response = root.sql(allow).await.to_string();
+    assert!(response.contains("use kalam import"), "{response}");
+    assert_ne!(alice.code("SELECT * FROM docs").await, "");
+    root.ok("ALTER TABLE docs ENABLE ROW LEVEL SECURITY").await;
+    assert_eq!(root.code(allow).await, "0A000");
+    assert_eq!(docs(&mut alice).await, json!([]));
+
+    root.ok("RESET row_security").await;
+    root.ok(allow).await;
+    assert_eq!(docs(&mut alice).await, json!([[1], [2], [3]]));
     node.stop().await;
 }
 
@@ -125,7 +87,7 @@ async fn the_meaning_is_stored_with_the_policy() {
         .as_str()
         .unwrap();
     assert!(
-        shown.ends_with("WITH (security_invoker = auto);"),
+        shown.ends_with("WITH (security_invoker = auto, protect_negations = true);"),
         "{shown}"
     );
     node.sql_ok("root", &format!("DROP POLICY p ON docs; {shown}"))

@@ -54,7 +54,7 @@ pub struct PolicyExpansion {
     /// cycle before format 24 has it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_recursive: bool,
-    /// Whether the author named no mode. Other policies then must not hide a row from a negated subquery.
+    /// Whether the author named no mode, or added `protect_negations`. Other policies then must not hide a row from a negated subquery.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_default: bool,
 }

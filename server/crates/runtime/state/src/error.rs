@@ -162,7 +162,7 @@ pub enum Error {
     )]
     NeededByConstraint { constraint: String, table: TableId },
     #[error(
-        "policy '{policy}' on `{table}` allows nothing: an administrator must read the warning of SHOW POLICIES, and run ALTER POLICY or add the missing policy"
+        "policy '{policy}' on `{table}` allows nothing: an administrator must read the warning of SHOW POLICIES, and run ALTER POLICY"
     )]
     ClosedPolicy { policy: String, table: TableId },
     #[error(

@@ -21,7 +21,7 @@ pub struct RequestSettings {
     pub writing_calls: WritingCalls,
     /// Whether a new routine may name tables that do not exist yet.
     pub allows_missing_tables: bool,
-    /// Whether the request came through the PostgreSQL listener, where a new policy has PostgreSQL's meaning.
+    /// Whether the request came through the PostgreSQL listener.
     pub is_postgres_listener: bool,
     /// Whether the statement timeout is lifted, as it is for the DDL of a large dump.
     pub is_untimed: bool,

@@ -115,7 +115,7 @@ impl RequiredPolicies {
                 "the restrictive {command} policy '{name}' of `{table}` rejects the {row_name}"
             ),
             None if let Some(name) = filter.closed_policy() => format!(
-                "no {command} policy of `{table}` allows the {row_name}, and policy '{name}' allows nothing until an administrator adds a missing SELECT policy or runs ALTER POLICY"
+                "no {command} policy of `{table}` allows the {row_name}, and policy '{name}' allows nothing until an administrator runs ALTER POLICY"
             ),
             None => format!("no {command} policy of `{table}` allows the {row_name}"),
         };

@@ -23,23 +23,9 @@ impl Catalog {
     #[must_use]
     pub fn why_closed(&self, table: &TableDef, condition: &Condition) -> Option<String> {
         match &condition.closed_table {
-            Some(read) if self.awaited_table(condition).is_some() => Some(format!(
-                "a negated subquery would allow access when `{read}` hides a row from it"
-            )),
             Some(read) => Some(format!("it reads `{read}`, which has a closed policy")),
             None => self.change_in_filters(table, condition),
         }
-    }
-
-    /// Returns the table that closes a condition by hiding rows from a negated subquery, and not by having an outdated policy.
-    #[must_use]
-    pub fn awaited_table<'a>(&self, condition: &'a Condition) -> Option<&'a TableId> {
-        let id = condition.closed_table.as_ref()?;
-        let read = &*self.table(id)?.def;
-        let is_outdated = (read.read_policies())
-            .filter_map(|one| one.using.as_ref())
-            .any(|using| self.change_in_filters(read, using).is_some());
-        (!is_outdated).then_some(id)
     }
 
     /// Describes a row filter whose result has changed, also in a subquery, a function or an included policy.
@@ -72,14 +58,8 @@ impl Catalog {
             if let Some(condition) = condition
                 && let Some(reason) = self.why_closed(table, condition)
             {
-                let remedy = match self.awaited_table(condition) {
-                    Some(read) => format!(
-                        "you add a SELECT policy to `{read}` that shows users the rows that its {clause} condition asks for"
-                    ),
-                    None => format!("ALTER POLICY replaces its {clause} condition"),
-                };
                 messages.push(format!(
-                    "policy '{}' on `{}` allows nothing until {remedy}, because {reason}",
+                    "policy '{}' on `{}` allows nothing until ALTER POLICY replaces its {clause} condition, because {reason}",
                     policy.name, table.id
                 ));
             }

@@ -50,7 +50,7 @@ pub struct CreatePolicy {
     pub applies_to_users: bool,
     pub using: Option<PolicyClause>,
     pub check: Option<PolicyClause>,
-    pub security_invoker: Option<SubqueryMode>,
+    pub options: Option<SubqueryOptions>,
 }
 
 /// A parsed ALTER POLICY statement. The parts of the policy that it omits stay unchanged.
@@ -61,7 +61,7 @@ pub struct AlterPolicy {
     pub new_name: Option<String>,
     pub using: Option<PolicyClause>,
     pub check: Option<PolicyClause>,
-    pub security_invoker: Option<SubqueryMode>,
+    pub options: Option<SubqueryOptions>,
 }
 
 /// A USING or WITH CHECK clause.
@@ -69,6 +69,14 @@ pub struct AlterPolicy {
 pub struct PolicyClause {
     pub condition: Expr,
     pub sql_version: SqlVersion,
+}
+
+/// The WITH clause of a policy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SubqueryOptions {
+    pub mode: SubqueryMode,
+    /// Whether other policies must not hide a row from a negated subquery.
+    pub protects_negations: bool,
 }
 
 /// The value of `security_invoker`, which decides the rows that a policy's subqueries see.
@@ -144,7 +152,7 @@ fn create(input: &mut TokenReader<'_>) -> Result<CreatePolicy, Error> {
     let command = command(input)?;
     let applies_to_users = applies_to_users(input, "CREATE", is_restrictive)?;
     let (using, check) = (clause(input, "USING")?, clause(input, "WITH CHECK")?);
-    let security_invoker = input.after("WITH", security_invoker)?;
+    let options = input.after("WITH", subquery_options)?;
     input.expect_end()?;
     check_clauses(command, is_restrictive, using.as_ref(), check.as_ref())?;
     Ok(CreatePolicy {
@@ -156,7 +164,7 @@ fn create(input: &mut TokenReader<'_>) -> Result<CreatePolicy, Error> {
         applies_to_users,
         using,
         check,
-        security_invoker,
+        options,
     })
 }
 
@@ -167,7 +175,7 @@ fn alter(input: &mut TokenReader<'_>) -> Result<AlterPolicy, Error> {
         new_name: None,
         using: None,
         check: None,
-        security_invoker: None,
+        options: None,
     };
     if input.eat("RENAME TO") {
         statement.new_name = Some(name(input)?);
@@ -181,30 +189,36 @@ fn alter(input: &mut TokenReader<'_>) -> Result<AlterPolicy, Error> {
     }
     statement.using = clause(input, "USING")?;
     statement.check = clause(input, "WITH CHECK")?;
-    statement.security_invoker = input.after("WITH", security_invoker)?;
-    if statement.using.is_none()
-        && statement.check.is_none()
-        && statement.security_invoker.is_none()
-    {
+    statement.options = input.after("WITH", subquery_options)?;
+    if statement.using.is_none() && statement.check.is_none() && statement.options.is_none() {
         return Err(input.expected("USING, WITH CHECK, WITH (…) or RENAME TO"));
     }
     Ok(statement)
 }
 
-/// Parses `(security_invoker = true | false | auto)`.
-fn security_invoker(input: &mut TokenReader<'_>) -> Result<SubqueryMode, Error> {
+/// Parses `(security_invoker = true | false | auto [, protect_negations = true])`.
+fn subquery_options(input: &mut TokenReader<'_>) -> Result<SubqueryOptions, Error> {
     input.expect_token(&Token::LParen)?;
     input.expect("security_invoker")?;
     input.expect_token(&Token::Eq)?;
-    let value = match input.word(0).as_deref() {
+    let mode = match input.word(0).as_deref() {
         Some("TRUE") => SubqueryMode::Invoker,
         Some("FALSE") => SubqueryMode::Bypass,
         Some("AUTO") => SubqueryMode::Auto,
         _ => return Err(input.expected("true, false or auto")),
     };
     input.parser.advance_token();
+    let protects_negations = input.eat_token(&Token::Comma);
+    if protects_negations {
+        input.expect("protect_negations")?;
+        input.expect_token(&Token::Eq)?;
+        input.expect("TRUE")?;
+    }
     input.expect_token(&Token::RParen)?;
-    Ok(value)
+    Ok(SubqueryOptions {
+        mode,
+        protects_negations,
+    })
 }
 
 /// Parses the optional list of roles, and returns whether it includes the role to which policies apply. Rejects a

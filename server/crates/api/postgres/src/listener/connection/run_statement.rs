@@ -7,7 +7,8 @@ use kalam_executor::{IsolationLevel, StatementResult};
 use kalam_link_core::diagnostics;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::quote;
-use kalam_sql::statement::Statement::{CreateNamespace, DropNamespace};
+use kalam_sql::parse::policy::PolicyStatement;
+use kalam_sql::statement::Statement::{CreateNamespace, DropNamespace, Policy};
 use kalam_sql::{PUBLIC_SCHEMA, PublicSchema};
 
 use super::Connection;
@@ -174,12 +175,18 @@ impl Connection {
         self.context.engine.catalog().tables().count()
     }
 
-    /// Checks the syntax, and protects the schema `public`, which the catalog shows as an existing schema.
+    /// Checks the syntax, rejects the policies of a dump, and protects the schema `public`, which the catalog shows as an existing schema.
     fn check_definition(&self, request: &SqlRequest, keywords: &str) -> Result<(), Error> {
         let public = self.context.engine.catalog().public_schema();
         let params = request.params.as_deref().unwrap_or_default();
         let parsed = kalam_sql::parse_with(&request.sql, params, public)?.pop();
         match parsed.map(|parsed| parsed.statement) {
+            // `pg_dump` turns `row_security` off. Its policies rely on later statements and on privileges to restrict them.
+            Some(Policy(PolicyStatement::Create(_))) if self.settings.forbids_row_security() => {
+                Err(Error::unsupported("CREATE POLICY in a dump of PostgreSQL").with_hint(
+                    "use kalam import, which also copies the privileges; in a script of your own, remove SET row_security = off",
+                ))
+            }
             _ if public == PublicSchema::Literal => Ok(()),
             Some(CreateNamespace { name, .. })
                 if name == PUBLIC_SCHEMA && keywords == "CREATE SCHEMA" =>

@@ -116,11 +116,7 @@ impl<'a> ChangeBuilder<'a> {
                 .ok_or(Conflict)?;
         }
         self.add_dependents()?;
-        negated_subqueries::check_change(
-            self.env,
-            &self.catalog,
-            &self.catalog.with_change(&self.change),
-        )?;
+        negated_subqueries::check_change(&self.catalog, &self.catalog.with_change(&self.change))?;
         let engine = &self.env.state.engine;
         Ok(engine.change_definitions(self.change).await?)
     }

@@ -17,7 +17,7 @@ use kalam_query_runtime::Error;
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_query_runtime::system::policies;
 use kalam_sql::parse::policy::{
-    AlterPolicy, CreatePolicy, PolicyStatement, SubqueryMode, UpdatePrivilege,
+    AlterPolicy, CreatePolicy, PolicyStatement, SubqueryOptions, UpdatePrivilege,
 };
 use kalam_sql::statement::{IfExists, TableRef};
 
@@ -93,7 +93,7 @@ async fn create(
             "created",
             name,
             &table,
-            statement.security_invoker,
+            statement.options,
             notices,
         )),
         (None, IfExists::Ignore) => Ok(env.message(format!("Policy '{name}' already exists"))),
@@ -158,7 +158,7 @@ async fn alter(env: &StatementEnv<'_>, statement: &AlterPolicy) -> Result<Statem
         "altered",
         name,
         &table,
-        statement.security_invoker,
+        statement.options,
         notices,
     ))
 }
@@ -339,13 +339,13 @@ fn report(
     verb: &str,
     name: &str,
     table: &TableDef,
-    written_mode: Option<SubqueryMode>,
+    options: Option<SubqueryOptions>,
     index_notices: Vec<String>,
 ) -> StatementResult {
     let id = &table.id;
     let mut result = env.message(format!("Policy '{name}' on '{id}' {verb} successfully"));
     let policy = table.each_policy().find(|policy| policy.name == name);
-    let notices = notices::after_change(&env.catalog(), table, policy, written_mode.is_some());
+    let notices = notices::after_change(&env.catalog(), table, policy, options.is_some());
     for notice in index_notices.into_iter().chain(notices) {
         result.notify(Severity::Notice, notice);
     }

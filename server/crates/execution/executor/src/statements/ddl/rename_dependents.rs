@@ -87,16 +87,6 @@ fn follow_in_policies(builder: &mut ChangeBuilder<'_>, name: &NewName<'_>) -> Re
             if new == *old {
                 continue;
             }
-            if let Some(read) = (old.conditions()).find_map(|one| name.catalog.awaited_table(one)) {
-                let cause = format!("it allows nothing until you add a SELECT policy to `{read}`");
-                return Err(breaks(
-                    name,
-                    def,
-                    old,
-                    &cause,
-                    "add that SELECT policy first",
-                ));
-            }
             // A condition that is printed again may no longer show why it is closed.
             if (old.conditions()).any(|one| name.catalog.why_closed(def, one).is_some()) {
                 let hint = "correct that policy with ALTER POLICY first";

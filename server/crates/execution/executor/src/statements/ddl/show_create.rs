@@ -3,6 +3,7 @@
 //! The text depends only on the current definitions, and not on their history, so equal schemas produce equal text.
 
 mod connector;
+mod policy_order;
 mod routine;
 pub(crate) mod table;
 mod view;
@@ -16,8 +17,8 @@ use kalam_link_core::{DataType, ErrorCode, Value};
 use kalam_model::connector::{ConnectorDef, ConnectorState};
 use kalam_model::topic::{Payload, TopicDef, TopicSource};
 use kalam_model::{
-    AccessLevel, Action, EnumType, Namespace, NamespaceDef, SqlVersion, TableDef, TableId,
-    TableOptions, ViewDef,
+    Action, EnumType, Namespace, NamespaceDef, Policy, SqlVersion, TableDef, TableId, TableOptions,
+    ViewDef,
 };
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -220,27 +221,18 @@ impl Script {
                 .flat_map(|table| table::routine_defaults(table))
                 .collect(),
         );
-        // A public table cannot become unreadable once a negated subquery reads it.
-        for def in tables.iter().map(|table| &*table.def) {
-            let mut policies = tables.iter().flat_map(|table| table.def.each_policy());
-            if def.options.access_level == AccessLevel::Public
-                && def.policies.is_some()
-                && policies.any(|policy| {
-                    policy.expansion.tables.contains(&def.id)
-                        && policy.member_queries().any(|query| query.is_negated)
-                })
-                && env.caller.may(Action::ChangeTable)
-            {
+        let mut secured = Vec::from_iter(tables.iter().map(|table| &*table.def));
+        secured.retain(|def| def.policies.is_some());
+        if env.caller.may(Action::ChangeTable) {
+            // Every table starts closed, so a load that stops allows no more than the original.
+            for def in &secured {
                 self.add(vec![table::enable_row_security(def)]);
             }
-        }
-        for table in tables.iter().filter(|table| table.def.policies.is_some()) {
-            if env.caller.may(Action::ChangeTable) {
-                self.add_policies(env, catalog, &table.def)?;
-            } else {
-                let note = "The table's policies are shown only to administrators";
-                self.note(note);
+            for (def, policy) in policy_order::sorted(&secured) {
+                self.add_policy(env, catalog, def, policy)?;
             }
+        } else if !secured.is_empty() {
+            self.note("The table's policies are shown only to administrators");
         }
         for table in tables.iter().filter(|table| !table.def.triggers.is_empty()) {
             if env.caller.may(Action::ChangeTable) {
@@ -253,43 +245,37 @@ impl Script {
         Ok(())
     }
 
-    /// Adds the policies of a table with row-level security. A broken one denies access, because omitting it could grant access.
-    fn add_policies(
+    /// Adds a policy. A broken one denies access, because omitting it could grant access.
+    fn add_policy(
         &mut self,
         env: &StatementEnv<'_>,
         catalog: &Catalog,
         def: &TableDef,
+        policy: &Policy,
     ) -> Result<(), Error> {
-        let mut policies = Vec::from_iter(def.each_policy());
-        if policies.is_empty() {
-            self.add(vec![table::enable_row_security(def)]);
-        }
-        policies.sort_by(|a, b| a.name.cmp(&b.name));
-        for policy in policies {
-            let compiled = (policy.expansion.functions.iter())
-                .try_for_each(|id| check_function(env, catalog, id))
-                .and_then(|()| check_stored(env, catalog, def, policy));
-            let statement = table::policy(def, policy)?;
-            let (message, replacement) = match compiled {
-                Ok(compiled) => {
-                    let message = catalog.closed_conditions(def, &compiled).join("; ");
-                    let Some(open) = without_closed(catalog, def, compiled) else {
-                        self.add(vec![statement]);
-                        continue;
-                    };
-                    (message, table::policy(def, &open)?)
-                }
-                Err(error) => (
-                    format!(
-                        "policy '{}' on `{}` is broken: {error}",
-                        policy.name, def.id
-                    ),
-                    table::denying_policy(def, policy),
+        let compiled = (policy.expansion.functions.iter())
+            .try_for_each(|id| check_function(env, catalog, id))
+            .and_then(|()| check_stored(env, catalog, def, policy));
+        let statement = table::policy(def, policy)?;
+        let (message, replacement) = match compiled {
+            Ok(compiled) => {
+                let message = catalog.closed_conditions(def, &compiled).join("; ");
+                let Some(open) = without_closed(catalog, def, compiled) else {
+                    self.add(vec![statement]);
+                    return Ok(());
+                };
+                (message, table::policy(def, &open)?)
+            }
+            Err(error) => (
+                format!(
+                    "policy '{}' on `{}` is broken: {error}",
+                    policy.name, def.id
                 ),
-            };
-            self.add_broken(message, &format!("{statement};"));
-            self.add(vec![replacement]);
-        }
+                table::denying_policy(def, policy),
+            ),
+        };
+        self.add_broken(message, &format!("{statement};"));
+        self.add(vec![replacement]);
         Ok(())
     }
 

@@ -52,6 +52,32 @@ async fn show_create_recreates_policies_and_privileges() {
     assert!(members.contains("GRANT UPDATE (note)"), "{members}");
 }
 
+/// By name, each policy precedes those that limit it.
+#[tokio::test]
+async fn i16_a_dump_keeps_a_list_of_bans_effective_after_each_statement() {
+    let original = with_tables(
+        "CREATE POLICY a ON members FOR SELECT USING (note = CURRENT_USER());
+        CREATE POLICY z ON members FOR SELECT USING (user_id = CURRENT_USER());
+        CREATE POLICY allow ON docs USING (true);
+        CREATE POLICY ban ON docs AS RESTRICTIVE USING (NOT EXISTS (SELECT 1 FROM members WHERE user_id = CURRENT_USER()))",
+    )
+    .await;
+    let rows =
+        "INSERT INTO docs (id) VALUES (1); INSERT INTO members (user_id, org) VALUES ('alice', 1)";
+    let (copy, show) = (with_tables(rows).await, "SHOW CREATE NAMESPACE default");
+    let dump = original.rows(&root(), show).await;
+    for [statement] in serde_json::from_str::<Vec<[String; 1]>>(&dump).unwrap() {
+        if statement.contains("ROW LEVEL SECURITY") || statement.contains("CREATE POLICY") {
+            copy.run(&root(), &statement).await;
+            let rows = copy.rows(&alice(), "SELECT id FROM docs").await;
+            assert_eq!(rows, "[]", "{statement}");
+        }
+    }
+    assert_eq!(copy.rows(&root(), show).await, dump);
+    let error = copy.error(&root(), "DROP POLICY z ON members").await;
+    assert!(error.message.contains("can hide rows"), "{error:?}");
+}
+
 #[tokio::test]
 async fn a_denied_write_names_the_table_and_the_command() {
     let db = with_tables(

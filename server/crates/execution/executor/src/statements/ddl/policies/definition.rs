@@ -15,7 +15,7 @@ use kalam_routines::policy_expansion::{Expander, with_qualified_tables};
 use kalam_sql::ast::{self, Ident, ObjectNamePart};
 use kalam_sql::parse::call::possible_routine_name;
 use kalam_sql::parse::policy::{
-    AlterPolicy, CreatePolicy, PolicyClause, SubqueryMode, check_clauses,
+    AlterPolicy, CreatePolicy, PolicyClause, SubqueryMode, SubqueryOptions, check_clauses,
 };
 use kalam_sql::time_literals::condition_with_offsets;
 use kalam_sql::walk;
@@ -48,7 +48,7 @@ pub(super) fn created(
             "a table has at most {POLICIES_MAX} policies"
         )));
     }
-    let mut policy = Policy {
+    let policy = Policy {
         name: statement.name.clone(),
         command: statement.command,
         using: None,
@@ -57,11 +57,11 @@ pub(super) fn created(
         is_restrictive: statement.is_restrictive,
         expansion: PolicyExpansion::default(),
     };
-    set_mode(&mut policy, statement.security_invoker);
     compiled(
         env,
         table,
         policy,
+        statement.options,
         [statement.using.as_ref(), statement.check.as_ref()],
     )
 }
@@ -76,11 +76,11 @@ pub(super) fn altered(
     if let Some(name) = &statement.new_name {
         policy.name.clone_from(name);
     }
-    set_mode(&mut policy, statement.security_invoker);
     compiled(
         env,
         table,
         policy,
+        statement.options,
         [statement.using.as_ref(), statement.check.as_ref()],
     )
 }
@@ -135,13 +135,12 @@ pub(crate) fn without_closed(
     has_closed.then_some(policy)
 }
 
-fn set_mode(policy: &mut Policy, mode: Option<SubqueryMode>) {
-    if let Some(mode) = mode {
-        policy.expansion.security_invoker = Some(mode != SubqueryMode::Bypass);
-        policy.expansion.is_auto = mode == SubqueryMode::Auto;
-        policy.expansion.is_recursive = false;
-        policy.expansion.is_default = false;
-    }
+fn set_options(policy: &mut Policy, options: SubqueryOptions) {
+    let applies_policies = options.mode != SubqueryMode::Bypass;
+    policy.expansion.security_invoker = Some(applies_policies);
+    policy.expansion.is_auto = options.mode == SubqueryMode::Auto;
+    policy.expansion.is_recursive = false;
+    policy.expansion.is_default = applies_policies && options.protects_negations;
 }
 
 /// Replaces the conditions for which a clause is given.
@@ -149,6 +148,7 @@ fn compiled(
     env: &StatementEnv<'_>,
     table: &TableDef,
     mut policy: Policy,
+    mut options: Option<SubqueryOptions>,
     clauses: Clauses<'_>,
 ) -> Result<Policy, Error> {
     let mut clauses = clauses.map(Option::<&PolicyClause>::cloned);
@@ -157,8 +157,7 @@ fn compiled(
         *condition = condition_with_offsets(condition, table, env.time_zone())?;
     }
     let clauses = clauses.each_ref().map(Option::as_ref);
-    let has_default_mode = policy.expansion.is_empty();
-    if has_default_mode {
+    if options.is_none() && policy.expansion.is_empty() {
         let has_subquery = |policy: &Policy| policy.member_queries().next().is_some();
         // A stored policy with subqueries but without a mode bypasses other policies, also after ALTER POLICY.
         let bypasses = has_subquery(&policy);
@@ -172,11 +171,16 @@ fn compiled(
             Err(_) if bypasses => SubqueryMode::Bypass,
             Err(_) => SubqueryMode::Invoker,
         };
-        set_mode(&mut policy, Some(mode));
-        policy.expansion.is_default = mode != SubqueryMode::Bypass;
+        options = Some(SubqueryOptions {
+            mode,
+            protects_negations: true,
+        });
+    }
+    if let Some(options) = options {
+        set_options(&mut policy, options);
     }
     let policy = expanded(env, &env.catalog(), table, policy, clauses)?;
-    if has_default_mode {
+    if options.is_some() && policy.expansion.is_default {
         negated_subqueries::check_new(env, &policy)?;
     }
     checked(env, policy)
@@ -235,37 +239,8 @@ fn calls_routine(env: &StatementEnv<'_>, condition: &ast::Expr) -> bool {
     })
 }
 
-/// Compiles a policy with [`expanded_alone`], and closes the conditions that include a policy that waits for a SELECT policy.
-fn expanded(
-    env: &StatementEnv<'_>,
-    catalog: &Catalog,
-    table: &TableDef,
-    policy: Policy,
-    clauses: Clauses<'_>,
-) -> Result<Policy, Error> {
-    let mut policy = expanded_alone(env, catalog, table, policy, clauses)?;
-    let was_closed = |one: &&Policy| {
-        one.expansion.is_default && one.conditions().any(|own| own.closed_table.is_some())
-    };
-    let mut awaited: Vec<TableId> = Vec::new();
-    for read in (policy.expansion.tables.iter()).filter_map(|id| catalog.table(id)) {
-        for included in read.def.read_policies().filter(was_closed) {
-            // The stored form is stale if this statement opens the included policy.
-            let current = expanded_alone(env, catalog, &read.def, included.clone(), [None, None])?;
-            awaited.extend(current.using.and_then(|using| using.closed_table));
-        }
-    }
-    for condition in policy.using.iter_mut().chain(&mut policy.check) {
-        let inherited = (condition.member_queries())
-            .find(|query| awaited.contains(&query.table_id))
-            .map(|query| query.table_id.clone());
-        condition.closed_table = condition.closed_table.take().or(inherited);
-    }
-    Ok(policy)
-}
-
 /// Compiles the clauses and the policy's remaining conditions, with the functions and policies that they use.
-fn expanded_alone(
+fn expanded(
     env: &StatementEnv<'_>,
     catalog: &Catalog,
     table: &TableDef,
@@ -314,20 +289,10 @@ fn expanded_alone(
             let asked = in_context(env, catalog, table, version, |context| {
                 compile_expanded(&written, &all_rows, usage, scans, context)
             })?;
-            // `pg_dump` may create the other SELECT policies of that table later.
-            let may_wait = match stored.as_ref() {
-                Some(old) => clause.is_none() && old.closed_table.is_some(),
-                None => env.meta.settings.is_postgres_listener,
-            };
-            match negated_subqueries::hiding_table(catalog, &asked, &condition) {
-                Some(read) if !may_wait => return Err(negated_subqueries::hidden_rows(&read)),
-                read => expander.closed_table = read,
-            }
+            negated_subqueries::check_complete(catalog, &asked, &condition)?;
         }
-        let closed_table = (expander.closed_table.take())
-            .or_else(|| negated_subqueries::closing_table(catalog, &expander.used, &condition));
         *stored = Some(Condition {
-            closed_table,
+            closed_table: expander.closed_table.take(),
             ..condition
         });
     }

@@ -95,12 +95,16 @@ pub(super) fn policy(def: &TableDef, policy: &Policy) -> Result<String, Error> {
             sql += &format!("\n  {clause} ({})", with_qualified_tables(condition)?);
         }
     }
+    let protection = match policy.expansion.is_default {
+        true => ", protect_negations = true",
+        false => "",
+    };
     if policy.expansion.is_recursive {
         sql += "\n  WITH (security_invoker = false)";
     } else if policy.expansion.is_auto {
-        sql += "\n  WITH (security_invoker = auto)";
+        sql += &format!("\n  WITH (security_invoker = auto{protection})");
     } else if let Some(value) = policy.expansion.security_invoker {
-        sql += &format!("\n  WITH (security_invoker = {value})");
+        sql += &format!("\n  WITH (security_invoker = {value}{protection})");
     } else if policy.member_queries().next().is_some() {
         // A stored policy without a mode bypasses other policies, unlike a new one.
         sql += "\n  WITH (security_invoker = false)";
