@@ -6,7 +6,7 @@ use kalam_model::{Row, SeqId, SeqRange};
 use kalam_segment::yield_now;
 
 use super::decode_hot_rows::Decoder;
-use super::rebatch_to_conceal_hidden_rows::Rebatcher;
+use super::rebatch_to_conceal_hidden_rows::{DeferredError, Rebatcher};
 use super::scan_cold_tier::{ColdRows, SeqSelection};
 use super::scan_hot_tier::HotRows;
 use super::scan_request::{ColumnBatch, ScanRequest};
@@ -46,6 +46,8 @@ pub struct BatchScan {
     dense_rows: Option<Vec<SeqId>>,
     /// The buffer for rebatching, used only with a policy filter.
     rebatcher: Rebatcher,
+    /// The error of the query's filter, if there is also a policy filter.
+    deferred: Option<DeferredError>,
 }
 
 impl BatchScan {
@@ -88,11 +90,17 @@ impl BatchScan {
                 (rows, named.map(<[SeqId]>::to_vec))
             }
         };
+        let deferred = (reader.policy_check.is_some() && request.filter.is_some())
+            .then(DeferredError::default);
+        let request_for = |order: Direction| match &deferred {
+            Some(deferred) => deferred.wrap(&request, order),
+            None => Arc::clone(&request),
+        };
         let mut parts = vec![Part::Hot(hot_rows)];
         if !segments.is_empty() {
             parts.push(Part::Cold(Box::new(ColdRows::new(
                 reader,
-                Arc::clone(&request),
+                request_for(direction),
                 segments,
                 seqs,
                 direction,
@@ -103,10 +111,12 @@ impl BatchScan {
         }
         Ok(Self {
             reader: reader.clone(),
-            request,
+            // Unlike cold rows, hot rows reach the filter in the order of the scan.
+            request: request_for(Direction::Forward),
             parts,
             dense_rows,
             rebatcher: Rebatcher::default(),
+            deferred,
         })
     }
 
@@ -132,7 +142,7 @@ impl BatchScan {
             self.rebatcher.push(piece);
             yield_now().await;
         }
-        Ok(self.rebatcher.take(rows_max))
+        Ok(self.rebatcher.take(rows_max, BATCH_BYTES))
     }
 
     async fn next_piece(
@@ -140,6 +150,9 @@ impl BatchScan {
         batch_rows: usize,
         limit: usize,
     ) -> Result<Option<ColumnBatch>, Error> {
+        if let Some(deferred) = &self.deferred {
+            deferred.check()?;
+        }
         while let Some(part) = self.parts.last_mut() {
             let columns = match part {
                 Part::Cold(rows) => Box::pin(rows.next(batch_rows, limit)).await?,

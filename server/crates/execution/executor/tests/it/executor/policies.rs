@@ -225,3 +225,32 @@ async fn i16_the_rows_of_an_excluded_rule_do_not_reveal_the_chosen_index() {
         assert_eq!(rows, "[[2]]", "{author}");
     }
 }
+
+/// The filter fails on the row 2, which is read together with its neighbours unless many hidden rows separate them.
+#[tokio::test]
+async fn i16_an_error_after_the_limit_does_not_reveal_hidden_rows() {
+    const FLUSH: &str = "STORAGE FLUSH TABLE docs";
+    for (hidden, flush) in [(1, ""), (1, FLUSH), (9_000, FLUSH)] {
+        let db = Db::on_disk();
+        let setup = format!(
+            "{TABLES}; CREATE POLICY see ON docs USING (org = 1);
+            INSERT INTO docs (id, org, n) VALUES (1, 1, 1);
+            INSERT INTO docs (id, org, n) SELECT -value, 2, 1 FROM generate_series(1, {hidden});
+            INSERT INTO docs (id, org, n) VALUES (2, 1, 0), (3, 1, 1); {flush}"
+        );
+        db.run(&root(), &setup).await;
+        let planning = db.with_direct_rows(0);
+        for (clauses, expected) in [
+            ("LIMIT 1", Some("[[1]]")),
+            ("ORDER BY _seq DESC LIMIT 1", Some("[[3]]")),
+            ("LIMIT 2", None),
+        ] {
+            let sql = format!("SELECT id FROM docs WHERE 1 / n = 1 {clauses}");
+            for executor in [&db, &planning] {
+                let reply = executor.try_run(&alice(), &sql, &[]).await;
+                let rows = reply.ok().map(|reply| reply.rows);
+                assert_eq!(rows.as_deref(), expected, "{sql}, {hidden}, {flush}");
+            }
+        }
+    }
+}
