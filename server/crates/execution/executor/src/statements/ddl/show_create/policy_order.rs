@@ -6,7 +6,7 @@ type TablePolicy<'a> = (&'a TableDef, &'a Policy);
 
 /// Returns the policies of the tables, each after its prerequisites.
 pub(super) fn sorted<'a>(tables: &[&'a TableDef]) -> Vec<TablePolicy<'a>> {
-    let mut all = Vec::new();
+    let mut all: Vec<TablePolicy<'a>> = Vec::new();
     for &def in tables {
         all.extend(def.each_policy().map(|policy| (def, policy)));
     }
