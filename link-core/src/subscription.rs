@@ -28,7 +28,8 @@ const ELEMENT_TYPES: &str = "element_types";
 pub(crate) struct Subscription {
     pub(crate) request: Subscribe,
     state: State,
-    validity: Validity,
+    /// Whether the query does not fit the server's schema, and waits for a schema change that repairs it.
+    is_suspended: bool,
     /// The resume point. `None` means that a full snapshot is needed.
     resume: Option<SeqId>,
     /// The history to which the resume point belongs. `None` until it is known.
@@ -53,15 +54,6 @@ enum State {
     },
     /// Failed. Its rows can still be read.
     Closed,
-}
-
-/// Whether the query fits the server's schema. It tells a migration in progress from a mistake in the query.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Validity {
-    Unknown,
-    Accepted,
-    /// The query was accepted earlier, and waits for a schema change that repairs it.
-    Suspended,
 }
 
 /// The progress of a subscription on its connection.
@@ -113,7 +105,7 @@ impl Subscription {
         Self {
             request,
             state: State::Pending,
-            validity: Validity::Unknown,
+            is_suspended: false,
             resume: None,
             history: None,
             order: LoadOrder::Seq,
@@ -171,7 +163,7 @@ impl Subscription {
     pub(crate) fn change_user(&mut self) {
         self.forget_resume_point();
         // A suspended query has no rows, and keeps its status.
-        if self.validity != Validity::Suspended
+        if !self.is_suspended
             && let Some(kept) = &mut self.rows
         {
             kept.clear();
@@ -240,7 +232,7 @@ impl Subscription {
         ClientMessage::Subscribe {
             subscription,
             seq_sum: self.seq_sum(),
-            waits_for_schema: self.validity == Validity::Suspended,
+            waits_for_schema: self.is_suspended,
         }
     }
 
@@ -250,7 +242,7 @@ impl Subscription {
             return;
         };
         self.state = State::Pending;
-        if stage == Stage::Pipelined || self.validity == Validity::Suspended {
+        if stage == Stage::Pipelined || self.is_suspended {
             return;
         }
         // Drop any deferred batch request, because the next connection starts its own load.
@@ -270,7 +262,7 @@ impl Subscription {
             Stage::Pipelined | Stage::Loading(_) | Stage::Live => Load::Fresh,
         };
         *stage = Stage::Loading(load);
-        self.validity = Validity::Accepted;
+        self.is_suspended = false;
         self.element_types = ack
             .element_types
             .as_ref()
@@ -378,15 +370,15 @@ impl Subscription {
         self.deliver(SubscriptionEvent::Resync { reason }, now);
     }
 
-    /// Ends the subscription. If a schema change may have broken it, it becomes pending instead.
+    /// Ends the subscription. If a schema change may repair its query, it becomes pending instead.
     pub(crate) fn on_failed(&mut self, error: SubscriptionError, now: Millis) {
-        if self.validity == Validity::Accepted
+        if !self.is_suspended
             && matches!(&error, SubscriptionError::Server { code, .. } if code.depends_on_schema())
             && let Some(kept) = &mut self.rows
         {
             kept.clear();
             self.forget_resume_point();
-            (self.state, self.validity) = (State::Pending, Validity::Suspended);
+            (self.state, self.is_suspended) = (State::Pending, true);
             return self.deliver(SubscriptionEvent::Suspended(error), now);
         }
         self.state = State::Closed;

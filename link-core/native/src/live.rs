@@ -23,9 +23,9 @@ use crate::subscription::add_element_types;
 /// The first item arrives when the initial snapshot is complete. Changes that happen faster than the stream is read are
 /// merged into one item, so a slow reader never falls behind. Dropping the stream unsubscribes.
 ///
-/// An error ends the stream, but [`rows`](Self::rows) still returns the last rows. There is one exception: if the
-/// server rejects the tokens of an [`Auth::provider`](crate::Auth::provider), the stream yields that error once, and
-/// continues when the provider returns a valid token.
+/// An error ends the stream, but [`rows`](Self::rows) still returns the last rows. In two cases, the stream yields the
+/// error once and stays open. If the query does not fit the schema, it continues when a schema change repairs it. If the
+/// server rejects the tokens of an [`Auth::provider`](crate::Auth::provider), it continues with a valid token.
 #[derive(Debug)]
 #[must_use = "a live query ends when it is dropped"]
 pub struct Live {

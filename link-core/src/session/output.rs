@@ -152,7 +152,7 @@ pub enum SubscriptionEvent {
     Offline,
     /// The rows or their status have changed. Sent only with `Delivery::Rows`.
     RowsChanged,
-    /// A schema change has broken the query, so its rows are removed. It loads again once a later change has repaired it.
+    /// The query does not fit the server's schema, so its rows are removed. It loads once a schema change has repaired it.
     /// Sent only with `Delivery::Rows`.
     Suspended(SubscriptionError),
     /// The subscription has failed, and no further events follow.

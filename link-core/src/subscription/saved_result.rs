@@ -1,6 +1,6 @@
 //! Saves a subscription's columns, rows and resume point as one JSON object, and restores them. The rows keep their wire form.
 
-use super::{ELEMENT_TYPES, LoadOrder, Subscription, Validity};
+use super::{ELEMENT_TYPES, LoadOrder, Subscription};
 use crate::codec::decode_server;
 use crate::ids::SeqId;
 use crate::json::{Object, array, field, items, number_field, text_field};
@@ -38,7 +38,6 @@ impl Subscription {
         else {
             return;
         };
-        self.validity = Validity::Accepted;
         self.order = LoadOrder::of(&ack);
         self.element_types = field(saved, ELEMENT_TYPES).map(str::to_owned);
         self.resume = number_field(saved, "from").map(SeqId);

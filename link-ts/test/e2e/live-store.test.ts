@@ -210,12 +210,14 @@ test("null skips the query", async () => {
   expect(client.getSubscriptionCount()).toBe(1);
 });
 
-test("a failed or closed query is not shared with later subscribers", async () => {
+test("a query waits for its table, and a closed query is not shared with later subscribers", async () => {
   const client = connect();
   const later = () => watch(liveStore<Note>(client, "SELECT id FROM later"));
-  await later().reaches("failed ");
+  const early = later();
+  await early.reaches("failed ");
   await client.query(`CREATE SHARED TABLE later (id INT PRIMARY KEY);
     INSERT INTO later VALUES (1)`);
+  await early.reaches("live 1");
   await later().reaches("live 1");
   client.unsubscribeAll();
   await client.insert("later", { id: 2 });

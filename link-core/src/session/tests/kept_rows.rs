@@ -50,6 +50,23 @@ fn a_query_that_a_schema_change_breaks_waits_for_its_repair() {
 }
 
 #[test]
+fn a_query_that_is_opened_before_its_table_exists_waits_for_it() {
+    let mut harness = Harness::ready();
+    harness.input(Input::Subscribe(Subscribe {
+        delivery: Delivery::Rows,
+        ..subscribe()
+    }));
+    harness.receive(&error("s", "NOT_FOUND"));
+    assert_eq!(harness.sent().pop().unwrap()["waits_for_schema"], true);
+    assert_eq!(harness.status(), LiveStatus::Failed);
+    harness.reconnect();
+    harness.receive(&ack("s"));
+    harness.receive(&batch("s", &[3], false, Some(20)));
+    assert_eq!(harness.ids(), ["3"]);
+    assert_eq!(harness.status(), LiveStatus::Live);
+}
+
+#[test]
 fn an_error_ends_a_suspended_query() {
     let mut harness = live(&[1]);
     harness.receive(&error("s", "NOT_FOUND"));
