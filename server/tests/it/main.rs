@@ -37,6 +37,8 @@ mod quotas;
 mod retention;
 mod routines;
 mod schema_change_warnings;
+#[cfg(target_os = "linux")]
+mod schema_transaction_model;
 mod serial_and_rename;
 mod space_reclamation;
 mod sql_coverage;

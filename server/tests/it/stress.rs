@@ -6,7 +6,7 @@
 mod agent_runs;
 mod contention;
 mod coverage;
-mod database;
+pub mod database;
 mod disk;
 mod faults;
 mod greedy_accounts;
@@ -75,7 +75,7 @@ const SCHEMA: &str = "
     INSERT INTO bans VALUES (0, 'banned', 'stable', 0); INSERT INTO secrets VALUES (0)";
 
 /// A value, or the description of a violation.
-type Checked<T = ()> = Result<T, String>;
+pub type Checked<T = ()> = Result<T, String>;
 
 /// A named step that checks its own results.
 type Operation = (
@@ -210,7 +210,7 @@ impl Stress {
             _ => 3,
         };
         let mut random = SeededRng::seeded(setting("KALAMDB_STRESS_SEED").unwrap_or(1));
-        let database = Database::start(size, topology, &mut random).await;
+        let database = Database::start(size, topology, &[], &mut random).await;
         let schema = SCHEMA.replace("{flush_rows}", random.pick(&["10", "40"]));
         database.administer(crate::agents::JOURNAL).await.unwrap();
         database.administer(&schema).await.unwrap();
@@ -353,7 +353,7 @@ impl Stress {
     }
 }
 
-fn setting(name: &str) -> Option<u64> {
+pub fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|value| value.parse().unwrap())
 }
 

@@ -10,7 +10,6 @@ const EXCUSED: [(&str, &[&str]); 5] = [
         "it stores nothing",
         &[
             "Explain",
-            "Rollback",
             "ShowNamespaces",
             "UseNamespace",
             "ShowTables",

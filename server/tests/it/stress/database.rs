@@ -65,8 +65,17 @@ pub struct Database {
 }
 
 impl Database {
-    pub async fn start(size: usize, topology: Topology, random: &mut SeededRng) -> Self {
-        let machine = Machine::new(topology.has_continuous_backups(), random);
+    pub async fn start(
+        size: usize,
+        topology: Topology,
+        settings: &[(&'static str, &str)],
+        random: &mut SeededRng,
+    ) -> Self {
+        let mut machine = Machine::new(topology.has_continuous_backups(), random);
+        let settings = settings
+            .iter()
+            .map(|(name, value)| (*name, (*value).to_owned()));
+        machine.variables.extend(settings);
         let mut nodes = match size {
             1 => vec![machine.single_node()],
             _ => machine.cluster(size).await,

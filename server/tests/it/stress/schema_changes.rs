@@ -3,15 +3,17 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::database::{is_uncertain, until};
+use super::database::{if_successful, is_uncertain, until};
 use super::traffic::User;
 use super::{Checked, Operation, Stress, USERS, expect_equal, operations};
 
 pub const OPERATIONS: &[Operation] = operations![
     convert_every_table,
     alter_with_failure,
+    migrate,
+    migrate_without_commit,
     change_columns,
     change_key,
     change_indexes,
@@ -72,25 +74,6 @@ pub async fn verify_profile(stress: &Stress, user: &User) -> Checked {
     expect_equal(sql, &names, &*stress.profile_columns.borrow())
 }
 
-/// Cancels the rewrites that a fault has interrupted, as an administrator would.
-async fn drop_staging_tables(stress: &Stress) -> Checked {
-    let (database, sql) = (
-        &stress.database,
-        "SELECT table_name FROM system.tables WHERE table_name LIKE '%_rewrite'",
-    );
-    for row in database
-        .rows(&database.root, sql)
-        .await?
-        .as_array()
-        .unwrap()
-    {
-        database
-            .administer(&format!("DROP TABLE IF EXISTS {}", row[0]))
-            .await?;
-    }
-    Ok(())
-}
-
 /// Converts a table together with other changes, and returns whether the statement took effect.
 pub async fn convert(
     stress: &Stress,
@@ -98,12 +81,31 @@ pub async fn convert(
     table: &str,
     others: &str,
 ) -> Checked<bool> {
+    let sql = format!("ALTER TABLE {table} ALTER price TYPE INT USING price + {{amount}}{others}");
+    let response = raise_prices(stress, prices, table, &sql).await?;
+    let is_converted = response["status"] == "success";
+    if !is_converted && (others.is_empty() || response["error"]["code"] == "INTERNAL_ERROR") {
+        return Err(format!("{sql}: {response}"));
+    }
+    Ok(is_converted)
+}
+
+/// Runs a request that raises the table's prices by `{amount}` if it succeeds. Returns its definite response.
+async fn raise_prices(
+    stress: &Stress,
+    prices: &mut BTreeMap<&str, u64>,
+    table: &str,
+    sql: &str,
+) -> Checked<Value> {
     let (database, amount) = (&stress.database, stress.next_id());
-    let sql = format!("ALTER TABLE {table} ALTER price TYPE INT USING price + {amount}{others}");
+    let sql = sql.replace("{amount}", &amount.to_string());
     let response = until(async || {
         let response = database.attempt(&sql).await;
         if is_uncertain(&response) {
-            drop_staging_tables(stress).await?;
+            // The request cannot commit once it has lost the schema lock.
+            database
+                .rows(&database.root, "BEGIN MIGRATION; ROLLBACK")
+                .await?;
             if verify_prices(stress, prices, table).await.is_err() {
                 return Ok(json!({"status": "success"}));
             }
@@ -117,10 +119,7 @@ pub async fn convert(
         reset_prices(stress, prices, table).await?;
         return Err(format!("after {sql}: {violation}"));
     }
-    if !is_converted && (others.is_empty() || response["error"]["code"] == "INTERNAL_ERROR") {
-        return Err(format!("{sql}: {response}"));
-    }
-    Ok(is_converted)
+    Ok(response)
 }
 
 /// Gives the stable rows the prices of the model, so that a wrong price is reported once.
@@ -169,6 +168,56 @@ async fn alter_with_failure(stress: &Stress) -> Checked {
         false,
     )?;
     expect_equal(failure, database.rows(&database.root, &show).await?, before)
+}
+
+/// Returns the start of a schema transaction that raises the prices through a temporary column.
+fn migration(stress: &Stress, table: &str) -> String {
+    let ending = match table {
+        // A restore of one user would not find the prices of its backup in a new column.
+        "notes" => {
+            "ALTER TABLE {t} ALTER price TYPE INT USING {n}; ALTER TABLE {t} DROP COLUMN {n}"
+        }
+        _ => "ALTER TABLE {t} DROP COLUMN price; ALTER TABLE {t} RENAME COLUMN {n} TO price",
+    };
+    let start = "BEGIN MIGRATION; ALTER TABLE {t} ADD COLUMN {n} INT; UPDATE {t} SET {n} = price + {amount};
+        SAVEPOINT filled; ALTER TABLE {t} DROP COLUMN {n}; ROLLBACK TO filled; CREATE INDEX {n} ON {t} ({n})";
+    format!("{start}; {ending}")
+        .replace("{t}", table)
+        .replace("{n}", &format!("n{}", stress.next_id()))
+}
+
+async fn migrate(stress: &Stress) -> Checked {
+    let (mut prices, table) = (stress.prices.lock().await, stress.pick(&TABLES));
+    let sql = format!("{}; COMMIT", migration(stress, table));
+    if_successful(&sql, raise_prices(stress, &mut prices, table, &sql).await?).map(drop)
+}
+
+/// Ends a migration that has also removed the stable rows and a policy, with a rollback and with an error.
+async fn migrate_without_commit(stress: &Stress) -> Checked {
+    let (prices, database) = (stress.prices.lock().await, &stress.database);
+    let endings = [
+        ("ROLLBACK", Value::Null),
+        ("DROP TABLE missing; COMMIT", json!("NOT_FOUND")),
+    ];
+    for (ending, code) in endings {
+        let table = stress.pick(&TABLES);
+        let show = format!("SHOW CREATE TABLE {table}");
+        let before = database.rows(&database.root, &show).await?;
+        let sql = format!(
+            "{}; DELETE FROM {table}; DROP POLICY unbanned ON secrets; CREATE POLICY everyone ON secrets USING (true); {ending}",
+            migration(stress, table).replace("{amount}", "1")
+        );
+        let response =
+            until(async || database.if_definite(&sql, database.attempt(&sql).await)).await?;
+        expect_equal(
+            &format!("{sql}: {response}"),
+            &response["error"]["code"],
+            &code,
+        )?;
+        expect_equal(&sql, database.rows(&database.root, &show).await?, before)?;
+        verify_prices(stress, &prices, table).await?;
+    }
+    Ok(())
 }
 
 async fn change_columns(stress: &Stress) -> Checked {
