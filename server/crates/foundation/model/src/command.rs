@@ -35,6 +35,7 @@ use crate::schema_transaction::{LockCommand, LockId, SchemaCommit};
 use crate::segment::{FileRecordChange, PendingSegment, RowSizes, Segment, SliceDirectory};
 use crate::seq_range::SeqRange;
 use crate::slice_scope::Scope;
+use crate::stage_command::StageCommand;
 use crate::storage_definition::StorageDef;
 use crate::table::{ColumnId, TableDef, TableNumber};
 use crate::table_replacement::TableReplacement;
@@ -167,6 +168,8 @@ pub enum Command {
     SchemaLock { lock: LockId, command: LockCommand },
     /// Commits a schema transaction. One rejected command rejects all of them, and the lock then stays held.
     Transaction(Box<SchemaCommit>),
+    /// Stores data for the schema transaction that holds this lock.
+    Stage { lock: LockId, command: StageCommand },
 }
 
 impl Command {
@@ -225,7 +228,11 @@ impl Command {
             Self::Write(write) | Self::Presence(PresenceCommand::Write { write, .. }) => {
                 write.time = at;
             }
-            Self::Presence(PresenceCommand::End { time, .. }) => *time = at,
+            Self::Presence(PresenceCommand::End { time, .. })
+            | Self::Stage {
+                command: StageCommand::Rows { time, .. },
+                ..
+            } => *time = at,
             Self::Transaction(commit) => commit.time = at,
             _ => {}
         }
@@ -288,11 +295,7 @@ impl WriteCommand {
     /// Returns the number of sequence numbers that the mutations use.
     #[must_use]
     pub fn row_count(&self) -> u64 {
-        let counts = self.writes.iter().map(|write| match write.encoded_rows() {
-            Some(rows) => rows.count(),
-            None => write.mutations.len() as u64,
-        });
-        counts.sum()
+        self.writes.iter().map(TableWrite::row_count).sum()
     }
 
     /// Estimates the encoded size, erring slightly high, without encoding. Used to enforce the limit on command size.
@@ -341,6 +344,16 @@ impl WriteCommand {
 // maximum length. It excludes strings and rows.
 
 impl TableWrite {
+    /// Returns the number of sequence numbers that the mutations use.
+    #[must_use]
+    #[inline]
+    pub fn row_count(&self) -> u64 {
+        match self.encoded_rows() {
+            Some(rows) => rows.count(),
+            None => self.mutations.len() as u64,
+        }
+    }
+
     /// Returns the rows of a bulk insert.
     #[must_use]
     #[inline]

@@ -43,6 +43,7 @@ pub mod slice_scope;
 pub mod snowflake_id;
 mod sql_version;
 pub mod sqlstate;
+mod stage_command;
 pub mod storage_definition;
 pub mod table;
 mod table_replacement;
@@ -117,6 +118,7 @@ pub use server_error::ServerError;
 pub use slice_scope::Scope;
 pub use snowflake_id::SnowflakeGenerator;
 pub use sql_version::SqlVersion;
+pub use stage_command::{StageCommand, StagedRow};
 pub use storage_definition::{BucketConfig, PathTemplates, StorageDef, StorageKind};
 pub use table::OwnerCheck;
 pub use table::{

@@ -8,6 +8,7 @@ use crate::constraint::ConstraintRule;
 use crate::index::IndexNumber;
 use crate::policy::Conjunction;
 use crate::table::{ColumnId, RewriteHistory, TableDef, TableNumber};
+use crate::topic::TopicDef;
 
 /// The atomic replacement of a table. It is stale if a definition that it was derived from has changed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -19,12 +20,12 @@ pub struct TableReplacement {
     pub table: TableDef,
     /// The next version of each other table whose foreign keys or policies refer to the old table.
     pub dependents: Vec<TableDef>,
+    /// The next revision of each topic that has the old table as a source.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub topics: Vec<TopicDef>,
 }
 
 impl TableReplacement {
-    /// The setting that running rewrites keep changing. A staging table is abandoned if the value stays the same.
-    pub const HEARTBEAT_SETTING: &str = "table_rewrite_heartbeat";
-
     /// The schema version that a staging table gets after its last row. A replica that has this version has all rows.
     pub const FILLED_VERSION: u32 = 2;
 }

@@ -1,6 +1,6 @@
 //! Views, and their bindings to the columns of the tables that they read.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kalam_link_core::UserId;
@@ -60,6 +60,9 @@ pub struct TableBinding {
     pub number: TableNumber,
     pub schema_version: u32,
     pub columns: Vec<String>,
+    /// The columns that have another name in `schema_version`, by their bound names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub renamed_columns: BTreeMap<String, String>,
 }
 
 impl TableBinding {
@@ -74,6 +77,24 @@ impl TableBinding {
             number: table.number,
             schema_version: table.schema_version,
             columns: columns.collect(),
+            renamed_columns: BTreeMap::new(),
+        }
+    }
+
+    /// Returns a binding that needs no version before `table`, the last one in `history`. A rewrite discards the history.
+    #[must_use]
+    pub fn rebased(&self, table: &TableDef, history: &[Arc<TableDef>]) -> Self {
+        let renamed = self.columns.iter().filter_map(|name| {
+            let column = self
+                .resolve(name, history)
+                .filter(|own| own.name != *name)?;
+            Some((name.clone(), column.name.clone()))
+        });
+        Self {
+            number: table.number,
+            schema_version: table.schema_version,
+            renamed_columns: renamed.collect(),
+            ..self.clone()
         }
     }
 
@@ -108,6 +129,7 @@ impl TableBinding {
                 version.id == self.table
             }
         });
+        let name = self.renamed_columns.get(name).map_or(name, String::as_str);
         let (mut name, mut current) = (name, None::<&ColumnDef>);
         for version in versions {
             let position = current.and_then(|column| version.position_of(column.id));

@@ -38,6 +38,7 @@ type SliceKey = (TableNumber, Slice);
 
 impl PrefixOf<(UserId, u64)> for UserId {}
 impl PrefixOf<(SliceKey, u64)> for Selection<'_> {}
+impl PrefixOf<(SliceKey, UserId, u64)> for Selection<'_> {}
 impl PrefixOf<(SliceKey, UserId, u64)> for (SliceKey, &UserId) {}
 
 impl MetaKey for RowKey {
@@ -80,6 +81,20 @@ pub fn get(reader: &impl Reader, slice: &Slice, id: UploadId) -> Result<Option<U
 
 pub fn get_at(reader: &impl Reader, place: &UploadPlace) -> Result<Option<Upload>, Error> {
     get(reader, &Slice::of(&place.directory), place.id)
+}
+
+/// Returns the record that one of these tables has for an upload. During a rewrite and shortly afterwards, both the original
+/// table and its replacement have a record for the same file.
+pub fn find_in<'a>(
+    reader: &impl Reader,
+    tables: impl Iterator<Item = &'a TableDef>,
+    scope: &Scope,
+    id: UploadId,
+) -> Result<Option<Upload>, Error> {
+    let mut records = tables
+        .filter(|table| table.has_file_column())
+        .map(|table| get(reader, &Slice::new(table.number, scope), id));
+    records.find_map(Result::transpose).transpose()
 }
 
 /// Returns the size of a user's finished uploads that no row refers to.
@@ -258,6 +273,14 @@ pub fn unattached_of(
 ) -> Result<Vec<UploadPlace>, Error> {
     let found = UNATTACHED.under(reader, &(slice_key(slice), uploader))?;
     Ok(found.into_iter().map(|(place, _)| place).collect())
+}
+
+/// Returns the unattached uploads of a table, each with the time at which it began.
+pub fn unattached_in(
+    reader: &impl Reader,
+    table: TableNumber,
+) -> Result<Vec<(UploadPlace, Timestamp)>, Error> {
+    UNATTACHED.under(reader, &Selection::Table(table))
 }
 
 /// Returns the unattached uploads that began before a time.

@@ -17,7 +17,6 @@ pub(crate) mod policies;
 mod rename_dependents;
 mod rename_table;
 pub(crate) mod rewrite;
-mod rollback;
 pub(crate) mod routines;
 mod sequences;
 pub(crate) mod show_create;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::topic::TopicCommand;
 use crate::{
     Command, FileRecordChange, GroupLayout, MemberCommand, MetaCommand, PresenceCommand, RaftGroup,
-    Scope, UploadCommand, UploadPlace, WriteCommand,
+    Scope, StageCommand, UploadCommand, UploadPlace, WriteCommand,
 };
 
 impl Command {
@@ -36,6 +36,11 @@ impl Command {
             Self::Upload(UploadCommand::Release { places }) => {
                 places.iter().map(scope_of_upload).all(owns)
             }
+            Self::Stage { command, .. } => match command {
+                StageCommand::Table { table, .. } => group.is_main() || !table.has_one_scope(),
+                StageCommand::Rows { slices, .. } => slices.iter().all(|(scope, _)| owns(scope)),
+                StageCommand::Entries { slices, .. } => slices.iter().all(|(scope, _)| owns(scope)),
+            },
             Self::Relay(relay) => relay.from.is_main() != group.is_main(),
             Self::PutSchema { table } => group.is_main() || !table.has_one_scope(),
             Self::DropTable { .. }
@@ -117,6 +122,42 @@ impl Command {
                     Self::Upload(UploadCommand::Release { places })
                 })
             }
+            Self::Stage {
+                lock,
+                command:
+                    StageCommand::Rows {
+                        table,
+                        time,
+                        slices,
+                    },
+            } => divide(
+                layout,
+                slices,
+                |(scope, _)| scope,
+                |slices| Self::Stage {
+                    lock,
+                    command: StageCommand::Rows {
+                        table,
+                        time,
+                        slices,
+                    },
+                },
+            ),
+            Self::Stage {
+                lock,
+                command: StageCommand::Entries { index, slices },
+            } => divide(
+                layout,
+                slices,
+                |(scope, _)| scope,
+                |slices| Self::Stage {
+                    lock,
+                    command: StageCommand::Entries {
+                        index: index.clone(),
+                        slices,
+                    },
+                },
+            ),
             whole => layout
                 .groups()
                 .filter(|group| whole.belongs_to(*group, layout))

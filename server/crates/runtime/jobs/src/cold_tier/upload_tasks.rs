@@ -12,7 +12,7 @@ use kalam_segment::{block_on, uploaded_file};
 use kalam_state::{Error, expect_done};
 use kalam_store::cold_tier::file_records::Maintainer;
 use kalam_store::cold_tier::{self, directories};
-use kalam_store::system_records::EmptyKey;
+use kalam_store::system_records::{EmptyKey, TABLES};
 use kalam_store::uploads::{self, Selection};
 use kalam_store::{Snapshot, raft_groups};
 
@@ -48,12 +48,16 @@ pub(super) fn step(
         FileTask::Upload(place)
             if uploads::get_at(&handles.snapshot_for(maintainer), place)?.is_none() =>
         {
-            changes = schedule_deletion(
-                &handles.snapshot_for(maintainer),
-                place,
-                handles.replaced_at(maintainer, place.directory.table),
-                handles.replaced_sequence(maintainer),
-            )?;
+            let (snapshot, table) = (handles.snapshot_for(maintainer), place.directory.table);
+            changes = match moved_upload(&snapshot, place)? {
+                Some(place) => vec![FileRecordChange::PutTask((FileTask::Upload(place), task.1))],
+                None => schedule_deletion(
+                    &snapshot,
+                    place,
+                    handles.replaced_at(maintainer, table),
+                    handles.replaced_sequence(maintainer),
+                )?,
+            };
         }
         FileTask::Upload(place) => {
             if let Some(peers) = &handles.peers
@@ -160,6 +164,16 @@ fn remove_foreign(handles: &mut ColdTierHandles, place: &UploadPlace) -> Result<
             )
         })
         .is_ok())
+}
+
+/// Returns the place of an upload's record in the table that has replaced its own.
+fn moved_upload(snapshot: &Snapshot, place: &UploadPlace) -> Result<Option<UploadPlace>, Error> {
+    if cold_tier::layouts(snapshot, place.directory.table)?.is_some() {
+        return Ok(None);
+    }
+    let tables = TABLES.all(snapshot)?;
+    let moved = uploads::find_in(snapshot, tables.iter(), &place.directory.scope, place.id)?;
+    Ok(moved.map(|upload| upload.place))
 }
 
 fn schedule_deletion(

@@ -495,6 +495,14 @@ impl<'a> IndexWriter<'a> {
         }
         Ok(())
     }
+
+    /// Works like [`check`](Self::check) for staged rows, which can keep seqs below those of earlier commands.
+    pub fn check_in_any_order(&self, batch: &Batch) -> Result<(), ApplyError> {
+        self.exclusive.iter().try_for_each(|(position, entry)| {
+            let (index, entries) = &self.indexes[*position];
+            check_unique(batch, entries, index, entry, 0, |other| other != entry.seq)
+        })
+    }
 }
 
 /// Returns whether two versions of a row are known to have the same key in a B-tree index.
@@ -546,7 +554,11 @@ fn can_skip_analysis(index: &IndexDef, table: &TableDef, row: &Row) -> bool {
     !index.analyzer_version.is_first() && !index.positions(table).any(is_too_long)
 }
 
-fn check_length(index: &IndexDef, entry: &IndexEntry, mutation: u64) -> Result<(), Rejection> {
+pub(super) fn check_length(
+    index: &IndexDef,
+    entry: &IndexEntry,
+    mutation: u64,
+) -> Result<(), Rejection> {
     if entry.values.bytes.len() > VALUES_BYTES_MAX {
         return Err(Rejection::ValuesTooLong {
             index: index.name.clone(),
@@ -556,7 +568,7 @@ fn check_length(index: &IndexDef, entry: &IndexEntry, mutation: u64) -> Result<(
     Ok(())
 }
 
-fn check_unique(
+pub(super) fn check_unique(
     batch: &Batch,
     entries: &IndexEntries<'_>,
     index: &IndexDef,

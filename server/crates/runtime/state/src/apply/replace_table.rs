@@ -1,27 +1,17 @@
-//! Applies the end of a table rewrite in the meta group: the staging table gets the name and the references of the old table.
-//! The same command drops the old table.
+//! Applies the end of a table rewrite in the meta group: the staging table gets the name, the references, the topics and the
+//! Kafka sources of the old table. The same command drops the old table.
 
 use kalam_model::connector::ConnectorKind;
-use kalam_model::{ApplyResult, Rejection, TableDef, TableNumber, TableReplacement};
+use kalam_model::{ApplyResult, Rejection, TableDef, TableReplacement};
 use kalam_store::connectors::CONNECTORS;
-use kalam_store::{Batch, Reader, system_records};
+use kalam_store::{Batch, system_records, topic};
 
 use super::ddl::{delete_numbered_records, store_table};
+use super::topic::check_sources_fit;
 use super::{Applier, ApplyError, constraint_dependencies, policy_dependencies};
 use crate::catalog::Catalog;
 
 impl Catalog {
-    /// Returns whether a topic or a connector refers to the table. Their positions would not survive a rewrite.
-    pub fn has_streams(
-        &self,
-        reader: &impl Reader,
-        table: TableNumber,
-    ) -> Result<bool, kalam_store::Error> {
-        let source = ConnectorKind::KafkaSource { table };
-        Ok(self.topics().has_source(table)
-            || CONNECTORS.all(reader)?.iter().any(|def| def.kind == source))
-    }
-
     /// Rejects `new` as the next definition of `old` if a policy reads a column that it drops or retypes.
     pub fn check_policy_columns(&self, old: &TableDef, new: &TableDef) -> Result<(), Rejection> {
         policy_dependencies::check_alter(self, old, new)
@@ -48,14 +38,19 @@ impl Applier {
                 .eq(&change.old_indexes)
             || staging.def.options.replaces != Some(change.old)
             || !versions().all(is_next)
-            || self.catalog.has_streams(batch, change.old)?
         {
             return Err(Rejection::Stale.into());
         }
         let mut next = Catalog::clone(&self.catalog);
         next.remove_table(&old.def.id);
         versions().for_each(|def| next.put_table_version(def.clone()));
-        if policy_dependencies::check_drop_table(&next, &old.def).is_err()
+        for def in &change.topics {
+            check_sources_fit(&self.catalog, def, &change.table)?;
+            topic::TOPICS.put(batch, &def.id, def);
+            next.topics_mut().put(def.clone());
+        }
+        if next.topics().has_source(change.old)
+            || policy_dependencies::check_drop_table(&next, &old.def).is_err()
             || constraint_dependencies::check_drop_table(&next, &old.def).is_err()
             || !next.has_enums_of(&change.table)
         {
@@ -67,6 +62,15 @@ impl Applier {
             let indexes = constraint_dependencies::dependable_indexes(batch, stored(def.number)?)?;
             constraint_dependencies::check_definition(&next, def, &Vec::from_iter(&indexes))?;
             store_table(batch, def);
+        }
+        for mut def in CONNECTORS.all(batch)? {
+            if let ConnectorKind::KafkaSource { table } = &mut def.kind
+                && *table == change.old
+            {
+                (*table, def.revision) = (change.table.number, def.revision + 1);
+                CONNECTORS.put(batch, &def.id, &def);
+                self.effects.has_changed_connectors = true;
+            }
         }
         *self.change_catalog() = next;
         Ok(ApplyResult::Done)

@@ -5,7 +5,7 @@ use kalam_model::{
     UploadCommand, UploadId, UploadPlace, UploadState, UserId, Value, upload,
 };
 use kalam_store::uploads::{self, Selection};
-use kalam_store::{Batch, Slice, cluster_records};
+use kalam_store::{Batch, Layouts, Slice, cluster_records};
 
 use super::{Applier, ApplyError};
 use crate::usage_cache::UsageChange;
@@ -126,10 +126,95 @@ impl Applier {
         let table = self.schema_of(place.directory.table);
         Ok(match uploads::get_at(batch, &place)? {
             Some(upload) if uploads::row_of(batch, table, &upload)?.is_some() => None,
-            Some(upload) => Some(release(batch, upload, usage)?),
+            Some(upload) if table.is_some() => Some(release(batch, upload, usage)?),
+            Some(upload) => {
+                let (scope, id) = (&place.directory.scope, place.id);
+                match uploads::find_in(batch, self.definitions(), scope, id)? {
+                    Some(copy) => {
+                        uploads::delete(batch, &upload)?;
+                        if let Some(user) = uploads::delete_uploader(batch, id)? {
+                            uploads::put_uploader(batch, &copy.place, &user);
+                        }
+                        None
+                    }
+                    None => Some(release(batch, upload, usage)?),
+                }
+            }
             // The file may have been stored after a purge or a DROP TABLE had released it.
             None => Some(FileTask::Upload(place)),
         })
+    }
+
+    /// Gives a staging table its own records for the files of a row. The files stay where they are.
+    pub(super) fn copy_uploads(
+        &self,
+        batch: &mut Batch,
+        staging: &Layouts,
+        scope: &Scope,
+        row: &Row,
+    ) -> Result<(), ApplyError> {
+        let table = staging.current();
+        for (position, column) in table.file_columns() {
+            let Some(value) = row.0.get(position).filter(|value| !value.is_null()) else {
+                continue;
+            };
+            let unusable = || Rejection::UnusableUpload {
+                column: table.columns[position].name.clone(),
+            };
+            let described = UploadId::of_value(value).zip(upload::info_of(value));
+            let ((id, info), key) = described.zip(staging.key_of(row)).ok_or_else(unusable)?;
+            let slice = Slice::new(table.number, scope);
+            if uploads::get(batch, &slice, id)?.is_some() {
+                return Err(unusable().into());
+            }
+            let predecessors = self
+                .definitions()
+                .filter(|def| def.origin() == table.origin());
+            match uploads::find_in(batch, predecessors, scope, id)? {
+                Some(mut upload) if upload.info.as_ref() == Some(&info) => {
+                    upload.place.directory.table = table.number;
+                    uploads::attach(batch, upload.place, info, key, column);
+                }
+                Some(_) => return Err(unusable().into()),
+                // `--recover` did not find the file.
+                None => uploads::set_attachment(batch, &slice, &key, column, Some(id)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the finished uploads that await their rows, if `new` is the version with which a staging table replaces another.
+    pub(super) fn adopt_uploads(
+        &self,
+        batch: &mut Batch,
+        new: &TableDef,
+    ) -> Result<(), ApplyError> {
+        let replaced = self
+            .schema_of(new.number)
+            .and_then(|def| def.options.replaces);
+        let Some(old) = replaced.filter(|_| new.options.replaces.is_none()) else {
+            return Ok(());
+        };
+        for (place, at) in uploads::unattached_in(batch, old)? {
+            if self.layout.group_of(&place.directory.scope) == self.group
+                && let Some(mut upload) = uploads::get_at(batch, &place)?
+                && let UploadState::Unattached { uploader } = &upload.state
+            {
+                upload.place.directory.table = new.number;
+                if upload.info.is_some()
+                    && new.has_file_column()
+                    && uploads::get_at(batch, &upload.place)?.is_none()
+                {
+                    uploads::begin(batch, upload.place.clone(), uploader.clone(), at);
+                    uploads::put(batch, &upload);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn definitions(&self) -> impl Iterator<Item = &TableDef> {
+        self.schemas.values().map(|layouts| &**layouts.current())
     }
 
     pub(super) fn schema_of(&self, table: TableNumber) -> Option<&TableDef> {

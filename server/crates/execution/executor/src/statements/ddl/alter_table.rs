@@ -1,9 +1,11 @@
 //! ALTER TABLE. Each change creates a new schema version, and stored rows keep the version that they were written with.
+//!
+//! The statement runs in a schema transaction that has locked the table. No row changes while it is checked, and a failure discards
+//! every step.
 
-mod backfill;
 mod change_type;
 mod comparisons;
-mod not_null;
+mod default_per_row;
 mod one_rewrite;
 mod several;
 
@@ -12,19 +14,16 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use kalam_engine::Table;
 use kalam_model::object_name::check_new_identifier;
-use kalam_model::{Action, ColumnDef, ColumnId, SerialCounter, TableDef, TableId, TableKind};
+use kalam_model::{Action, ColumnId, SerialCounter, TableDef, TableId, TableKind};
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::COLUMNS_MAX;
 use kalam_sql::statement::{AlterTable, IfExists, NewColumn, NewOptions, TableRef};
-use kalam_store::stream_table;
+use kalam_store::{RowSearch, stream_table};
 
-use self::not_null::NullCheck;
-pub(super) use self::not_null::finds_null;
 use super::constraints::owner_column;
-use super::rollback::Rollback;
 use super::views::dependents;
 use super::{
     broken_dependents, column_definition, constraints, definition_change, rename_dependents,
@@ -74,16 +73,7 @@ pub(crate) async fn run(
             _ => alter(env, reference, &table, change).await,
         }
     });
-    let outcome = if may_take_several_commands(&table, change) || rewrites(env, &table, change)? {
-        let outcome = env.audited_steps("ALTER_TABLE", &target, altering).await?;
-        if matches!(outcome, Outcome::Altered(_)) {
-            env.audit("ALTER_TABLE", &target, "success").await?;
-        }
-        outcome
-    } else {
-        env.audited("ALTER_TABLE", &target, altering).await?
-    };
-    match outcome {
+    match env.audited("ALTER_TABLE", &target, altering).await? {
         Outcome::Unchanged(message) => Ok(env.message(message)),
         Outcome::Altered(table) => {
             let id = &table.def.id;
@@ -108,26 +98,6 @@ pub(crate) async fn run(
     }
 }
 
-/// Returns whether the change may still check or fill rows after its first command, and be undone if that fails.
-fn may_take_several_commands(table: &Table, change: &AlterTable) -> bool {
-    match change {
-        AlterTable::AddColumn { column, .. } => {
-            !column.nullable
-                || column.default.is_some()
-                || column.generation.is_some()
-                || !column.constraints.is_empty()
-        }
-        AlterTable::ModifyColumn { nullable, .. } => *nullable == Some(false),
-        AlterTable::SetNullable { nullable, .. } => !nullable,
-        AlterTable::DropColumn { name, cascades, .. } => {
-            *cascades || constraints::is_indexed(table, name)
-        }
-        AlterTable::Constraint(_) | AlterTable::Several(_) => true,
-        AlterTable::SetOptions(options) => options.owner_column.is_some(),
-        _ => false,
-    }
-}
-
 async fn alter(
     env: &StatementEnv<'_>,
     reference: &TableRef,
@@ -138,17 +108,16 @@ async fn alter(
         return Box::pin(one_rewrite::alter(env, table, &[change])).await;
     }
     let outcome = match change {
-        AlterTable::AddColumn {
-            column: new,
-            if_exists,
-        } if table.def.column_index(&new.name).is_none() => {
+        AlterTable::AddColumn { column: new, .. }
+            if table.def.column_index(&new.name).is_none() =>
+        {
             check_new_identifier(&new.name)?;
             let column = column_definition::define(env, table.def.next_column, new)?;
-            if backfill::is_needed(&column)? {
-                backfill::add_column(env, reference, new, &column, *if_exists).await?
-            } else {
-                apply(env, reference, change).await?
+            if default_per_row::is_needed(&column)? && finds_null(env, table, column.id).await? {
+                default_per_row::check_possible(table, &column)?;
+                return Box::pin(one_rewrite::alter(env, table, &[change])).await;
             }
+            apply(env, reference, change).await?
         }
         AlterTable::DropColumn {
             name,
@@ -205,8 +174,10 @@ async fn alter(
         }
         _ => apply(env, reference, change).await?,
     };
-    if let (AlterTable::AddColumn { column, .. }, Outcome::Altered(table)) = (change, &outcome) {
-        Box::pin(constraints::add_to_column(env, reference, table, column)).await?;
+    if let (AlterTable::AddColumn { column, .. }, Outcome::Altered(_)) = (change, &outcome) {
+        for new in &column.constraints {
+            Box::pin(constraints::add(env, reference, new)).await?;
+        }
     }
     Ok(outcome)
 }
@@ -228,40 +199,46 @@ pub(super) enum Outcome {
     Altered(Arc<Table>),
 }
 
-/// Commits one change as a new version of the table.
+/// Stores one change as a new version of the table.
 pub(super) async fn apply(
     env: &StatementEnv<'_>,
     reference: &TableRef,
     change: &AlterTable,
 ) -> Result<Outcome, Error> {
-    let mut rollback = Rollback::default();
-    let outcome = apply_with_retries(env, reference, change, &mut rollback).await;
-    rollback.finish(outcome.is_err()).await;
-    outcome
+    let table = tables::target_table(env, reference)?;
+    let (def, check) = match plan_change(env, &table, change)? {
+        PlannedChange::Nothing(message) => return Ok(Outcome::Unchanged(message)),
+        PlannedChange::Changed { def, check } => (*def, check),
+    };
+    if let Some(NullCheck { column, violation }) = check
+        && finds_null(env, &table, column).await?
+    {
+        return Err(violation);
+    }
+    let altered = definition_change::alter_table(env, def).await?;
+    Ok(Outcome::Altered(altered))
 }
 
-async fn apply_with_retries(
+/// Searches the unexpired rows of every scope. If the table does not have the column yet, any row counts.
+pub(super) async fn finds_null(
     env: &StatementEnv<'_>,
-    reference: &TableRef,
-    change: &AlterTable,
-    rollback: &mut Rollback,
-) -> Result<Outcome, Error> {
-    for _ in 0..ATTEMPTS_MAX {
-        let table = tables::target_table(env, reference)?;
-        let (def, check) = match plan_change(env, &table, change)? {
-            PlannedChange::Nothing(message) => return Ok(Outcome::Unchanged(message)),
-            PlannedChange::Changed { def, check } => (*def, check),
-        };
-        let altered = match check {
-            Some(check) => not_null::alter(env, &table, def, check, rollback).await,
-            None => definition_change::alter_table(env, def).await,
-        };
-        match altered {
-            Err(Error::Engine(kalam_engine::Error::Conflict)) => {}
-            altered => return altered.map(Outcome::Altered),
-        }
-    }
-    Err(Error::Conflict)
+    table: &Table,
+    column: ColumnId,
+) -> Result<bool, Error> {
+    let search = RowSearch {
+        snapshot: env.state.engine.snapshot(),
+        layouts: Arc::clone(&table.layouts),
+        null_column: table.def.position_of(column),
+        now: env.now,
+    };
+    env.blocking(move || search.finds()).await
+}
+
+/// A column that must have a value in every existing row.
+struct NullCheck {
+    column: ColumnId,
+    /// The error to report if a row has no value.
+    violation: Error,
 }
 
 /// A change that is validated but not yet committed.
@@ -298,14 +275,6 @@ fn plan_change(
 ) -> Result<PlannedChange, Error> {
     let mut def = next_version(env, table);
     let check = match change {
-        AlterTable::AddColumn { column, .. } if is_half_added(env, &def, column)? => {
-            set_nullable(table, &mut def, &column.name, false)?.map(|check| NullCheck {
-                violation: Error::NoValueForRows {
-                    column: column.name.clone(),
-                },
-                ..check
-            })
-        }
         AlterTable::AddColumn { column, if_exists } => {
             if def.column_index(&column.name).is_some() {
                 return match if_exists {
@@ -440,25 +409,7 @@ fn rewrites(env: &StatementEnv<'_>, table: &Table, change: &AlterTable) -> Resul
     }
 }
 
-/// Returns whether the table has the column, but an earlier ADD COLUMN has not finished making it NOT NULL.
-fn is_half_added(env: &StatementEnv<'_>, def: &TableDef, new: &NewColumn) -> Result<bool, Error> {
-    let Some(existing) = def.column_index(&new.name).map(|index| &def.columns[index]) else {
-        return Ok(false);
-    };
-    if !def.options.pending_not_null.contains(&existing.id) {
-        return Ok(false);
-    }
-    let defined = column_definition::define(env, existing.id, new)?;
-    // The earlier statement may have run before an upgrade.
-    let finished = ColumnDef {
-        nullable: false,
-        sql_version: defined.sql_version,
-        ..existing.clone()
-    };
-    Ok(defined == finished)
-}
-
-/// Adds a column to `def`. Existing rows get the default as evaluated now, unless the default needs a backfill.
+/// Adds a column to `def`. Existing rows get the default as evaluated now, unless it differs per row.
 fn add_column(
     env: &StatementEnv<'_>,
     def: &mut TableDef,
@@ -473,7 +424,7 @@ fn add_column(
         ));
     }
     let mut column = column_definition::define(env, def.next_column, new)?;
-    if !backfill::is_needed(&column)? {
+    if !default_per_row::is_needed(&column)? {
         column.initial = column_definition::default_value(env, &column)?;
     }
     let check = (!column.nullable && column.initial.is_null()).then(|| NullCheck {
@@ -528,9 +479,7 @@ fn set_nullable(
         });
     }
     let was = std::mem::replace(&mut def.columns[index].nullable, nullable);
-    if nullable {
-        def.options.pending_not_null.remove(&id);
-    }
+    def.options.pending_not_null.remove(&id);
     Ok((was && !nullable).then(|| NullCheck {
         column: id,
         violation: Error::NullsPresent {

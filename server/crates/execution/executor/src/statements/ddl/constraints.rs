@@ -2,7 +2,7 @@
 //!
 //! `definition` resolves a constraint and `names` names it. `add` adds one to a table that has rows, which
 //! `existing_rows` searches. `remove` drops constraints, and `column_changes` keeps them in step with their columns.
-//! `new_column` adds the constraints of ADD COLUMN, and `owner_column` defines the column that names a row's owner.
+//! `owner_column` defines the column that names a row's owner.
 //! `primary_key` adds and drops a primary key, and `rename` gives a constraint or its index another name.
 
 mod add;
@@ -10,7 +10,6 @@ mod column_changes;
 mod definition;
 pub(crate) mod existing_rows;
 mod names;
-mod new_column;
 pub(super) mod owner_column;
 mod primary_key;
 mod remove;
@@ -28,10 +27,9 @@ use kalam_query_runtime::Error;
 use kalam_sql::parse::constraint::{ConstraintChange, NewConstraint, NewRule};
 use kalam_sql::statement::{IfExists, TableRef};
 
-pub(super) use self::add::replace_foreign_key_index;
+pub(super) use self::add::{add, replace_foreign_key_index};
 pub(super) use self::column_changes::{drop_checks, follow_column_changes, is_indexed};
 use self::names::Names;
-pub(super) use self::new_column::add_to_column;
 pub(super) use self::remove::{
     check_unreferenced, drop_from_copy, release_column, release_indexes, release_references,
     release_tables,
@@ -62,7 +60,7 @@ pub(super) async fn alter(
     change: &ConstraintChange,
 ) -> Result<Outcome, Error> {
     match change {
-        ConstraintChange::Add(new) => drop(add::add(env, reference, new).await?),
+        ConstraintChange::Add(new) => add(env, reference, new).await?,
         ConstraintChange::Validate { name } => add::validate(env, reference, name).await?,
         ConstraintChange::Rename { from, to } => {
             rename::constraint(env, reference, from, to).await?
@@ -75,7 +73,7 @@ pub(super) async fn alter(
             let (name, columns) =
                 rename::index_to_constraint(env, reference, index, name.as_deref()).await?;
             if *is_primary_key {
-                add::add(
+                add(
                     env,
                     reference,
                     &NewConstraint {

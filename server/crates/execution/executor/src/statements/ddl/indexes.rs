@@ -90,7 +90,7 @@ async fn create(env: &StatementEnv<'_>, statement: &CreateIndex) -> Result<State
             .await
         {
             Ok(index) => {
-                wait_for_leader(env, &table.def.id, &index).await?;
+                wait_until_ready(env, &table.def.id, &index).await?;
                 let mut result = env.message(format!("Index '{full_name}' created successfully"));
                 if let Some(notice) = mapping_notice(&table, &index) {
                     result.notify(Severity::Notice, notice);
@@ -200,7 +200,7 @@ async fn exists(
         return Err(Error::already_exists("index", &existing.name));
     }
     if existing.state == IndexState::Building {
-        wait_for_leader(env, &table.def.id, existing).await?;
+        wait_until_ready(env, &table.def.id, existing).await?;
     }
     let mut result = env.message(format!(
         "Index '{}.{}' already exists",
@@ -213,13 +213,20 @@ async fn exists(
     Ok(result)
 }
 
-/// Waits for the build of an index, which in a cluster runs on the leader.
-pub(super) async fn wait_for_leader(
+/// Waits until an index is ready. A schema transaction builds it itself. Otherwise a job does, which in a cluster runs on the leader.
+pub(super) async fn wait_until_ready(
     env: &StatementEnv<'_>,
     table: &TableId,
     index: &IndexDef,
 ) -> Result<(), Error> {
-    if env.state.engine.cluster().is_some() {
+    let engine = &env.state.engine;
+    if index.state == IndexState::Ready {
+        Ok(())
+    } else if engine.is_private() {
+        Ok(env
+            .with_deadline(Box::pin(engine.build_index(index)))
+            .await??)
+    } else if engine.cluster().is_some() {
         forwarding::wait_for_index(env, table, index).await
     } else {
         wait_until_built(env, table, index).await

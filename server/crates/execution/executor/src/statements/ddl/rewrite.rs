@@ -1,15 +1,15 @@
-//! The changes that replace every row of a table through a [`TableRewrite`]: a new type, a generated column, a new or dropped primary key, and a COPY
-//! that exceeds one write.
+//! The changes that replace every row of a table through a [`TableRewrite`]: a new type, a column with a value per row, and a new
+//! or dropped primary key. Large writes share the steps around the copy.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kalam_engine::cluster::Target;
-use kalam_engine::{ReadView, RowSource, Table, TableRewrite};
+use kalam_engine::{Engine, ReadView, RowChunks, Table, TableRewrite};
 use kalam_link_core::quote;
 use kalam_model::{
-    ColumnId, ConstraintKind, IndexDef, IndexState, Rejection, Row, SeqId, TableDef, TableKind,
-    TableOptions, Timestamp, Value, user_column,
+    Caller, ColumnId, ConstraintKind, ConstraintState, IndexDef, IndexState, Rejection, Role, Row,
+    Scope, SeqId, TableDef, TableId, TableKind, TableOptions, Timestamp, Value, user_column,
 };
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::constraint_checks::check_row;
@@ -27,42 +27,13 @@ use crate::statements::{cold_tier, commit, forwarding};
 pub(super) type Conversions = BTreeMap<ColumnId, Expr>;
 
 /// Returns the property that keeps a table from being rewritten, if it has one.
-pub(super) fn obstacle(
-    env: &StatementEnv<'_>,
-    table: &Table,
-) -> Result<Option<&'static str>, Error> {
-    let (engine, def) = (&env.state.engine, &table.def);
-    let catalog = engine.catalog();
-    // A view follows a renamed column through the table's history, which a rewrite does not keep.
-    let mut bindings = catalog.views().filter_map(|view| view.binding(&def.id));
-    let has_old_names = bindings.any(|one| {
-        one.columns.iter().any(|name| {
-            one.resolve(name, &table.history)
-                .is_some_and(|column| column.name != *name)
-        })
-    });
-    let obstacles = [
-        (def.kind == TableKind::Stream, "a STREAM table"),
-        (def.has_file_column(), "a table with a FILE column"),
-        (
-            table
-                .indexes
-                .iter()
-                .any(|index| index.state != IndexState::Ready),
-            "a table with an unfinished index",
-        ),
-        (
-            catalog.has_streams(&engine.snapshot(), def.number)?,
-            "a table that a topic or a connector uses",
-        ),
-        (
-            has_old_names,
-            "a table with a view from before RENAME COLUMN",
-        ),
-    ];
-    Ok(obstacles
-        .into_iter()
-        .find_map(|(applies, name)| applies.then_some(name)))
+pub(crate) fn obstacle(table: &Table) -> Option<&'static str> {
+    if table.def.kind == TableKind::Stream {
+        return Some("a STREAM table");
+    }
+    (table.indexes.iter())
+        .any(|index| index.state != IndexState::Ready)
+        .then_some("a table with an unfinished index")
 }
 
 /// Gives a table a new definition and new indexes, and returns the result. `change` and `hint` describe the statement for a table
@@ -74,43 +45,91 @@ pub(super) async fn run(
     conversions: &Conversions,
     (change, hint): (&str, &str),
 ) -> Result<Arc<Table>, Error> {
-    if let Some(obstacle) = obstacle(env, table)? {
+    if let Some(obstacle) = obstacle(table) {
         return Err(Error::Unsupported {
             what: format!("{change} in {obstacle}"),
             hint: Some(hint.to_owned()),
         });
     }
-    let old = &table.def;
+    let (engine, old) = (&env.state.engine, &*table.def);
     check_references(env, old, &new, conversions)?;
     let indexes = Vec::from_iter(indexes.into_iter().map(|index| index.with_case_rules(&new)));
     let target = Table::of(new.clone());
-    let rewrite =
-        TableRewrite::begin(&env.state.engine, table, new, indexes, RowSource::Original).await?;
-    let (snapshot, mut cold) = (
-        env.state.engine.snapshot(),
-        SliceLister::new(old.number, SlicesWith::Segments),
-    );
-    let has_cold_rows = env
-        .blocking(move || Ok(!cold.next_page(&snapshot)?.is_empty()))
-        .await?;
-    let filling = async {
-        let convert = |row| new_row(env, (old, row), &target, rewrite.staging(), conversions);
-        match env.with_deadline(rewrite.copy_rows(convert)).await?? {
-            None => finish(env, &rewrite).await,
-            Some(Rejection::DuplicateKey { .. }) => Err(Error::duplicate_key(&target.def, None)),
-            Some(other) => Err(commit::check_retryable(other, env, None)
-                .err()
-                .unwrap_or(Error::Conflict)),
+    let mut rewrite = TableRewrite::begin(engine, table, new, indexes).await?;
+    let mut chunks = RowChunks::start(engine.snapshot(), table, (0..old.columns.len()).collect());
+    while let Some(chunk) = env.with_deadline(chunks.next_chunk()).await?? {
+        env.check_time()?;
+        // `CURRENT_USER()` returns the owner of the rows.
+        let caller = match &chunk.scope {
+            Scope::Shared => env.caller.clone(),
+            Scope::User(owner) => Caller::new(owner.clone(), Role::Dba),
+        };
+        let as_owner = StatementEnv {
+            caller: &caller,
+            ..env.clone()
+        };
+        for (seq, row) in chunk.rows {
+            let row = new_row(
+                &as_owner,
+                (old, row),
+                &target,
+                rewrite.staging(),
+                conversions,
+            )?;
+            if let Some(rejection) = rewrite.write(&chunk.scope, Some(seq), row).await? {
+                return Err(rejected(env, &target.def, rejection));
+            }
         }
-    };
-    let result = filling.await;
-    rewrite.cancel().await;
-    let table = result?;
-    // The change is committed, so the statement must not fail.
-    if has_cold_rows && let Err(error) = Box::pin(flush(env, &table.def)).await {
-        tracing::warn!(%error, table = %old.id, "the rows of a rewritten table stay in the hot tier until its next flush");
+    }
+    let finished = rewrite.finish().await?;
+    let table = finished.map_err(|rejection| rejected(env, &target.def, rejection))?;
+    for (constraint, _) in Vec::from_iter(table.def.foreign_keys()) {
+        if constraint.state == ConstraintState::Valid {
+            existing_rows::check(env, &table, constraint).await?;
+        }
     }
     Ok(table)
+}
+
+/// Returns the error for a rejected row of the rewrite of `table`.
+pub(crate) fn rejected(env: &StatementEnv<'_>, table: &TableDef, rejection: Rejection) -> Error {
+    match rejection {
+        Rejection::DuplicateKey { .. } => Error::duplicate_key(table, None),
+        Rejection::ValuesTooLong { index, .. } => {
+            kalam_engine::Error::ValuesTooLong { index }.into()
+        }
+        other => commit::check_retryable(other, env, None)
+            .err()
+            .unwrap_or(Error::Conflict),
+    }
+}
+
+/// Returns the tables that have cold rows on the node, and that the transaction of the `private` engine has rewritten.
+pub(crate) fn tables_to_flush(private: &Engine, node: &Engine) -> Result<Vec<TableId>, Error> {
+    let (ReadView { snapshot, catalog }, changed) = (ReadView::now(node), private.catalog());
+    let mut rewritten = Vec::new();
+    for new in changed.tables() {
+        if catalog.table_by_number(new.def.number).is_none()
+            && let Some(old) = catalog.tables().find(|old| old.def.is_same_table(&new.def))
+        {
+            let mut cold = SliceLister::new(old.def.number, SlicesWith::Segments);
+            let page = cold
+                .next_page(&snapshot)
+                .map_err(kalam_engine::Error::from)?;
+            rewritten.extend((!page.is_empty()).then(|| new.def.id.clone()));
+        }
+    }
+    Ok(rewritten)
+}
+
+/// Returns the copied rows to the cold tier, where they need less disk space and quota. The change has been committed, so a
+/// failure is only logged.
+pub(crate) async fn flush(env: &StatementEnv<'_>, tables: &[TableId]) {
+    for table in tables {
+        if let Err(error) = Box::pin(flush_table(env, table)).await {
+            tracing::warn!(%error, %table, "the rows of a rewritten table stay in the hot tier until its next flush");
+        }
+    }
 }
 
 /// Fails if a foreign key references a key or a column that changes.
@@ -146,9 +165,8 @@ fn check_references(
     Ok(())
 }
 
-/// Returns the copied rows to the cold tier, where they need less disk space and quota.
-async fn flush(env: &StatementEnv<'_>, table: &TableDef) -> Result<(), Error> {
-    let (namespace, name) = (table.id.namespace.to_string(), table.id.name.to_string());
+async fn flush_table(env: &StatementEnv<'_>, table: &TableId) -> Result<(), Error> {
+    let (namespace, name) = (table.namespace.to_string(), table.name.to_string());
     let sql = format!(
         "STORAGE FLUSH TABLE {}",
         quote::qualified(&namespace, &name)
@@ -167,48 +185,6 @@ async fn flush(env: &StatementEnv<'_>, table: &TableDef) -> Result<(), Error> {
     cold_tier::run(&env, &StorageStatement::Flush(tables))
         .await
         .map(drop)
-}
-
-/// Starts a load that is too large for one write. Returns `None` unless the caller is an administrator, and the table is an empty
-/// SHARED table without triggers.
-pub(crate) async fn begin_load(
-    env: &StatementEnv<'_>,
-    table: &Arc<Table>,
-) -> Result<Option<TableRewrite>, Error> {
-    let def = &table.def;
-    let is_plain = def.kind == TableKind::Shared
-        && def.triggers.iter().all(|one| one.is_disabled)
-        && obstacle(env, table)?.is_none();
-    if !env.caller.role.is_admin() || !is_plain || count_rows(env, def, 1).await? > 0 {
-        return Ok(None);
-    }
-    let mut new = TableDef::clone(def);
-    new.constraints
-        .iter_mut()
-        .for_each(|one| one.state = kalam_model::ConstraintState::Valid);
-    let indexes = table
-        .indexes
-        .iter()
-        .map(|index| IndexDef::clone(index))
-        .collect();
-    let rewrite =
-        TableRewrite::begin(&env.state.engine, table, new, indexes, RowSource::Client).await?;
-    if count_rows(env, def, 1).await? > 0 {
-        rewrite.cancel().await;
-        return Ok(None);
-    }
-    Ok(Some(rewrite))
-}
-
-/// Checks the remaining constraints of a filled staging table, and puts that table in place.
-pub(crate) async fn finish(
-    env: &StatementEnv<'_>,
-    rewrite: &TableRewrite,
-) -> Result<Arc<Table>, Error> {
-    for constraint in rewrite.unchecked_constraints() {
-        existing_rows::check(env, rewrite.staging(), &constraint).await?;
-    }
-    Ok(rewrite.finish().await?)
 }
 
 /// Counts the rows of all users, and stops at about `rows_max`.

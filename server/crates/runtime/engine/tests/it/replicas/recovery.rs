@@ -118,6 +118,7 @@ impl LostGroup {
             old_indexes: old.indexes.iter().map(|index| index.number).collect(),
             table,
             dependents: Vec::new(),
+            topics: Vec::new(),
         })));
     }
 

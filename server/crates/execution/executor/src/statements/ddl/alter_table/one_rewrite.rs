@@ -13,7 +13,7 @@ use kalam_sql::parse::constraint::ConstraintChange;
 use kalam_sql::statement::{AlterTable, IfExists};
 
 use super::{
-    KEY_CHANGE_HINT, Outcome, PlannedChange, backfill, change_type, plan_change, redefined,
+    KEY_CHANGE_HINT, Outcome, PlannedChange, change_type, default_per_row, plan_change, redefined,
 };
 use crate::statements::ddl::rewrite::{self, Conversions};
 use crate::statements::ddl::{column_definition, constraints};
@@ -22,6 +22,10 @@ use crate::statements::ddl::{column_definition, constraints};
 const GENERATED_COLUMN: (&str, &str) = (
     "a new generated column",
     "fill an ordinary column in a BEFORE trigger",
+);
+const DEFAULT_PER_ROW: (&str, &str) = (
+    "a new column whose default differs per row",
+    "add the column without DEFAULT, then use SET DEFAULT and UPDATE",
 );
 
 /// Returns whether a rewrite can make the change.
@@ -33,7 +37,8 @@ pub(super) fn can_include(
     Ok(match change {
         AlterTable::AddColumn { column, .. } if column.generation.is_none() => {
             let column = column_definition::define(env, table.def.next_column, column)?;
-            !backfill::is_needed(&column)? || backfill::default_per_row(&column)?.is_some()
+            !default_per_row::is_needed(&column)?
+                || default_per_row::check_possible(table, &column).is_ok()
         }
         AlterTable::Constraint(change) => matches!(
             change,
@@ -97,8 +102,11 @@ pub(super) async fn alter(
                         .column(copy.def.next_column)
                         .filter(|new| new.generation().is_none())
                     {
-                        let default = env.time_zone().scope(|| backfill::default_per_row(new))?;
-                        conversions.extend(default.map(|value| (new.id, value)));
+                        let default = env.time_zone().scope(|| default_per_row::expression(new))?;
+                        if let Some(default) = default {
+                            conversions.insert(new.id, default);
+                            description = DEFAULT_PER_ROW;
+                        }
                     }
                     copy = redefined(copy, *def);
                     if let AlterTable::AddColumn { column, .. } = change {

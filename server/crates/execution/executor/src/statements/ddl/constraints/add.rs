@@ -1,23 +1,11 @@
-//! Adds a constraint while other statements, on any node, keep writing to the table.
-//!
-//! A UNIQUE constraint is an index, which a job builds. A CHECK constraint or a foreign key takes these steps:
-//!
-//! 1. A foreign key gets an index, unless it has one.
-//! 2. A first schema version adds the constraint as `Validating`. From then on, no write can violate it.
-//! 3. The older rows are searched for a violation.
-//! 4. A second version makes the constraint `Valid`. It is committed only directly on top of the searched version.
-//!
-//! A failure removes the constraint again. After a crash, repeating the statement continues with the step it was at.
+//! Adds a constraint to a locked table, and validates a constraint while other statements keep writing.
 
 use std::sync::Arc;
 
 use kalam_engine::Error::Conflict;
-use kalam_engine::{Catalog, Engine, Table};
+use kalam_engine::{Catalog, Table};
 use kalam_link_core::ErrorCode;
-use kalam_model::IndexOrigin;
-use kalam_model::{
-    Constraint, ConstraintRule, ConstraintState, ForeignKey, IndexDef, IndexState, TableNumber,
-};
+use kalam_model::{Constraint, ConstraintRule, ConstraintState, ForeignKey, IndexDef, IndexOrigin};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_query_runtime::error::constraint::ConstraintError;
@@ -25,38 +13,23 @@ use kalam_sql::parse::constraint::{NewConstraint, NewRule};
 use kalam_sql::statement::TableRef;
 
 use super::names::Names;
-use super::{
-    check_count, check_index_count, definition, existing_rows, not_found, primary_key, remove,
-    unique_constraints,
-};
+use super::{check_count, check_index_count, definition, existing_rows, not_found, primary_key};
 use crate::statements::ddl::alter_table::{ATTEMPTS_MAX, next_version};
-use crate::statements::ddl::rollback::{Rollback, wait_for_queued_commands};
 use crate::statements::ddl::{indexes, tables};
 
-/// Adds a constraint, and returns its name.
-pub(super) async fn add(
+pub(crate) async fn add(
     env: &StatementEnv<'_>,
     reference: &TableRef,
     new: &NewConstraint,
-) -> Result<String, Error> {
-    for _ in 0..ATTEMPTS_MAX {
-        let table = tables::target_table(env, reference)?;
-        let mut rollback = Rollback::default();
-        let added = match &new.rule {
-            NewRule::Unique(columns) => add_unique(env, &table, new, columns).await,
-            NewRule::PrimaryKey(columns) => {
-                Box::pin(primary_key::add(env, reference, &table, new, columns)).await
-            }
-            _ => add_rule(env, reference, &table, new, &mut rollback).await,
-        };
-        rollback.finish(added.is_err()).await;
-        match added {
-            // The table was altered concurrently, or the name of an index was taken.
-            Err(Error::Engine(Conflict | kalam_engine::Error::Exists { .. })) => {}
-            added => return added,
+) -> Result<(), Error> {
+    let table = tables::target_table(env, reference)?;
+    match &new.rule {
+        NewRule::Unique(columns) => add_unique(env, &table, new, columns).await,
+        NewRule::PrimaryKey(columns) => {
+            Box::pin(primary_key::add(env, reference, &table, new, columns)).await
         }
+        _ => add_rule(env, &table, new).await,
     }
-    Err(Error::Conflict)
 }
 
 /// Checks the rows that predate a constraint, and marks it as valid.
@@ -92,78 +65,39 @@ pub(super) async fn add_unique(
     table: &Table,
     new: &NewConstraint,
     columns: &[String],
-) -> Result<String, Error> {
+) -> Result<(), Error> {
     let mut index = definition::unique_index(env, table, columns)?;
-    let unfinished = unique_constraints(table).find(|other| {
-        other.state == IndexState::Building
-            && other.is_equivalent(&index)
-            && has_name(new, &other.name)
-    });
-    let index = match unfinished.cloned() {
-        Some(unfinished) => IndexDef::clone(&unfinished),
-        None => {
-            let catalog = env.state.engine.catalog();
-            index.name = names_for(&catalog, table, new)?.of_unique(new, columns);
-            create_index(env, table, index).await?
-        }
-    };
-    match indexes::wait_for_leader(env, &table.def.id, &index).await {
+    index.name = names_for(&env.state.engine.catalog(), table, new)?.of_unique(new, columns);
+    let index = create_index(env, table, index).await?;
+    match indexes::wait_until_ready(env, &table.def.id, &index).await {
         Err(error) if error.code() == ErrorCode::ConstraintViolation => {
             let (name, cause) = (index.name, error.to_string());
             Err(ConstraintError::NotUnique { name, cause }.into())
         }
-        built => built.map(|()| index.name),
+        built => built,
     }
 }
 
-async fn add_rule(
-    env: &StatementEnv<'_>,
-    reference: &TableRef,
-    table: &Table,
-    new: &NewConstraint,
-    rollback: &mut Rollback,
-) -> Result<String, Error> {
+/// Adds a CHECK constraint or a foreign key.
+async fn add_rule(env: &StatementEnv<'_>, table: &Table, new: &NewConstraint) -> Result<(), Error> {
     let (engine, catalog) = (&env.state.engine, env.state.engine.catalog());
     let rule = definition::rule(env, &catalog, table, &new.rule)?;
-    let unfinished = table.def.constraints.iter().find(|one| {
-        one.state == ConstraintState::Validating && one.rule == rule && has_name(new, &one.name)
-    });
-    if let Some(unfinished) = unfinished.filter(|_| !new.is_not_valid) {
-        rollback.set(PendingConstraint::new(engine, table, &unfinished.name).revert());
-        validate(env, reference, &unfinished.name).await?;
-        return Ok(unfinished.name.clone());
-    }
-    let name = names_for(&catalog, table, new)?.of_rule(new, &rule);
     let mut constraint = Constraint {
-        name: name.clone(),
+        name: names_for(&catalog, table, new)?.of_rule(new, &rule),
         rule,
         state: ConstraintState::NotValid,
     };
     if !new.is_not_valid {
-        constraint.state = ConstraintState::Validating;
-        // Most failures are found here, before writers and subscribers are disturbed.
         existing_rows::check(env, table, &constraint).await?;
+        constraint.state = ConstraintState::Valid;
     }
     if let ConstraintRule::ForeignKey(key) = &constraint.rule {
         ensure_index(env, table, key).await?;
     }
     let mut def = next_version(env, table);
     def.constraints.push(constraint);
-    rollback.set(PendingConstraint::new(engine, table, &name).revert());
-    let committed = engine.alter_table(def).await;
-    if matches!(committed, Err(Conflict)) {
-        rollback.cancel();
-    }
-    committed?;
-    if !new.is_not_valid {
-        validate(env, reference, &name).await?;
-    }
-    Ok(name)
-}
-
-/// Returns whether the statement names its constraint `name`, or does not name it.
-fn has_name(new: &NewConstraint, name: &str) -> bool {
-    new.name.as_deref().is_none_or(|written| written == name)
+    engine.alter_table(def).await?;
+    Ok(())
 }
 
 /// Returns the taken names, after checking that the table can get the constraint.
@@ -202,7 +136,7 @@ pub(crate) async fn replace_foreign_key_index(
     Ok(())
 }
 
-/// Waits until an index finds the children of a parent. The index outlasts a timeout, so that a retry can continue.
+/// Waits until an index finds the children of a parent.
 pub(super) async fn ensure_index(
     env: &StatementEnv<'_>,
     table: &Table,
@@ -221,7 +155,7 @@ pub(super) async fn ensure_index(
             create_index(env, table, index).await?
         }
     };
-    indexes::wait_for_leader(env, &table.def.id, &index).await
+    indexes::wait_until_ready(env, &table.def.id, &index).await
 }
 
 pub(super) async fn create_index(
@@ -231,34 +165,4 @@ pub(super) async fn create_index(
 ) -> Result<IndexDef, Error> {
     check_index_count(&table.def, table.indexes.len() + 1)?;
     Ok(env.state.engine.create_index(table, index).await?)
-}
-
-/// A constraint that a statement has added as `Validating`.
-struct PendingConstraint {
-    engine: Arc<Engine>,
-    table: TableNumber,
-    name: String,
-}
-
-impl PendingConstraint {
-    fn new(engine: &Arc<Engine>, table: &Table, name: &str) -> Self {
-        Self {
-            engine: Arc::clone(engine),
-            table: table.def.number,
-            name: name.to_owned(),
-        }
-    }
-
-    async fn revert(self) {
-        if let Err(error) = self.try_revert().await {
-            tracing::warn!(%error, "an unfinished ADD CONSTRAINT was not reverted, so its constraint still checks new writes");
-        }
-    }
-
-    async fn try_revert(&self) -> Result<bool, kalam_engine::Error> {
-        wait_for_queued_commands(&self.engine).await?;
-        let is_pending =
-            |one: &Constraint| one.name == self.name && one.state == ConstraintState::Validating;
-        remove::matching(&self.engine, self.table, &is_pending).await
-    }
 }

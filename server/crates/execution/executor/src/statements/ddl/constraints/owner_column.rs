@@ -72,8 +72,7 @@ pub(crate) fn check(def: &TableDef) -> Result<(), Error> {
     Err(Error::definition(&def.id, reason))
 }
 
-/// Waits until the table has the index that its version `next` needs. The index outlasts a timeout, so that a retry can
-/// continue.
+/// Waits until the table has the index that its version `next` needs.
 pub(crate) async fn ensure_index(
     env: &StatementEnv<'_>,
     table: &Table,
@@ -92,7 +91,7 @@ pub(crate) async fn ensure_index(
             add::create_index(env, table, index).await?
         }
     };
-    indexes::wait_for_leader(env, &table.def.id, &index).await
+    indexes::wait_until_ready(env, &table.def.id, &index).await
 }
 
 /// Drops the indexes that were created for former owner columns.

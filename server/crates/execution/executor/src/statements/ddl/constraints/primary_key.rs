@@ -1,13 +1,10 @@
-//! Adds and drops a primary key. Dropping one rewrites the table, and so does adding one to a large table.
+//! Adds and drops a primary key. Dropping one rewrites the table, and so does adding one to a large table or beside a FILE column.
 //!
-//! A smaller table gets its key in three steps. Other statements, on any node, keep writing during the first two.
+//! Another table gets its key in three steps, which leave its rows where they are.
 //!
 //! 1. The columns become NOT NULL.
 //! 2. A UNIQUE constraint with the key's name is added.
 //! 3. One schema version turns that constraint into the key, and drops the hidden column.
-//!
-//! A failure reverts the first two steps. Each leaves a valid table, so after a crash or a disconnect, repeating the statement
-//! continues with the next one.
 
 use std::sync::Arc;
 
@@ -40,7 +37,7 @@ pub(super) async fn drop_named(
     if !super::rename::is_key_name(&table, name) {
         return Ok(false);
     }
-    if cascades && rewrite::obstacle(env, &table)?.is_none() {
+    if cascades {
         let engine = &env.state.engine;
         for link in engine
             .catalog()
@@ -61,71 +58,53 @@ pub(super) async fn drop_named(
     Ok(true)
 }
 
-/// Adds the key, and returns its name.
 pub(super) async fn add(
     env: &StatementEnv<'_>,
     reference: &TableRef,
     table: &Arc<Table>,
     new: &NewConstraint,
     columns: &[String],
-) -> Result<String, Error> {
+) -> Result<(), Error> {
     let name = (new.name.clone()).unwrap_or_else(|| table.def.primary_key_name());
     let keyed = with_key(env, table, &name, columns)?;
     let rows_max = ENTRIES_MAX / (table.indexes.len() as u64 + 1);
-    if rewrite::obstacle(env, table)?.is_none()
-        && rewrite::count_rows(env, &table.def, rows_max).await? >= rows_max
+    // The records of uploads contain the keys of their rows.
+    if table.def.has_file_column()
+        || rewrite::obstacle(table).is_none()
+            && rewrite::count_rows(env, &table.def, rows_max).await? >= rows_max
     {
         let new = super::add_to_copy(env, Table::clone(table), std::slice::from_ref(new))?;
         let description = ("adding a primary key", KEY_CHANGE_HINT);
         rewrite::run(env, table, new, &Conversions::new(), description).await?;
-        return Ok(name);
+        return Ok(());
     }
-    let mut nullable = Vec::from_iter(keyed.key_indexes().map(|at| &keyed.columns[at]));
-    nullable.retain(|column| column.nullable);
-    let set_nullable = |name: &str, nullable| AlterTable::SetNullable {
-        name: name.to_owned(),
-        nullable,
-    };
-    let has_index = table.indexes.iter().any(|one| one.becomes_key_of(&keyed));
-    let mut adds_index = false;
-    let steps = async {
-        for column in &nullable {
-            alter_table::apply(env, reference, &set_nullable(&column.name, false)).await?;
-        }
-        if !has_index {
-            let unique = NewConstraint {
-                name: Some(name.clone()),
-                rule: NewRule::Unique(columns.to_vec()),
-                is_not_valid: false,
-            };
-            add_unique(env, table, &unique, columns).await?;
-            adds_index = true;
-        }
-        let table = tables::target_table(env, reference)?;
-        check_size(env, Arc::clone(&table)).await?;
-        let def = with_key(env, &table, &name, columns)?;
+    let key_columns = keyed.columns.iter().filter(|one| keyed.is_key(one.id));
+    for column in Vec::from_iter(key_columns) {
+        let name = column.name.clone();
         // A recovery can bring back a row that predates NOT NULL, and `apply` must find a key for every row.
-        for (id, column) in def.primary_key.iter().zip(columns) {
-            if alter_table::finds_null(env, &def, *id).await? {
-                let column = column.clone();
-                return Err(Error::NullsPresent { column });
-            }
+        if alter_table::finds_null(env, &*tables::target_table(env, reference)?, column.id).await? {
+            return Err(Error::NullsPresent { column: name });
         }
-        definition_change::alter_table(env, def).await
-    };
-    let Err(error) = steps.await else {
-        return Ok(name);
-    };
-    // A concurrent statement may have added a key meanwhile.
-    if tables::target_table(env, reference)?.def.has_hidden_key() {
-        if adds_index {
-            remove::by_name(env, reference, &name, false).await?;
-        }
-        for column in &nullable {
-            alter_table::apply(env, reference, &set_nullable(&column.name, true)).await?;
+        if column.nullable {
+            let not_null = AlterTable::SetNullable {
+                name,
+                nullable: false,
+            };
+            alter_table::apply(env, reference, &not_null).await?;
         }
     }
-    Err(error)
+    if !table.indexes.iter().any(|one| one.becomes_key_of(&keyed)) {
+        let unique = NewConstraint {
+            name: Some(name.clone()),
+            rule: NewRule::Unique(columns.to_vec()),
+            is_not_valid: false,
+        };
+        add_unique(env, table, &unique, columns).await?;
+    }
+    let table = tables::target_table(env, reference)?;
+    check_size(env, Arc::clone(&table)).await?;
+    let def = with_key(env, &table, &name, columns)?;
+    definition_change::alter_table(env, def).await.map(drop)
 }
 
 /// Returns the next version of the table, with the key. Its columns stay nullable if they are, which `apply` rejects.
@@ -168,11 +147,6 @@ fn check_table(table: &Table, key_name: &str) -> Result<(), Error> {
         ("a table that has one", KEY_CHANGE_HINT)
     } else if table.def.kind == TableKind::Stream {
         ("a STREAM table", "declare the key in CREATE TABLE")
-    } else if table.def.has_file_column() {
-        (
-            "a table with a FILE column",
-            "declare the key in CREATE TABLE",
-        )
     } else if indexes.any(|index| index.name != key_name && index.blocks_key_change()) {
         (
             "a table with a full-text index or an unfinished index",

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kalam_engine::Error::{Conflict, IndexNotFound, NeededByConstraint, NeededByPolicy};
+use kalam_engine::Error::{IndexNotFound, NeededByConstraint, NeededByPolicy};
 use kalam_engine::{Catalog, Engine, ForeignKeyLink, Table};
 use kalam_model::IndexDef;
 use kalam_model::{
@@ -13,7 +13,6 @@ use kalam_query_runtime::Error;
 use kalam_sql::statement::{IfExists, TableRef};
 
 use super::unique_constraints;
-use crate::statements::ddl::alter_table::ATTEMPTS_MAX;
 use crate::statements::ddl::tables;
 
 /// Drops a constraint other than the primary key. Returns false if the table has none with this name.
@@ -189,47 +188,25 @@ fn links_to(
     from_others.cloned().collect()
 }
 
-/// Drops the indexes that unfinished constraints have left on a column.
-pub(super) async fn indexes_of_column(
-    engine: &Engine,
-    table: &Table,
-    column: ColumnId,
-) -> Result<(), kalam_engine::Error> {
-    for index in &table.indexes {
-        if !index.origin.is_statement() && index.has_column(column) {
-            ignore_if_needed(engine.drop_index(index).await)?;
-        }
-    }
-    Ok(())
-}
-
 /// Drops the CHECK constraint or foreign key that `is_removed` selects. Returns whether there was one.
 pub(super) async fn matching(
     engine: &Engine,
     table: TableNumber,
     is_removed: &(dyn Fn(&Constraint) -> bool + Sync),
 ) -> Result<bool, kalam_engine::Error> {
-    for _ in 0..ATTEMPTS_MAX {
-        let Some(current) = engine.catalog().table_by_number(table).cloned() else {
-            return Ok(false);
-        };
-        let mut def = TableDef::clone(&current.def);
-        let Some(position) = def.constraints.iter().position(is_removed) else {
-            return Ok(false);
-        };
-        let removed = def.constraints.remove(position);
-        def.schema_version += 1;
-        def.updated_at = Timestamp::now();
-        match engine.alter_table(def).await {
-            Err(Conflict) => {}
-            altered => {
-                return drop_index_of(engine, &*altered?, &removed)
-                    .await
-                    .map(|()| true);
-            }
-        }
-    }
-    Err(Conflict)
+    let Some(current) = engine.catalog().table_by_number(table).cloned() else {
+        return Ok(false);
+    };
+    let mut def = TableDef::clone(&current.def);
+    let Some(position) = def.constraints.iter().position(is_removed) else {
+        return Ok(false);
+    };
+    let removed = def.constraints.remove(position);
+    def.schema_version += 1;
+    def.updated_at = Timestamp::now();
+    let altered = engine.alter_table(def).await?;
+    drop_index_of(engine, &altered, &removed).await?;
+    Ok(true)
 }
 
 /// Drops the index that a removed foreign key had created.
