@@ -21,6 +21,8 @@ mod harness;
 mod hints;
 mod http;
 mod index_build_crash;
+#[cfg(target_os = "linux")]
+mod large_migration;
 mod large_writes;
 mod malformed_input;
 mod many_users;
