@@ -330,6 +330,13 @@ pub enum Error {
     #[error("the statement writes more than {bytes_max} bytes")]
     StatementTooLarge { bytes_max: usize },
     #[error(
+        "the statement writes more than one command can hold, and a rewrite of its table cannot {obstacle}"
+    )]
+    NotRewritable {
+        obstacle: &'static str,
+        hint: &'static str,
+    },
+    #[error(
         "the statement adds more than {} entries to full-text indexes",
         kalam_store::index::COMMAND_POSTINGS_MAX
     )]
@@ -537,7 +544,9 @@ impl Error {
             | Self::Evicted
             | Self::SpillSpace { .. }
             | Self::UnsentResponses { .. } => ErrorCode::ResultTooLarge,
-            Self::RequestTooLarge { .. } => ErrorCode::StatementTooLarge,
+            Self::RequestTooLarge { .. } | Self::NotRewritable { .. } => {
+                ErrorCode::StatementTooLarge
+            }
             Self::RequestMemory | Self::RetainedMemory | Self::ReturningMemory => {
                 ErrorCode::RateLimitExceeded
             }
@@ -635,7 +644,7 @@ impl Error {
             Self::Conflict => Some("try again".to_owned()),
             Self::ResultChanged => Some("run the whole transaction again".to_owned()),
             Self::OtherUsersRows { table } => Some(format!(
-                "write for everyone with EXECUTE FOR ALL USERS (…), and read all rows from all_users('{table}'); for your own rows, \
+                "write for everyone with EXECUTE FOR ALL USERS (…), or outside routines and WITH with kalam.user_rows = 'all', and read all rows from all_users('{table}'); for your own rows, \
                  use EXECUTE AS USER, or ALTER USER … SET kalam.user_rows = 'own'"
             )),
             Self::ScanConflict { table } => Some(format!(
@@ -665,6 +674,7 @@ impl Error {
                 "write fewer rows per statement: repeat DELETE … LIMIT or UPDATE … LIMIT, or delete all rows with TRUNCATE"
                     .to_owned(),
             ),
+            Self::NotRewritable { hint, .. } => Some((*hint).to_owned()),
             Self::ParamsWithBatch { .. } => Some(
                 "send one statement with its parameters, or put all statements between BEGIN and COMMIT"
                     .to_owned(),

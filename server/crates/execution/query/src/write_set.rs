@@ -19,7 +19,8 @@ use std::sync::Arc;
 use kalam_engine::{ReadView, Table};
 use kalam_link_core::SeqId;
 use kalam_model::{
-    EncodedRows, IndexDef, IndexValues, Row, RowKey, Scope, TableKind, Timestamp, is_provisional,
+    EncodedRows, IndexDef, IndexValues, Row, RowKey, Scope, SeqRange, TableKind, Timestamp,
+    is_provisional,
 };
 use kalam_query_runtime::Error;
 use kalam_store::index::IndexEntries;
@@ -46,6 +47,8 @@ pub struct WriteSet {
     pub arbiters: BTreeSet<String>,
     /// `None` unless a written table has triggers.
     pub triggers: Option<Box<TriggerState>>,
+    /// The rows that an UPDATE or DELETE may change, if the write set is a part of a large write.
+    pub target_seqs: Option<SeqRange>,
 }
 
 /// The pending writes to one slice.
@@ -147,6 +150,7 @@ impl WriteSet {
             slices: Vec::with_capacity(1),
             arbiters: BTreeSet::new(),
             triggers: None,
+            target_seqs: None,
             budget,
         }
     }

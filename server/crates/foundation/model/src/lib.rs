@@ -130,6 +130,6 @@ pub use timestamp::Timestamp;
 pub use transaction_read::{PROVISIONAL_SEQ_MIN, RangeRead, Read, SliceRead, is_provisional};
 pub use trigger::{TriggerDef, TriggerEvent, TriggerTiming};
 pub use upload::{Upload, UploadCommand, UploadId, UploadPlace, UploadState};
-pub use user::{Authentication, Impersonation, ProviderLink, Quota, UserRecord};
+pub use user::{Authentication, Impersonation, ProviderLink, Quota, UserRecord, UserRowsSetting};
 pub use versioned_msgpack::RecordError;
 pub use view::{TableBinding, ViewDef, WrittenQuery};

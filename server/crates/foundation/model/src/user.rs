@@ -49,9 +49,45 @@ pub struct UserRecord {
     /// Whether `kalam.user_rows` is `own`, with which an administrator writes per-user tables as any user does.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub uses_own_rows: bool,
+    /// Whether `kalam.user_rows` is `all`. It excludes `uses_own_rows`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub uses_all_rows: bool,
+}
+
+/// A value of `kalam.user_rows`, which says whose rows of a per-user table an administrator's write means.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UserRowsSetting {
+    Own,
+    All,
+}
+
+impl UserRowsSetting {
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::Own, Self::All]
+            .into_iter()
+            .find(|one| one.as_str() == name)
+    }
+
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Own => "own",
+            Self::All => "all",
+        }
+    }
 }
 
 impl UserRecord {
+    #[must_use]
+    pub const fn user_rows(&self) -> Option<UserRowsSetting> {
+        match (self.uses_own_rows, self.uses_all_rows) {
+            (true, _) => Some(UserRowsSetting::Own),
+            (false, true) => Some(UserRowsSetting::All),
+            (false, false) => None,
+        }
+    }
+
     #[must_use]
     pub fn verified_email(&self) -> Option<&str> {
         self.email.as_deref().filter(|_| self.is_email_verified)

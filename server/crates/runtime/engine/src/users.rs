@@ -331,8 +331,12 @@ impl Users {
                 self.set(id, now, |user| user.default_table_type.clone_from(&name))
                     .await
             }
-            AlterUser::UsesOwnRows(is_set) => {
-                self.set(id, now, |user| user.uses_own_rows = is_set).await
+            AlterUser::UserRows(rows) => {
+                self.set(id, now, |user| {
+                    user.uses_own_rows = rows == Some(kalam_model::UserRowsSetting::Own);
+                    user.uses_all_rows = rows == Some(kalam_model::UserRowsSetting::All);
+                })
+                .await
             }
             AlterUser::Storage(storage) => {
                 self.set(id, now, |user| user.storage_id = Some(storage.clone()))
@@ -585,6 +589,7 @@ fn new_record(id: UserId, authentication: Authentication, now: Timestamp) -> Use
         is_self_registered: false,
         default_table_type: None,
         uses_own_rows: false,
+        uses_all_rows: false,
     }
 }
 

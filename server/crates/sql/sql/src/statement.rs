@@ -601,8 +601,8 @@ pub enum AlterUser {
     Quota(Option<Quota>),
     /// The value of `kalam.table_type`. `None` resets it.
     TableType(Option<String>),
-    /// Whether `kalam.user_rows` is `own`.
-    UsesOwnRows(bool),
+    /// The value of `kalam.user_rows`. `None` resets it.
+    UserRows(Option<kalam_model::UserRowsSetting>),
 }
 
 impl std::fmt::Debug for AlterUser {
@@ -616,7 +616,7 @@ impl std::fmt::Debug for AlterUser {
             Self::ImpersonationGrant(change) => write!(f, "ImpersonationGrant({change:?})"),
             Self::Quota(quota) => write!(f, "Quota({quota:?})"),
             Self::TableType(name) => write!(f, "TableType({name:?})"),
-            Self::UsesOwnRows(is_set) => write!(f, "UsesOwnRows({is_set})"),
+            Self::UserRows(rows) => write!(f, "UserRows({rows:?})"),
             Self::Email(_) => f.write_str("Email(…)"),
         }
     }

@@ -288,6 +288,7 @@ fn account(authentication: Authentication) -> UserRecord {
         is_self_registered: false,
         default_table_type: None,
         uses_own_rows: false,
+        uses_all_rows: false,
     }
 }
 

@@ -364,8 +364,8 @@ impl Settings {
             .filter(|scale| *scale != "10")
     }
 
-    pub(crate) fn uses_own_rows(&self) -> bool {
-        self.value("kalam.user_rows") == Some("own")
+    pub(crate) fn user_rows(&self) -> Option<kalam_model::UserRowsSetting> {
+        kalam_model::UserRowsSetting::named(self.value("kalam.user_rows")?)
     }
 
     pub(crate) fn table_type(&self) -> Option<&str> {

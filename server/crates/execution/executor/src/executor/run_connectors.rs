@@ -67,7 +67,7 @@ impl Executor {
         }
         let mut meta = RequestMeta::default();
         // A source writes its owner's rows, and a tombstone may name a row that does not exist.
-        meta.settings.uses_own_rows = true;
+        meta.settings.user_rows = Some(kalam_model::UserRowsSetting::Own);
         // A node that loses the leadership leaves the records to the next leader.
         let env = StatementEnv {
             is_forwarded: true,

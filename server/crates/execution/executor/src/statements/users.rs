@@ -71,7 +71,7 @@ pub(crate) async fn alter(
         | AlterUser::Password(_)
         | AlterUser::OAuth(_)
         | AlterUser::Email(_)
-        | AlterUser::UsesOwnRows(_)
+        | AlterUser::UserRows(_)
         | AlterUser::Impersonation(_)
         | AlterUser::ImpersonationGrant(_) => {}
     }

@@ -82,7 +82,7 @@ fn row(user: UserRecord, engine: &Engine, now: Timestamp) -> Vec<Value> {
         Value::Boolean(user.is_email_verified),
         optional_text(user.default_table_type),
         optional_time(user.purged_at),
-        optional_text(user.uses_own_rows.then_some("own")),
+        optional_text(user.user_rows().map(kalam_model::UserRowsSetting::as_str)),
         Value::Boolean(user.role >= Role::Service && !user.is_isolated),
     ]
 }

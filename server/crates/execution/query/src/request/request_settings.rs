@@ -1,7 +1,7 @@
 //! The settings of a request, which travel with it to other nodes.
 
 use kalam_link_core::BytesEncoding;
-use kalam_model::Timestamp;
+use kalam_model::{Timestamp, UserRowsSetting};
 use kalam_sql::Zone;
 use serde::{Deserialize, Serialize};
 
@@ -25,8 +25,8 @@ pub struct RequestSettings {
     pub is_postgres_listener: bool,
     /// Whether the statement timeout is lifted, as it is for the DDL of a large dump.
     pub is_untimed: bool,
-    /// Whether the connection has set `kalam.user_rows` to `own`.
-    pub uses_own_rows: bool,
+    /// The value of `kalam.user_rows`, unless the account's applies.
+    pub user_rows: Option<UserRowsSetting>,
     /// Whether an administrator's query must not skip other accounts' rows: in the listener's transaction blocks and COPY TO.
     pub rejects_partial_reads: bool,
     /// The session's time zone.
@@ -43,6 +43,16 @@ impl RequestSettings {
         Self {
             bytes,
             ..Self::default()
+        }
+    }
+
+    /// Returns the settings for the statements after BEGIN MIGRATION.
+    #[must_use]
+    pub fn for_migration(self) -> Self {
+        Self {
+            is_untimed: true,
+            user_rows: self.user_rows.or(Some(UserRowsSetting::All)),
+            ..self
         }
     }
 }

@@ -22,6 +22,8 @@ pub struct RoutineContext {
     pub clears_journal_values: bool,
     /// Whether the server has generated the write, to maintain the journal of agent runs.
     pub is_journal_write: bool,
+    /// Whether the statement is a client's own, which can start again in a schema transaction.
+    pub is_top_level: bool,
 }
 
 impl RoutineContext {
@@ -35,6 +37,7 @@ impl RoutineContext {
         is_undo: false,
         clears_journal_values: false,
         is_journal_write: false,
+        is_top_level: false,
     };
 }
 

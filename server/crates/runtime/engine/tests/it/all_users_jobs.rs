@@ -93,6 +93,7 @@ pub fn account(name: &str) -> UserRecord {
         is_self_registered: false,
         default_table_type: None,
         uses_own_rows: false,
+        uses_all_rows: false,
     }
 }
 

@@ -6,6 +6,7 @@ use sqlparser::ast::{
 };
 use sqlparser::tokenizer::Token;
 
+use super::call::CallForm;
 use crate::error::Error;
 use crate::parser_dialect::KalamDialect;
 use crate::statement::{Statement, TableRef, Write};
@@ -70,22 +71,23 @@ pub(super) fn execute_for(input: &mut TokenReader<'_>) -> Result<Statement, Erro
     };
     match inner.as_write() {
         None | Some(Write::Ctes(_)) => return Err(not_a_write()),
-        Some(Write::Call(_)) => {
-            return Err(Error::unsupported_with_hint(
-                "a stored function in EXECUTE FOR ALL USERS",
-                "write the function's expression in the statement, or call the function in a BEFORE UPDATE trigger, which the statement fires",
-            ));
-        }
+        Some(Write::Call(call)) if call.form != CallForm::Write => return Err(not_a_write()),
         Some(_) => {}
     }
     if !inner.returning().is_empty() {
-        return Err(Error::unsupported_with_hint(
-            "RETURNING in EXECUTE FOR ALL USERS",
-            "read the rows afterwards with SELECT … FROM all_users('namespace.table')",
-        ));
+        return Err(returning_error());
     }
     input.expect_token(&Token::RParen)?;
     Ok(Statement::ExecuteForAllUsers(Box::new(inner)))
+}
+
+/// Returns the error for RETURNING, which the parser cannot see in a write that calls a stored function.
+#[must_use]
+pub fn returning_error() -> Error {
+    Error::unsupported_with_hint(
+        "RETURNING in EXECUTE FOR ALL USERS",
+        "read the rows afterwards with SELECT … FROM all_users('namespace.table')",
+    )
 }
 
 fn not_a_write() -> Error {

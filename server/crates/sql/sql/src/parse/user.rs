@@ -169,7 +169,7 @@ fn read_setting(input: &mut TokenReader<'_>) -> Result<AlterUser, Error> {
     let (allowed, expected) = if is_table_type {
         (&["user", "shared"][..], "'user', 'shared' or DEFAULT")
     } else if has_prefix && input.eat("USER_ROWS") {
-        (&["own"][..], "'own' or DEFAULT")
+        (&["own", "all"][..], "'own', 'all' or DEFAULT")
     } else {
         return Err(input.expected("kalam.table_type or kalam.user_rows"));
     };
@@ -192,7 +192,7 @@ fn read_setting(input: &mut TokenReader<'_>) -> Result<AlterUser, Error> {
     Ok(if is_table_type {
         AlterUser::TableType(value)
     } else {
-        AlterUser::UsesOwnRows(value.is_some())
+        AlterUser::UserRows(value.and_then(|name| kalam_model::UserRowsSetting::named(&name)))
     })
 }
 

@@ -525,5 +525,6 @@ fn locked_account(id: &UserId, now: Timestamp) -> UserRecord {
         is_self_registered: false,
         default_table_type: None,
         uses_own_rows: false,
+        uses_all_rows: false,
     }
 }

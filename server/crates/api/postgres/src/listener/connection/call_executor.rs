@@ -289,7 +289,7 @@ impl Connection {
                 is_postgres_listener: true,
                 time_zone: self.settings.time_zone(),
                 transaction_start: self.transaction.started_at,
-                uses_own_rows: self.settings.uses_own_rows(),
+                user_rows: self.settings.user_rows(),
                 rejects_partial_reads: self.transaction.is_explicit
                     || self.transaction.is_exporting,
                 bytes: BytesEncoding::Base64,

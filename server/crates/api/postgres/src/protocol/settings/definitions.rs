@@ -103,7 +103,7 @@ pub(super) const DEFINITIONS: &[Definition] = &[
         "user",
         Accepts::OneOf(&["user", "shared"]),
     ),
-    ("kalam.user_rows", "", Accepts::OneOf(&["", "own"])),
+    ("kalam.user_rows", "", Accepts::OneOf(&["", "own", "all"])),
     ("lc_monetary", "C", Accepts::Synonyms(&["c", "posix"])),
     ("lock_timeout", "0", Accepts::Duration),
     ("max_identifier_length", "63", Accepts::Nothing),

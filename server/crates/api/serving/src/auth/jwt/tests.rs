@@ -25,6 +25,7 @@ fn user() -> UserRecord {
         is_self_registered: false,
         default_table_type: None,
         uses_own_rows: false,
+        uses_all_rows: false,
     }
 }
 

@@ -31,6 +31,7 @@ impl LogGenerator {
             is_self_registered: false,
             default_table_type: None,
             uses_own_rows: false,
+            uses_all_rows: false,
         };
         if self.one_in(2) {
             user.is_self_registered = true;
