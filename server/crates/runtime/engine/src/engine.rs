@@ -4,7 +4,10 @@ mod admission;
 mod ddl;
 mod key_locks;
 mod packed_inserts;
+mod private_state;
 mod saved_statement_log;
+mod schema_lock;
+mod schema_transaction;
 mod serial_blocks;
 mod snowflake_watermark;
 mod transaction_reads;
@@ -35,6 +38,8 @@ use kalam_store::{LastSeqs, Reclaimer, Slice, Snapshot, Store};
 
 pub use admission::RejectedWrites;
 pub use key_locks::KeyGuard;
+pub use private_state::{PrivateState, SchemaSavepoint};
+pub use schema_transaction::SchemaTransaction;
 pub use uploads::{NewUpload, UploadGuard, UploadWriter};
 
 use crate::audit_scope;
@@ -53,20 +58,24 @@ pub const COMMAND_BYTES_MAX: usize = 16 << 20;
 type StartedProposer = (Arc<dyn Proposer>, Option<Previews>);
 
 /// A running database engine. Call [`close`](Self::close) before the process exits.
+///
+/// A [`SchemaTransaction`] has a *private* engine, which shares the services of the node's engine. `state.catalog()` is always
+/// the committed catalog, so use [`catalog`](Self::catalog).
 pub struct Engine {
     store: Store,
     pub(crate) state: Arc<NodeState>,
     pub(crate) proposer: Arc<dyn Proposer>,
+    private: Option<Arc<PrivateState>>,
     previews: Option<Previews>,
-    pub(crate) sockets: ClusterSockets,
+    pub(crate) sockets: Arc<ClusterSockets>,
     live: Arc<Live>,
-    retention: Retention,
-    reclaimer: Reclaimer,
-    cold: ColdTier,
-    indexer: Indexer,
-    users: Users,
-    snowflakes: SnowflakeGenerator,
-    snowflake_watermark: SnowflakeWatermark,
+    retention: Arc<Retention>,
+    reclaimer: Arc<Reclaimer>,
+    cold: Arc<ColdTier>,
+    indexer: Arc<Indexer>,
+    users: Arc<Users>,
+    snowflakes: Arc<SnowflakeGenerator>,
+    snowflake_watermark: Arc<SnowflakeWatermark>,
     serial_blocks: SerialBlocks,
     locks: KeyLocks,
     turns: KeyLocks,
@@ -76,8 +85,8 @@ pub struct Engine {
     user_quota_bytes: Option<u64>,
     sign_up_quota_bytes: Option<u64>,
     guest_quota_bytes: Option<u64>,
-    ledgers: Ledgers,
-    rejected_writes: RejectedWrites,
+    ledgers: Arc<Ledgers>,
+    rejected_writes: Arc<RejectedWrites>,
     upload_bytes_max: u64,
     upload_turns: KeyedSemaphore<UserId>,
 }
@@ -157,16 +166,17 @@ impl Engine {
             store,
             state,
             proposer,
+            private: None,
             previews,
-            sockets: ClusterSockets::default(),
+            sockets: Arc::default(),
             live,
-            retention,
-            reclaimer,
-            cold,
-            indexer,
-            users,
-            snowflakes: SnowflakeGenerator::new(options.node, used_until),
-            snowflake_watermark,
+            retention: Arc::new(retention),
+            reclaimer: Arc::new(reclaimer),
+            cold: Arc::new(cold),
+            indexer: Arc::new(indexer),
+            users: Arc::new(users),
+            snowflakes: Arc::new(SnowflakeGenerator::new(options.node, used_until)),
+            snowflake_watermark: Arc::new(snowflake_watermark),
             serial_blocks: SerialBlocks::default(),
             locks: KeyLocks::new(),
             turns: KeyLocks::new(),
@@ -176,8 +186,8 @@ impl Engine {
             user_quota_bytes: options.user_quota_bytes,
             sign_up_quota_bytes: options.sign_up_quota_bytes,
             guest_quota_bytes: options.guest_quota_bytes,
-            ledgers: Ledgers::default(),
-            rejected_writes: RejectedWrites::default(),
+            ledgers: Arc::default(),
+            rejected_writes: Arc::default(),
             upload_bytes_max: options.upload_bytes_max,
             upload_turns: KeyedSemaphore::new(uploads::CONCURRENT_PER_USER),
         }))
@@ -186,7 +196,32 @@ impl Engine {
     /// Returns the current catalog.
     #[must_use]
     pub fn catalog(&self) -> Arc<Catalog> {
-        self.state.catalog()
+        match &self.private {
+            None => self.state.catalog(),
+            Some(private) => private.catalog(),
+        }
+    }
+
+    /// Returns whether this is the engine of a [`SchemaTransaction`]. It behaves like a single node, also in a cluster.
+    #[must_use]
+    pub const fn is_private(&self) -> bool {
+        self.private.is_some()
+    }
+
+    #[must_use]
+    #[inline]
+    pub const fn private(&self) -> Option<&Arc<PrivateState>> {
+        self.private.as_ref()
+    }
+
+    /// Returns the engine that has the committed state, which is this one unless it is private.
+    #[must_use]
+    #[inline]
+    pub fn node(&self) -> &Self {
+        match &self.private {
+            None => self,
+            Some(private) => private.node(),
+        }
     }
 
     #[must_use]
@@ -216,7 +251,8 @@ impl Engine {
     /// Returns the user groups that have lost their majority.
     #[must_use]
     pub fn lost_groups(&self) -> BTreeSet<RaftGroup> {
-        self.cluster().map(Cluster::lost_groups).unwrap_or_default()
+        let cluster = self.node().cluster();
+        cluster.map(Cluster::lost_groups).unwrap_or_default()
     }
 
     /// Returns whether this node runs the background jobs, as a single node and the leader of a cluster do.
@@ -338,16 +374,13 @@ impl Engine {
                 .all(|write| self.fits_table_type(write)),
             "I8: a write has a scope that its table cannot have"
         );
-        if self.rewritten_table(&command).is_some() {
-            Box::pin(self.wait_for_rewrite(&command)).await?;
-        }
         command.packs_rows = self.is_bulk_append(&command);
         if command.packs_rows {
             Box::pin(self.pace_append(command.row_count())).await;
         }
         self.snowflake_watermark
             .cover(
-                &*self.proposer,
+                &*self.node().proposer,
                 self.snowflakes.last_timestamp(),
                 command.time,
             )
@@ -367,12 +400,15 @@ impl Engine {
         }
         let count = |error: &Error| self.rejected_writes.count(error);
         let admitted = self.admit(&command, bytes, response_bytes).await;
-        let _admission = admitted.inspect_err(count)?;
+        let admission = admitted.inspect_err(count)?;
         self.prepare_appends(&mut command);
         let applied = self.proposer.propose(GroupId::LOCAL, wrap(command)).await;
         let applied = applied.inspect_err(count)?;
         if let ApplyResult::Written(outcome) = &applied {
             self.rows_written.fetch_add(outcome.rows, Ordering::Relaxed);
+            if let Some(private) = &self.private {
+                private.keep_reservations(admission.quotas);
+            }
         }
         Ok(applied)
     }
@@ -394,7 +430,7 @@ impl Engine {
     /// Returns the number of rows inserted, updated and deleted since startup.
     #[must_use]
     pub fn rows_written(&self) -> u64 {
-        self.rows_written.load(Ordering::Relaxed)
+        self.node().rows_written.load(Ordering::Relaxed)
     }
 
     /// Counts a transaction whose writes a split cluster cannot apply atomically.
@@ -405,7 +441,7 @@ impl Engine {
     /// Returns the number of such transactions since startup.
     #[must_use]
     pub fn cross_group_writes(&self) -> u64 {
-        self.cross_group_writes.load(Ordering::Relaxed)
+        self.node().cross_group_writes.load(Ordering::Relaxed)
     }
 
     /// Locks these keys against other conditional writes (I10), so that concurrent writers of a contended key queue up
@@ -470,6 +506,8 @@ impl Engine {
 
 impl Drop for Engine {
     fn drop(&mut self) {
-        self.close();
+        if !self.is_private() {
+            self.close();
+        }
     }
 }

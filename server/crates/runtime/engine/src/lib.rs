@@ -14,9 +14,11 @@
 //! | `topics` | Topic operations on an `Engine`: create, drop, consume and acknowledge. |
 //! | `leader_calls` | Calls that the leader of a cluster serves from its in-memory state. |
 //! | `table_rewrite` | Replaces all rows of a table atomically, through a staging table. |
+//! | `staged_index` | Builds an index inside a schema transaction. |
+//! | `staging` | Scans all slices in chunks, and proposes a schema transaction's staged data. |
 //! | `id_generator` | The ids that a statement generates, which a replay repeats. |
 //! | `read_view` | A storage snapshot together with the catalog. |
-//! | `engine` | `Engine`: startup, shutdown, writes and DDL. It owns the components below. |
+//! | `engine` | `Engine`: startup, shutdown, writes, DDL and schema transactions. It owns the components below. |
 //! | `users` | User accounts, passwords, API keys and refresh tokens. |
 //! | `audit_scope` | Commits an audit record together with the audited change. |
 //! | `local_proposer` | The `Proposer` of a single node, with group commit. |
@@ -35,6 +37,8 @@ mod local_proposer;
 mod presence;
 mod read_view;
 mod socket_monitor;
+mod staged_index;
+mod staging;
 mod table_rewrite;
 pub mod topics;
 pub mod users;
@@ -44,6 +48,7 @@ pub use kalam_jobs::{
     table_job_parameters,
 };
 pub use kalam_live as live;
+pub use kalam_model::LockHolder;
 pub use kalam_state::concurrency::{run_blocking, supervise};
 pub use kalam_state::{
     Applier, Catalog, ConstraintChecks, Durability, EngineOptions, Error, ForeignKeyLink,
@@ -54,12 +59,14 @@ pub use kalam_state::{
 pub use audit_scope::audited;
 pub use disk_monitor::DiskMonitor;
 pub use engine::{
-    COMMAND_BYTES_MAX, Engine, KeyGuard, NewUpload, RejectedWrites, UploadGuard, UploadWriter,
+    COMMAND_BYTES_MAX, Engine, KeyGuard, NewUpload, PrivateState, RejectedWrites, SchemaSavepoint,
+    SchemaTransaction, UploadGuard, UploadWriter,
 };
 pub use id_generator::{DrawnIds, IdGenerator};
 pub use local_proposer::Preview;
 pub use presence::Presence;
 pub use read_view::ReadView;
 pub use socket_monitor::SocketMonitor;
-pub use table_rewrite::{RowSource, TableRewrite};
+pub use staging::{RowChunk, RowChunks};
+pub use table_rewrite::TableRewrite;
 pub use users::{AccountOptions, Credential, NewUser, Users};

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use kalam_live::ConnQueue;
 use kalam_model::topic::Author;
@@ -170,8 +171,8 @@ async fn delete(
     (number, scope, author): &RowOwner,
     seqs: &[SeqId],
 ) -> Result<(), Error> {
-    let number = *number;
-    for _ in 0..TRIES_MAX {
+    let (number, mut tries) = (*number, 0);
+    while tries < TRIES_MAX {
         let Some(table) = engine.catalog().table_by_number(number).cloned() else {
             return Ok(());
         };
@@ -211,7 +212,12 @@ async fn delete(
             })
             .await?
         {
-            ApplyResult::Rejected(Rejection::Stale | Rejection::SchemaChanged { .. }) => {}
+            ApplyResult::Rejected(Rejection::Stale | Rejection::SchemaChanged { .. }) => tries += 1,
+            ApplyResult::Rejected(Rejection::Locked { .. }) => {
+                // A longer wait is pointless, because the rows expire.
+                let ttl = Duration::from_secs(table.def.options.ttl_seconds.unwrap_or(0).into());
+                engine.wait_for_table(number, Instant::now() + ttl).await?;
+            }
             _ => return Ok(()),
         }
     }

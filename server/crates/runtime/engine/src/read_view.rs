@@ -18,7 +18,10 @@ pub struct ReadView {
 impl ReadView {
     #[inline]
     pub fn now(engine: &Engine) -> Self {
-        let (snapshot, catalog) = engine.state.read_view(engine.store());
+        let (snapshot, catalog) = match engine.private() {
+            None => engine.state.read_view(engine.store()),
+            Some(private) => private.read_view(),
+        };
         Self { snapshot, catalog }
     }
 

@@ -4,8 +4,8 @@ use kalam_model::connector::{ConnectorDef, Schedule};
 use kalam_model::topic::TopicRejection;
 use kalam_model::upload::{UNATTACHED_HOURS, UNATTACHED_MAX};
 use kalam_model::{
-    ApiKey, ApplyResult, DataType, ErrorCode, MemberId, Namespace, ProviderLink, QueryList,
-    RaftGroup, Role, TableId, UserId,
+    ApiKey, ApplyResult, DataType, ErrorCode, LockHolder, MemberId, Namespace, ProviderLink,
+    QueryList, RaftGroup, Role, TableId, UserId,
 };
 
 /// An error from an engine operation.
@@ -80,10 +80,16 @@ pub enum Error {
     /// A concurrent write committed first. Read again and retry.
     #[error("conflict with a concurrent change by another request")]
     Conflict,
+    /// The statement had no effect.
     #[error(
-        "table `{0}` is being rewritten or loaded, and accepts no writes until that has finished"
+        "a schema change{} holds a lock that this statement needs",
+        describe_holder(.holder.as_ref())
     )]
-    BeingRewritten(TableId),
+    Locked { holder: Option<LockHolder> },
+    #[error(
+        "the transaction has lost the schema lock, to an administrator or because its node was unavailable, and was rolled back"
+    )]
+    SchemaLockLost,
     /// A bug: this command cannot have this result.
     #[error("unexpected command result: {0:?}")]
     UnexpectedResult(Box<ApplyResult>),
@@ -338,7 +344,7 @@ impl Error {
             Self::ClosedPolicy { .. } => ErrorCode::PermissionDenied,
             Self::BrokenSource(_) => ErrorCode::InvalidInput,
             Self::TooManyWaits { .. } => ErrorCode::RateLimitExceeded,
-            Self::Conflict | Self::BeingRewritten(_) => ErrorCode::Conflict,
+            Self::Conflict | Self::Locked { .. } | Self::SchemaLockLost => ErrorCode::Conflict,
             Self::Exists { .. } | Self::UserDeleted(_) => ErrorCode::AlreadyExists,
             Self::NamespaceNotFound(_) => ErrorCode::NamespaceNotFound,
             Self::TableNotFound(_) => ErrorCode::TableNotFound,
@@ -396,6 +402,13 @@ impl Error {
             _ => None,
         }
     }
+}
+
+fn describe_holder(holder: Option<&LockHolder>) -> String {
+    holder.map_or_else(String::new, |holder| match &holder.session {
+        Some(session) => format!(" by user '{}' in session '{session}'", holder.user),
+        None => format!(" by user '{}'", holder.user),
+    })
 }
 
 fn describe_unused_uploads(bytes: u64) -> String {

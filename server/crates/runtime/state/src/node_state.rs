@@ -42,6 +42,8 @@ pub struct NodeState {
     /// The rows that belong to `catalog`, while the commit of the next catalog is in flight. `catalog` changes only under
     /// the write lock.
     rows_before_change: RwLock<Option<Snapshot>>,
+    /// The channel that wakes the statements which wait for the schema lock.
+    pub catalog_changes: watch::Sender<()>,
     pub users: UserCache,
     pub policy_cache: Arc<PolicyCache>,
     pub injected_bugs: InjectedBugs,
@@ -78,6 +80,7 @@ impl NodeState {
         Self {
             catalog: ArcSwap::new(catalog),
             rows_before_change: RwLock::default(),
+            catalog_changes: watch::Sender::new(()),
             users: UserCache::new(),
             policy_cache: Arc::new(PolicyCache::new(injected_bugs.clone())),
             injected_bugs,
@@ -189,6 +192,7 @@ impl NodeState {
         self.consumers.wake(&effects.topics);
         if let Some(catalog) = &effects.catalog {
             self.consumers.retain(catalog);
+            self.catalog_changes.send_replace(());
         }
         if concerns_cold_tier {
             self.cold_tier_inbox

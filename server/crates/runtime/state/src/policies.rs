@@ -7,7 +7,8 @@
 //! looked up decide.
 //!
 //! A transaction that has written a membership table bypasses the caches. Its memberships are uncommitted, and would
-//! otherwise be cached as those of its snapshot. A condition that uses the time or the caller's address bypasses them too.
+//! otherwise be cached as those of its snapshot. A condition that uses the time or the caller's address bypasses them too,
+//! and so does a schema transaction, whose policies may be uncommitted.
 //!
 //! [`memberships`] runs the subqueries, and [`rules`] builds the filter from their results. Memberships that are too
 //! many to list are tested through [`large_sets`].
@@ -77,7 +78,11 @@ impl Permissions<'_> {
         let hidden = |_| Error::TableNotFound(table.def.id.clone());
         let scope = self.caller.may_read(&table.def).map_err(hidden)?;
         let slice = Slice::new(table.def.number, &scope);
-        if table.def.options.rewrites.is_some() && table.def.options.replaces.is_none() {
+        // A schema transaction has caught up with the groups, which get the definitions of its rewrites only at the commit.
+        if table.def.options.rewrites.is_some()
+            && table.def.options.replaces.is_none()
+            && !self.snapshot.is_private()
+        {
             let group = raft_groups::owner(self.snapshot, &slice)?;
             if raft_groups::lacks_rewritten_rows(self.snapshot, group, slice.table())? {
                 return Err(Error::Lagging);
@@ -238,13 +243,17 @@ impl Permissions<'_> {
             &self.policy_cache.closed,
             (table.number, table.schema_version, purpose),
         );
-        let names = match cache.get(&key) {
+        let cache = (!self.snapshot.is_private()).then_some(cache);
+        let names = match cache.and_then(|cache| cache.get(&key)) {
             Some(known) => known.value,
             None => {
                 let closed =
                     policies().filter(|(_, own)| self.catalog.why_closed(table, own).is_some());
                 let names = closed.map(|(policy, _)| policy.name.clone()).collect();
-                cache.insert(key, SeqId::ZERO, names, 0)
+                match cache {
+                    Some(cache) => cache.insert(key, SeqId::ZERO, names, 0),
+                    None => names,
+                }
             }
         };
         let is_closed = |policy: &Policy| names.contains(&policy.name);
@@ -298,7 +307,10 @@ impl Permissions<'_> {
         queries: &[&MemberQuery],
         is_volatile: bool,
     ) -> Result<Option<SeqId>, Error> {
-        if is_volatile || queries.iter().any(|query| self.has_pending_writes(query)) {
+        if is_volatile
+            || self.snapshot.is_private()
+            || queries.iter().any(|query| self.has_pending_writes(query))
+        {
             return Ok(None);
         }
         self.last_change(queries).map(Some)

@@ -88,6 +88,8 @@ pub fn unexpected(applied: ApplyResult) -> Error {
             Error::NeededByFunction { function }
         }
         ApplyResult::Rejected(Rejection::UserPurged { user }) => Error::WriteForPurgedUser(user),
+        ApplyResult::Rejected(Rejection::Locked { .. }) => Error::Locked { holder: None },
+        ApplyResult::Rejected(Rejection::LockLost) => Error::SchemaLockLost,
         other => Error::UnexpectedResult(Box::new(other)),
     }
 }

@@ -5,6 +5,7 @@ pub(crate) mod commit_capture;
 mod disk_space;
 pub(crate) mod erasure;
 mod power_loss;
+mod private_store;
 pub(crate) mod reclaim;
 mod rocksdb_options;
 mod verify_files;
@@ -29,6 +30,7 @@ use self::commit_capture::CaptureBuffer;
 pub use self::commit_capture::{CapturedCommits, CommitCapture};
 pub use self::disk_space::DiskSpace;
 use self::erasure::stale_ranges::StaleRanges;
+pub use self::private_store::PrivateStore;
 pub use self::reclaim::Reclaimer;
 use self::reclaim::garbage::Garbage;
 use self::rocksdb_options::{
@@ -213,7 +215,7 @@ pub trait Reader {
 #[derive(Clone)]
 pub struct Store {
     inner: Arc<StoreState>,
-    /// `None` unless the database has a Raft log.
+    /// `None` unless the database has a Raft log, or the handle belongs to a [`PrivateStore`].
     visibility: Option<Arc<RwLock<visibility::Visibility>>>,
 }
 
@@ -456,7 +458,7 @@ impl Store {
     }
 
     fn families(&self) -> impl Iterator<Item = Family> {
-        Family::all(self.visibility.is_some())
+        Family::all(self.inner.has_raft_log)
     }
 
     /// Reclaims the disk space of deleted Raft log entries, which also erases their contents. Blocks.

@@ -35,6 +35,7 @@ pub mod restored_database;
 mod row_cache;
 pub mod row_codec;
 mod row_layout;
+pub mod schema_lock;
 mod search_cache;
 mod slice;
 mod snapshot;
@@ -53,8 +54,8 @@ mod format_compatibility_tests;
 mod testing;
 
 pub use db::{
-    CapturedCommits, Checkpoint, CheckpointFile, CommitCapture, DiskSpace, Entry, Family, Reader,
-    Reclaimer, SstFiles, Store, StoreOptions, StoreStatistics, Visit,
+    CapturedCommits, Checkpoint, CheckpointFile, CommitCapture, DiskSpace, Entry, Family,
+    PrivateStore, Reader, Reclaimer, SstFiles, Store, StoreOptions, StoreStatistics, Visit,
 };
 pub use error::Error;
 pub use hot_tier::{Direction, KeyRange, Scan as HotScan, Tombstone};

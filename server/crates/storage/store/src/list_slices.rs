@@ -113,6 +113,7 @@ impl SliceLister {
         count_max: u64,
         slices_max: usize,
     ) -> Result<Vec<ListedSlice>, Error> {
+        snapshot.note_use_of(self.table);
         let end = key_encoding::joined(&self.space, &self.end.0.to_be_bytes());
         let mut cursor = snapshot.uncached_cursor(self.family, &self.next..&end);
         cursor.seek(&self.next);

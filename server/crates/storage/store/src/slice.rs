@@ -117,6 +117,7 @@ impl SliceReader {
     #[must_use]
     pub fn new(snapshot: &Snapshot, layouts: &Arc<Layouts>, slice: Slice, now: Timestamp) -> Self {
         let table = layouts.current();
+        snapshot.note_use_of(table.number);
         Self {
             snapshot: snapshot.clone(),
             layouts: Arc::clone(layouts),
@@ -410,8 +411,8 @@ impl SliceReader {
             return Ok(*known);
         }
         let awaits_sweep = SWEEPS.get(snapshot, slice)?.is_some();
-        Ok(*(self.has_only_live_entries)
-            .get_or_init(|| !awaits_sweep && !snapshot.has_pending_writes(slice)))
+        let are_live = !awaits_sweep && snapshot.may_cache(slice);
+        Ok(*self.has_only_live_entries.get_or_init(|| are_live))
     }
 
     /// Returns the policy check if it can be applied to keys and index entries.

@@ -5,10 +5,12 @@ mod cursor;
 mod pending_writes;
 mod remote_reads;
 
+use std::collections::BTreeSet;
 use std::ops::{Deref, Range};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use kalam_model::TableNumber;
 use kalam_segment::StorageRegistry;
 use rocksdb::{DBPinnableSlice, ReadOptions, SnapshotWithThreadMode};
 
@@ -30,7 +32,7 @@ pub struct Snapshot {
     pinned: Arc<Pinned>,
     /// The uncommitted writes of a [batch over the snapshot](crate::Batch::over).
     pending: Option<Arc<PendingWrites>>,
-    /// The part of `pending` that counts as committed, in a [preview](crate::Batch::preview).
+    /// The part of `pending` that counts as committed, in a [preview](crate::Batch::preview) or a private snapshot.
     previewed: Option<Arc<PendingWrites>>,
     read_log: Option<ReadLog>,
     /// The user groups that are read from other nodes.
@@ -132,6 +134,43 @@ impl Snapshot {
         }
     }
 
+    /// Returns this snapshot as the first one of a [`PrivateStore`](crate::PrivateStore).
+    pub(crate) fn into_private(mut self) -> Self {
+        self.pending_mut().used_tables = Some(Arc::default());
+        self.as_committed()
+    }
+
+    /// Returns this snapshot with the uncommitted writes of another one, which count as committed.
+    pub(crate) fn with_writes_of(self, other: &Self) -> Self {
+        Self {
+            pending: other.pending.clone(),
+            previewed: other.pending.clone(),
+            ..self
+        }
+    }
+
+    /// Returns whether the snapshot belongs to a schema transaction. It must then neither read nor fill a shared cache,
+    /// because a rollback frees its schema versions and sequence numbers for other changes (I26).
+    #[must_use]
+    #[inline]
+    pub fn is_private(&self) -> bool {
+        self.used_tables().is_some()
+    }
+
+    /// Notes that a private snapshot depends on the table's rows, so that its transaction must lock the table.
+    #[inline]
+    pub fn note_use_of(&self, table: TableNumber) {
+        if let Some(used) = self.used_tables() {
+            let mut used = used.lock().unwrap_or_else(PoisonError::into_inner);
+            used.insert(table);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn used_tables(&self) -> Option<&Mutex<BTreeSet<TableNumber>>> {
+        self.pending.as_ref()?.used_tables.as_deref()
+    }
+
     /// Adds a write of a preview. Its slice then has uncommitted writes, which keeps the slice's rows out of all caches.
     pub(crate) fn set_previewed(&mut self, family: Family, key: &[u8], value: Option<&[u8]>) {
         let pending = self.pending_mut();
@@ -147,6 +186,12 @@ impl Snapshot {
     pub fn has_pending_writes(&self, slice: &Slice) -> bool {
         let pending = self.pending.as_ref();
         pending.is_some_and(|pending| pending.slices.contains(slice))
+    }
+
+    /// Returns whether the slice's rows and definitions are all committed, so that the shared caches apply to them.
+    pub(crate) fn may_cache(&self, slice: &Slice) -> bool {
+        let pending = self.pending.as_ref();
+        pending.is_none_or(|own| own.used_tables.is_none() && !own.slices.contains(slice))
     }
 
     /// Returns an upper bound on the memory of the uncommitted writes.
@@ -187,13 +232,13 @@ impl Snapshot {
     }
 
     pub(crate) fn generation(&self) -> Option<Generation> {
-        self.pinned.generation
+        self.pinned.generation.filter(|_| !self.is_private())
     }
 
     /// Returns whether the snapshot shows only this node's committed keys of the slice.
     pub(crate) fn has_only_stored_keys(&self, slice: &Slice) -> bool {
         let is_remote = |view: &Arc<RemoteView>| view.may_own(Family::Keys, slice.prefix());
-        !self.has_pending_writes(slice) && !self.remote.as_ref().is_some_and(is_remote)
+        self.may_cache(slice) && !self.remote.as_ref().is_some_and(is_remote)
     }
 
     pub(crate) fn store_state(&self) -> &Arc<StoreState> {

@@ -29,6 +29,7 @@ impl CacheableQuery {
         // A pinned view belongs to a transaction, which must see its own writes and record its reads.
         let is_standalone = env.read_view.is_none() && env.cte_results.is_empty();
         if !is_standalone
+            || view.snapshot.is_private()
             || env.state.limits.result_cache_bytes == 0
             || env.meta.rounded.is_some()
             || env.sql.len() > CACHED_SQL_BYTES_MAX

@@ -19,9 +19,10 @@ use crate::request::statement_env::StatementEnv;
 
 /// Fails if the query could use the `_seq` of a pending row, directly or through a view.
 pub(crate) fn check(env: &StatementEnv<'_>, query: &ast::Query) -> Result<(), Error> {
-    let Some(view) = env.read_view.as_ref().filter(|_| env.has_pending_writes) else {
+    if !env.has_pending_writes && !env.state.engine.is_private() {
         return Ok(());
-    };
+    }
+    let view = env.read_view();
     let catalog = &view.catalog;
     let sources = visibility::sources(catalog, query, &env.namespace).unwrap_or_default();
     let is_written = |id: &TableId| {

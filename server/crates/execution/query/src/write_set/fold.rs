@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kalam_engine::{Catalog, ReadView, Table};
 use kalam_link_core::SeqId;
 use kalam_model::topic::Author;
-use kalam_model::{Mutation, RowKey, Scope, TableKind, TableNumber, TableWrite, is_provisional};
+use kalam_model::{Mutation, RowKey, Scope, TableKind, TableNumber, TableWrite};
 use kalam_query_runtime::Error;
 
 use super::{Entry, PendingRowId, SliceId, WriteBudget, WriteSet, key_of};
@@ -80,7 +80,8 @@ impl FoldedWrites {
         table: &Table,
         mutation: Mutation,
     ) -> Result<PendingRowId, Error> {
-        let write_set = &mut self.write_set;
+        let (write_set, rows) = (&mut self.write_set, &self.rows);
+        let is_pending = |seq| rows.first().is_some_and(|(first, _)| *first <= seq);
         match mutation {
             Mutation::Insert { row } if table.def.kind == TableKind::Stream => {
                 write_set.insert(id, row)
@@ -107,7 +108,7 @@ impl FoldedWrites {
                 key: Some(key),
                 ..
             } => write_set.put(id, key, Some(old_seq), None),
-            Mutation::Delete { old_seq, .. } if is_provisional(old_seq) => {
+            Mutation::Delete { old_seq, .. } if is_pending(old_seq) => {
                 self.cancel_stream_row(old_seq)
             }
             Mutation::Delete { old_seq, .. } => write_set.remove_seq(id, old_seq),

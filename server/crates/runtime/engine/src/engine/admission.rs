@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kalam_live::{CpuShare, Ledgers};
-use kalam_model::TableId;
 use kalam_model::{
     ApplyResult, Command, Mutation, Quota, RaftGroup, Role, Scope, SeqRange, TableWrite, UserId,
     UserRecord, WriteCommand,
@@ -34,13 +33,10 @@ const RESPONSE_ALLOWANCE_BYTES: usize = 4 << 10;
 /// The least by which rewritten cold rows may exceed a quota, so that a delete can cascade even at a quota of 0.
 const REWRITE_ALLOWANCE_BYTES_MIN: u64 = 1_000_000;
 
-const REWRITE_WAIT_MAX: Duration = Duration::from_secs(5);
-const REWRITE_POLL_INTERVAL: Duration = Duration::from_millis(20);
-
 /// The space that an admitted write holds until it has a result.
 #[derive(Default)]
 pub(super) struct Admission<'a> {
-    _quotas: Vec<Reservation>,
+    pub quotas: Vec<Reservation>,
     _disk: DiskPermit<'a>,
     _credits: Vec<CreditPermit>,
 }
@@ -164,7 +160,7 @@ impl Engine {
     }
 
     #[must_use]
-    pub const fn ledgers(&self) -> &Ledgers {
+    pub fn ledgers(&self) -> &Ledgers {
         &self.ledgers
     }
 
@@ -199,6 +195,8 @@ impl Engine {
         let growth = reserved.inspect_err(|error| self.rejected_writes.count(error))?;
         let applied = self.write_as(command, wrap).await;
         let outcome = match &applied {
+            // A rollback would restore the rows that a recorded write removes.
+            Ok(ApplyResult::Written(_)) if self.is_private() => return applied,
             Ok(ApplyResult::Written(_)) => Outcome::Written,
             _ => Outcome::NotWritten,
         };
@@ -217,29 +215,6 @@ impl Engine {
             None if user.is_self_registered => self.sign_up_quota_bytes,
             None => self.user_quota_bytes,
         }
-    }
-
-    /// Returns a table of the write that is being rewritten.
-    #[inline]
-    pub(super) fn rewritten_table(&self, command: &WriteCommand) -> Option<TableId> {
-        let catalog = self.catalog();
-        let write = command
-            .writes
-            .iter()
-            .find(|write| catalog.is_being_rewritten(write.table))?;
-        Some(catalog.table_by_number(write.table)?.def.id.clone())
-    }
-
-    /// Waits for a short rewrite. `apply` then rejects the write because its table has changed, and the statement runs again.
-    pub(super) async fn wait_for_rewrite(&self, command: &WriteCommand) -> Result<(), Error> {
-        let start = tokio::time::Instant::now();
-        while let Some(table) = self.rewritten_table(command) {
-            if start.elapsed() > REWRITE_WAIT_MAX {
-                return Err(Error::BeingRewritten(table));
-            }
-            tokio::time::sleep(REWRITE_POLL_INTERVAL).await;
-        }
-        Ok(())
     }
 
     /// Admits a write whose encoded size is `bytes`, and whose stored response has `response_bytes`.
@@ -302,12 +277,12 @@ impl Engine {
         if !undecided.is_empty() {
             quotas.extend(Box::pin(self.reserve_growth(command, undecided)).await?);
         }
-        let disk = &self.state.disk;
+        let (node, disk) = (self.node(), &self.state.disk);
         Ok(Admission {
             _disk: disk
-                .admit(&self.store, self.cluster(), bytes + response_bytes)
+                .admit(&node.store, node.cluster(), bytes + response_bytes)
                 .await?,
-            _quotas: quotas,
+            quotas,
             _credits: credits,
         })
     }
@@ -318,7 +293,9 @@ impl Engine {
         user: &UserId,
         scope: &Scope,
     ) -> Result<Option<UserQuota>, Error> {
-        let is_remote = self.store.remote_group_of(user).is_some();
+        // The cached usage is shared, so it measures only committed rows.
+        let store = &self.node().store;
+        let is_remote = store.remote_group_of(user).is_some();
         let is_partial = is_remote && *scope == Scope::Shared;
         Ok(self.checked_quota_bytes_of(user)?.map(|bytes| UserQuota {
             user: user.clone(),
@@ -334,7 +311,7 @@ impl Engine {
             } else {
                 BTreeSet::new()
             },
-            store: self.store.clone(),
+            store: store.clone(),
             cache: Arc::clone(&self.state.usage),
         }))
     }

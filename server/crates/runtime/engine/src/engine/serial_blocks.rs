@@ -1,7 +1,7 @@
 //! Hands out the numbers of serial columns from blocks that this node has reserved.
 //!
 //! A reservation is a command, so no number is used twice, whichever node crashes. The unused rest of a block is lost
-//! when the node stops.
+//! when the node stops. A schema transaction uses the same blocks, except for a counter that it has created or restarted.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -50,7 +50,8 @@ impl Engine {
         column: &ColumnDef,
         count: usize,
     ) -> Result<Vec<u64>, Error> {
-        let block = self.serial_block(table.number, column.id);
+        let owner = self.counter_owner(table, column.id);
+        let block = owner.serial_block(table.number, column.id);
         let mut block = block.lock().await;
         let start = table.serial_start(column.id);
         let restart_version = start.restart_version;
@@ -69,9 +70,11 @@ impl Engine {
             let reserved = match column.data_type {
                 // The blocks that 33 restarts lose would use up all numbers.
                 DataType::SmallInt => missing as u64,
+                // The commit would lose the rest of the block.
+                _ if owner.is_private() => missing as u64,
                 _ => BLOCK_NUMBERS.max(missing as u64),
             };
-            block.numbers = self.reserve_serials(table, column.id, reserved).await?;
+            block.numbers = owner.reserve_serials(table, column.id, reserved).await?;
             numbers.extend(block.numbers.by_ref().take(missing));
         }
         if numbers.len() < count {
@@ -118,15 +121,17 @@ impl Engine {
         if next <= start.next {
             return Ok(());
         }
-        let block = self.serial_block(table.number, column);
+        let owner = self.counter_owner(table, column);
+        let block = owner.serial_block(table.number, column);
         let mut block = block.lock().await;
         block.skip_to(next);
-        let unreserved = self.reserve_serials(table, column, 0).await?.start;
+        let unreserved = owner.reserve_serials(table, column, 0).await?.start;
         if unreserved < next {
-            self.reserve_serials(table, column, next - unreserved)
+            owner
+                .reserve_serials(table, column, next - unreserved)
                 .await?;
         }
-        if self.cluster().is_none() {
+        if owner.cluster().is_none() {
             return Ok(());
         }
         // Other nodes skip the numbers of their blocks below the start. The restart version stays, and so does the counter.
@@ -136,6 +141,22 @@ impl Engine {
         def.schema_version += 1;
         def.updated_at = Timestamp::now();
         self.alter_table(def).await.map(drop)
+    }
+
+    /// Returns the engine that reserves a column's numbers. Other sessions draw from a committed counter even while its table
+    /// is locked, so the reservations of a schema transaction must take effect immediately.
+    fn counter_owner(&self, table: &TableDef, column: ColumnId) -> &Self {
+        let Some(private) = &self.private else {
+            return self;
+        };
+        let version_in = |def: &TableDef| {
+            let is_serial = def.column(column)?.is_serial();
+            is_serial.then(|| def.serial_start(column).restart_version)
+        };
+        match private.node().catalog().table_by_number(table.number) {
+            Some(committed) if version_in(&committed.def) == version_in(table) => private.node(),
+            _ => self,
+        }
     }
 
     fn serial_block(&self, table: TableNumber, column: ColumnId) -> SharedBlock {

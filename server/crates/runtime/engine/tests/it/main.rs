@@ -19,6 +19,7 @@ mod log_generator;
 mod members;
 mod presence;
 mod previews;
+mod private_engine;
 mod replicas;
 mod support;
 mod users;

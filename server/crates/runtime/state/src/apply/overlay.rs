@@ -22,6 +22,10 @@ const POSTINGS: PostingBudget = PostingBudget {
     removals: 32_768,
 };
 
+/// The first seq of an overlay. The lower provisional seqs belong to the recorded writes of a schema transaction, whose
+/// snapshot can be below the overlay.
+const FIRST_SEQ: SeqId = SeqId(PROVISIONAL_SEQ_MIN.0 + (1 << 32));
+
 /// A snapshot with the uncommitted writes of a transaction on top. A clone takes constant time and does not see later
 /// writes, so a savepoint is a clone.
 #[derive(Clone)]
@@ -49,7 +53,7 @@ impl Overlay {
     pub const fn new(snapshot: Snapshot) -> Self {
         Self {
             snapshot,
-            next_seq: PROVISIONAL_SEQ_MIN,
+            next_seq: FIRST_SEQ,
             postings: POSTINGS,
         }
     }

@@ -13,8 +13,8 @@ use crate::remote::{RemoteGroups, RemoteSource};
 #[derive(Default)]
 pub(super) struct Visibility {
     /// The snapshot that readers get while the database is [frozen](Store::freeze).
-    frozen: Option<Snapshot>,
-    remote: Option<Arc<RemoteGroups>>,
+    pub frozen: Option<Snapshot>,
+    pub remote: Option<Arc<RemoteGroups>>,
 }
 
 impl Store {
@@ -96,13 +96,13 @@ impl Store {
             .copied()
     }
 
-    fn visible_snapshot(&self, visibility: Option<&Visibility>) -> Snapshot {
+    pub(super) fn visible_snapshot(&self, visibility: Option<&Visibility>) -> Snapshot {
         visibility
             .and_then(|visibility| visibility.frozen.clone())
             .unwrap_or_else(|| self.latest_snapshot())
     }
 
-    fn visibility(&self) -> Option<RwLockReadGuard<'_, Visibility>> {
+    pub(super) fn visibility(&self) -> Option<RwLockReadGuard<'_, Visibility>> {
         Some(
             self.visibility
                 .as_ref()?
@@ -111,7 +111,7 @@ impl Store {
         )
     }
 
-    fn visibility_mut(&self) -> RwLockWriteGuard<'_, Visibility> {
+    pub(super) fn visibility_mut(&self) -> RwLockWriteGuard<'_, Visibility> {
         let visibility = self
             .visibility
             .as_ref()

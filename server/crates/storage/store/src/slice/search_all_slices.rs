@@ -33,6 +33,7 @@ impl AllSlicesSearch {
     ) -> Result<bool, Error> {
         let table = self.layouts.current();
         if table.kind == TableKind::Stream {
+            self.snapshot.note_use_of(table.number);
             return self.finds_in_stream(|row| matches(None, row));
         }
         let mut lister = SliceLister::new(table.number, SlicesWith::Keys);

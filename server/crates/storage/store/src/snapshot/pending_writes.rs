@@ -3,9 +3,11 @@
 //! They are kept in persistent (structurally shared) maps, so a clone takes constant time and later writes do not
 //! change it. A savepoint is therefore a clone, and a running query keeps the version that it started with.
 
+use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
+use kalam_model::TableNumber;
 use rpds::{ListSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::db::Family;
@@ -27,6 +29,8 @@ pub(crate) struct PendingWrites {
     /// An upper bound on the memory of the entries. It includes those that were overwritten, which a savepoint may
     /// still hold.
     pub bytes: usize,
+    /// The tables whose rows were used. Only private snapshots have the set, which all of a transaction share.
+    pub used_tables: Option<Arc<Mutex<BTreeSet<TableNumber>>>>,
 }
 
 /// The uncommitted writes to one column family.

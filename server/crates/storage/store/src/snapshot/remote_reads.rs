@@ -14,7 +14,13 @@ use crate::remote::{RemoteGroups, RemoteView};
 impl Snapshot {
     pub(crate) fn with_remote_groups(mut self, remote: &Arc<RemoteGroups>) -> Self {
         if !remote.groups.is_empty() {
-            self.remote = Some(Arc::new(RemoteView::new(Arc::clone(remote), self.clone())));
+            // The view compares the groups' definitions with the committed ones.
+            let local = Self {
+                pending: None,
+                previewed: None,
+                ..self.clone()
+            };
+            self.remote = Some(Arc::new(RemoteView::new(Arc::clone(remote), local)));
         }
         self
     }

@@ -163,7 +163,7 @@ fn check(env: &StatementEnv<'_>, change: Change<'_>) -> Result<(), Error> {
         Change::Triggers(table) => access.writes.contains(&table.id),
         Change::Split => true,
     };
-    let is_split = matches!(change, Change::Split) || env.state.engine.layout().is_split();
+    let is_split = matches!(change, Change::Split) || env.state.engine.node().layout().is_split();
     let check_scopes = |access: &Access, name: String| {
         match is_split && is_affected(access) && access.spans_scopes(&catalog) {
         false => Ok(()),

@@ -254,7 +254,7 @@ impl Engine {
         credit: Arc<Credit>,
         quota_bytes: u64,
     ) -> Result<Measurement, Error> {
-        let (store, lost, user) = (self.store.clone(), self.lost_groups(), user.clone());
+        let (store, lost, user) = (self.node().store.clone(), self.lost_groups(), user.clone());
         let deleted_file_bytes = self
             .state
             .usage

@@ -120,7 +120,8 @@ impl<'a> CodeReader<'a> {
 
     /// Returns the cached codes, unless loading the index again is better.
     pub fn cached(&self) -> Result<Option<CachedCodes>, Error> {
-        let (reader, Some(all_parts)) = (&self.reader, self.cache().codes.get(&self.key())) else {
+        let (reader, all_parts) = (&self.reader, self.cache().codes.get(&self.key()));
+        let Some(all_parts) = all_parts.filter(|_| !reader.snapshot.is_private()) else {
             return Ok(None);
         };
         let now = SliceVersion::of(&reader.snapshot, &reader.slice)?.seq;

@@ -19,7 +19,7 @@ pub(super) async fn up_to_sample(reader: &SliceReader) -> Result<usize, Error> {
     if reader.checks_whole_rows() {
         return Box::pin(count_rows(reader)).await;
     }
-    if reader.policy_filter().is_some() || snapshot.has_pending_writes(slice) {
+    if reader.policy_filter().is_some() || !snapshot.may_cache(slice) {
         return count_keys(reader).await;
     }
     let large_slices = &snapshot.store_state().search_cache.large_slices;
