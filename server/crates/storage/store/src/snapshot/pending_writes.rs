@@ -8,7 +8,7 @@ use std::ops::{Bound, Range};
 use std::sync::{Arc, Mutex};
 
 use kalam_model::TableNumber;
-use rpds::{ListSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
+use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::db::Family;
 use crate::hot_tier::Direction;
@@ -37,8 +37,8 @@ pub(crate) struct PendingWrites {
 #[derive(Clone, Default)]
 pub(crate) struct FamilyWrites {
     entries: RedBlackTreeMapSync<Arc<[u8]>, Option<Arc<[u8]>>>,
-    /// The deleted ranges. They hide keys in the database, but not `entries`, which are newer.
-    deleted: ListSync<Range<Vec<u8>>>,
+    /// The deleted ranges by their start. They are disjoint, and hide keys in the database, but not `entries`, which are newer.
+    deleted: RedBlackTreeMapSync<Vec<u8>, Range<Vec<u8>>>,
 }
 
 impl PendingWrites {
@@ -59,7 +59,7 @@ impl PendingWrites {
     }
 
     /// Deletes every key in a non-empty range.
-    pub fn delete_range(&mut self, family: Family, range: Range<Vec<u8>>) {
+    pub fn delete_range(&mut self, family: Family, mut range: Range<Vec<u8>>) {
         let writes = &mut self.families[family as usize];
         let from = Bound::Included(range.start.as_slice());
         while let Some((key, _)) = writes.nearest(Direction::Forward, from)
@@ -68,7 +68,13 @@ impl PendingWrites {
             writes.entries.remove_mut(&*key);
         }
         self.bytes += ENTRY_BYTES + range.start.len() + range.end.len();
-        writes.deleted.push_front_mut(range);
+        while let Some(other) = writes.last_deleted_from(&range.end).cloned()
+            && other.end >= range.start
+        {
+            writes.deleted.remove_mut(&other.start);
+            range = range.start.min(other.start)..range.end.max(other.end);
+        }
+        writes.deleted.insert_mut(range.start.clone(), range);
     }
 }
 
@@ -88,8 +94,17 @@ impl FamilyWrites {
 
     /// Returns a deleted range that contains the key.
     pub(super) fn deleted_range(&self, key: &[u8]) -> Option<&Range<Vec<u8>>> {
-        let mut ranges = self.deleted.iter();
-        ranges.find(|range| range.start.as_slice() <= key && key < range.end.as_slice())
+        (self.last_deleted_from(key)).filter(|range| key < range.end.as_slice())
+    }
+
+    /// Returns the last deleted range that starts at or before the key.
+    fn last_deleted_from(&self, key: &[u8]) -> Option<&Range<Vec<u8>>> {
+        if self.deleted.is_empty() {
+            return None;
+        }
+        let starts = (Bound::Unbounded, Bound::Included(key));
+        let (_, range) = self.deleted.range::<[u8], _>(starts).next_back()?;
+        Some(range)
     }
 
     /// Returns the first entry from `start` on, in the given direction.

@@ -23,9 +23,16 @@ pub(super) struct UnusedKeys {
 }
 
 impl Batch {
-    /// Returns the positions of those of the ascending `keys` that are in use. The batch must not be over a snapshot.
+    /// Returns the positions of those of the ascending `keys` that are in use.
     pub(crate) fn used_keys(&self, keys: &[&[u8]]) -> Result<Vec<usize>, Error> {
-        debug_assert!(self.over.is_none() && keys.is_sorted());
+        debug_assert!(keys.is_sorted());
+        if let Some(snapshot) = &self.over {
+            let mut used = Vec::new();
+            for (at, key) in keys.iter().enumerate() {
+                used.extend(snapshot.read(Family::Keys, key, |_| Ok(at))?);
+            }
+            return Ok(used);
+        }
         let (Some(first), Some(last)) = (keys.first(), keys.last()) else {
             return Ok(Vec::new());
         };
