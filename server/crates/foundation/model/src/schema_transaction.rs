@@ -56,7 +56,6 @@ pub struct SchemaCommit {
     /// The time from which all rows get their sequence numbers.
     pub time: Timestamp,
     pub commands: Vec<RecordedCommand>,
-    /// The idempotency record. In a cluster, its slot must be [`Slot::SHARED_REQUESTS`](crate::Slot::SHARED_REQUESTS).
     pub request: Option<RequestRecord>,
 }
 

@@ -13,6 +13,8 @@ use kalam_engine::Engine;
 use kalam_engine::cluster::{Call, Cluster, Target, UserRows};
 use kalam_model::RaftGroup;
 use kalam_segment::block_on;
+use kalam_store::schema_lock::RELAYED_COMMIT_COUNTER;
+use kalam_store::system_records::COUNTERS;
 use kalam_store::topic::consumer_progress;
 use kalam_store::{Checkpoint, Outbox, Snapshot, raft_groups};
 use serde::{Deserialize, Serialize};
@@ -116,12 +118,16 @@ fn has_later_acks(snapshot: &Snapshot, earlier: &Snapshot) -> Result<bool, Error
     Ok(false)
 }
 
-/// Returns whether each user group has written every record that the main group has applied, and still stores all others.
+/// Returns whether each user group has written every record that the main group has applied, and still stores all others. The
+/// group must also have its part of each schema transaction that the main group has committed (I26).
 fn agrees_on_relays(snapshot: &Snapshot) -> Result<bool, Error> {
     let main = Outbox::read(snapshot, RaftGroup::MAIN)?;
+    let committed = COUNTERS.get(snapshot, RELAYED_COMMIT_COUNTER)?;
     for group in raft_groups::layout(snapshot)?.user_groups() {
         let outbox = Outbox::read(snapshot, group)?;
-        if !(outbox.start()..=outbox.end()).contains(&main.received_from(group)) {
+        if !(outbox.start()..=outbox.end()).contains(&main.received_from(group))
+            || Some(outbox.received_from(RaftGroup::MAIN)) < committed
+        {
             return Ok(false);
         }
     }

@@ -232,10 +232,14 @@ async fn clean_up_after_members(
                 break;
             };
             let commands = vec![end_command(&sockets)];
-            engine
+            let results = engine
                 .proposer
                 .propose_as_leader(term, commands, PinSnapshots::No)
                 .await?;
+            if let [(ApplyResult::Rejected(_), _)] = &results[..] {
+                // A schema transaction has locked the table.
+                break;
+            }
         }
     }
     Ok(())

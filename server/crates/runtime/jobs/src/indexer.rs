@@ -18,7 +18,7 @@ use kalam_model::{
     AnalyzerVersion, ApplyResult, Command, ErrorCode, IndexDef, IndexEntry, IndexNumber,
     IndexState, MetaCommand, RaftGroup, Rejection, Scope, TableId, Timestamp,
 };
-use kalam_state::{Error, InjectedBug, NodeState, Proposer};
+use kalam_state::{Error, InjectedBug, NodeState, Proposer, unexpected};
 use kalam_store::Store;
 use kalam_store::worker::Worker;
 use serde_json::json;
@@ -41,7 +41,7 @@ const RETRY_AFTER: Duration = Duration::from_mins(1);
 /// paused bucket.
 const RESUME_AFTER: Duration = Duration::from_secs(2);
 
-/// The builds that wait for a storage, or for their next attempt.
+/// The builds that wait for a storage, for the schema lock, or for their next attempt.
 type Suspended = BTreeMap<IndexNumber, Build>;
 
 /// The handle of the index thread.
@@ -121,7 +121,7 @@ impl IndexWorker {
             });
             let marked = self.index_idle_rows_if_due(&mut next_markers_at);
             let retry_delay = |error: Error| {
-                if is_interruption(&error) {
+                if is_interruption(&error) || is_locked(&error) {
                     return RESUME_AFTER;
                 }
                 if self.check_open().is_ok() {
@@ -150,13 +150,18 @@ impl IndexWorker {
         }
         let unfinished = self.jobs.unfinished(JobKind::Index);
         let (mut resumable, mut interrupted) = (std::mem::take(suspended), Ok(()));
-        for table in self.state.catalog().tables() {
+        let catalog = self.state.catalog();
+        for table in catalog.tables() {
             for index in table
                 .indexes
                 .iter()
                 .filter(|index| index.state != IndexState::Ready)
             {
                 let build = match resumable.remove(&index.number) {
+                    Some(build) if catalog.schema_lock().is_some() => {
+                        suspended.insert(index.number, build);
+                        continue;
+                    }
                     Some(build) if build.restart_at.is_none() => build,
                     Some(build) if build.restart_at > Some(Instant::now()) => {
                         suspended.insert(index.number, build);
@@ -268,6 +273,7 @@ impl IndexWorker {
             ApplyResult::Rejected(Rejection::ValuesTooLong { index, .. }) => {
                 Err(Error::ValuesTooLong { index })
             }
+            locked @ ApplyResult::Rejected(Rejection::Locked { .. }) => Err(unexpected(locked)),
             ApplyResult::Rejected(_) => Err(Error::IndexNotFound(index.name.clone())),
             _ => Ok(()),
         }
@@ -282,6 +288,11 @@ fn is_interruption(error: &Error) -> bool {
     )
 }
 
+/// Returns whether the work must be repeated after a schema transaction, whose end wakes the thread.
+const fn is_locked(error: &Error) -> bool {
+    matches!(error, Error::Locked { .. })
+}
+
 fn mark_running(job: &Job) {
     job.update(|info| {
         (info.status, info.started_at) = (JobStatus::Running, Some(Timestamp::now()))
@@ -291,7 +302,9 @@ fn mark_running(job: &Job) {
 fn record_outcome(job: &Job, outcome: &Result<(), Error>) {
     match outcome {
         Ok(()) => drop(job.finish(JobStatus::Completed, None)),
-        Err(Error::IndexNotFound(_)) => drop(job.finish(JobStatus::Cancelled, None)),
+        Err(Error::IndexNotFound(_) | Error::Locked { .. }) => {
+            drop(job.finish(JobStatus::Cancelled, None))
+        }
         Err(error) => job.fail(error),
     }
 }

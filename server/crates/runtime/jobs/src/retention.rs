@@ -5,7 +5,7 @@
 //! it stays deterministic (I2). In a cluster, each group's leader proposes its commands, and every member erases purged accounts
 //! from its own files.
 
-mod abandoned_rewrites;
+mod abandoned_lock;
 mod erasure;
 mod future_rows;
 mod old_rows;
@@ -19,11 +19,11 @@ use std::time::Duration;
 
 use kalam_model::upload::UNATTACHED_HOURS;
 use kalam_model::{
-    ApplyResult, Command, MetaCommand, RaftGroup, SeqId, TableDef, TableKind, TableNumber,
-    Timestamp, UploadCommand,
+    ApplyResult, Command, MetaCommand, RaftGroup, Rejection, SeqId, TableDef, TableKind,
+    TableNumber, Timestamp, UploadCommand,
 };
 use kalam_state::clock_jumps::JumpFilter;
-use kalam_state::{EngineOptions, Error, NodeState, Proposer};
+use kalam_state::{EngineOptions, Error, NodeState, Proposer, unexpected};
 use kalam_store::system_records::{self, EmptyKey};
 use kalam_store::worker::{Signal, Worker};
 use kalam_store::{
@@ -162,12 +162,9 @@ impl RetentionWorker {
         }
         self.schedule.adopt_terms(self.proposer.adopt_terms());
         if !self.schedule.terms.is_empty() {
-            let mut commands = self.schedule.due(&self.state, &self.store, now_ms)?;
-            commands.extend(
-                self.schedule
-                    .rewrites
-                    .due(&self.state.catalog(), &self.store)?,
-            );
+            // The release comes first, so that no failure of other work can keep the tables locked.
+            let mut commands = (self.schedule.lock).due(&self.state.catalog(), &self.store)?;
+            commands.extend(self.schedule.due(&self.state, &self.store, now_ms)?);
             let RetentionSchedule {
                 future_rows, terms, ..
             } = &mut self.schedule;
@@ -209,9 +206,15 @@ fn propose_until_done(
 ) -> Result<bool, Error> {
     let parts = command.clone().into_parts(proposer.layout());
     for (group, part) in parts.iter().filter(|(group, _)| proposer.leads(*group)) {
-        while proposer.propose_in(*group, part.clone())? == ApplyResult::Unfinished
-            && !signal.is_stopped()
-        {}
+        loop {
+            match proposer.propose_in(*group, part.clone())? {
+                ApplyResult::Unfinished if !signal.is_stopped() => {}
+                locked @ ApplyResult::Rejected(Rejection::Locked { table: Some(_) }) => {
+                    return Err(unexpected(locked));
+                }
+                _ => break,
+            }
+        }
     }
     Ok(parts.iter().all(|(group, _)| proposer.leads(*group)))
 }
@@ -230,7 +233,7 @@ struct RetentionSchedule {
     topics: topics::Expiry,
     future_rows: future_rows::FutureRows,
     old_rows: old_rows::OldRows,
-    rewrites: abandoned_rewrites::AbandonedRewrites,
+    lock: abandoned_lock::AbandonedLock,
     erasure: erasure::Erasure,
     /// The time up to which all purged accounts are either erased or queued in `erasure`.
     purges_known_until: Timestamp,
@@ -248,7 +251,7 @@ impl RetentionSchedule {
     fn new(options: &EngineOptions, now_ms: u64, erased_until: Timestamp) -> Self {
         Self {
             is_member: false,
-            rewrites: abandoned_rewrites::AbandonedRewrites::default(),
+            lock: abandoned_lock::AbandonedLock::default(),
             terms: Terms::new(),
             request_ms: u64::from(options.request_retention_hours) * HOUR_MS,
             audit_ms: u64::from(options.audit_retention_days) * DAY_MS,
@@ -298,10 +301,9 @@ impl RetentionSchedule {
         let mut commands = self.topics.due(&catalog, store, before(now_ms, 0))?;
         self.streams
             .retain(|number, _| catalog.table_by_number(*number).is_some());
-        for stream in catalog
-            .tables()
-            .filter(|table| table.def.kind == TableKind::Stream)
-        {
+        for stream in catalog.tables().filter(|table| {
+            table.def.kind == TableKind::Stream && !catalog.is_locked(table.def.number)
+        }) {
             let table = stream.def.number;
             let newest = state.newest_in_stream(table);
             if let Some(below) = self.expire(&stream.history, newest, now_ms) {

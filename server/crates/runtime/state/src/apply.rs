@@ -27,6 +27,7 @@ mod meta_group;
 mod overlay;
 mod policy_dependencies;
 mod presence;
+mod private;
 mod purges;
 mod read_validation;
 mod reconcile_schemas;
@@ -36,11 +37,14 @@ mod rename_table;
 mod replace_table;
 mod rows;
 mod saved_queries_and_history;
+mod schema_lock;
 mod segments_and_storages;
 mod serial_counters;
 mod split;
+mod stage;
 mod topic;
 mod topic_sources;
+mod transaction;
 mod truncate;
 mod uploads;
 mod users_and_refresh_tokens;
@@ -51,10 +55,10 @@ use std::sync::Arc;
 
 use kalam_model::{
     ApplyResult, Command, FileTask, GroupLayout, IndexDef, OutboxRecord, PendingSegment, RaftGroup,
-    Rejection, Scope, SeqId, TableDef, TableKind, TableNumber, UserId,
+    Rejection, SchemaLock, Scope, SeqId, TableDef, TableKind, TableNumber, UserId,
 };
 use kalam_store::all_users_jobs::user_group;
-use kalam_store::system_records::{self as store_meta, TableFloors};
+use kalam_store::system_records::{self as store_meta, EmptyKey, TableFloors};
 use kalam_store::{
     Batch, Layouts, Outbox, Slice, Snapshot, Store, erased_users, hot_tier, idempotent_requests,
     presence_records, raft_groups, stream_table,
@@ -96,6 +100,18 @@ impl From<kalam_store::Error> for ApplyError {
     }
 }
 
+/// The conversion for a command that is never rejected.
+impl From<ApplyError> for Error {
+    fn from(error: ApplyError) -> Self {
+        match error {
+            ApplyError::Rejected(rejection) => {
+                Self::UnexpectedResult(Box::new(ApplyResult::Rejected(rejection)))
+            }
+            ApplyError::Failed(error) => error,
+        }
+    }
+}
+
 /// The state machine of one Raft group. Its fields cache stored state, and can all be reloaded from the database.
 #[derive(Clone)]
 pub struct Applier {
@@ -107,6 +123,8 @@ pub struct Applier {
     /// The catalog that the next commit publishes. It is empty in a user group.
     catalog: Arc<Catalog>,
     catalog_changed: bool,
+    /// The group's record of the schema lock.
+    lock: Option<Arc<SchemaLock>>,
     /// The data group's copies of the schemas.
     schemas: BTreeMap<TableNumber, Arc<Layouts>>,
     /// The data group's copies of the index definitions, oldest first.
@@ -172,6 +190,7 @@ impl Applier {
             .map(|(number, defs)| (number, Arc::new(Layouts::new(defs))))
             .collect();
         let topics = kalam_store::topic::COPIES.under(snapshot, &group.data())?;
+        let lock = kalam_store::schema_lock::record(group).get(snapshot, &EmptyKey)?;
         let mut applier = Self {
             group,
             layout,
@@ -179,6 +198,7 @@ impl Applier {
             outgoing: Vec::new(),
             catalog: Arc::new(catalog.unwrap_or_default()),
             catalog_changed: false,
+            lock: lock.map(Arc::new),
             topic_sources: TopicSources::new(topics, &schemas),
             has_used_outdated_condition: false,
             member_queries: member_queries(&schemas),
@@ -279,20 +299,16 @@ impl Applier {
             // The split has overtaken the command.
             return Ok(ApplyResult::Rejected(Rejection::Stale));
         }
-        batch.savepoint();
-        self.seq_before_command = self.last_seq;
-        let changes_before = self.effects.changes.len();
-        let bulk_inserts_before = self.effects.bulk_inserts.len();
-        let outgoing_before = self.outgoing.len();
-        self.effects.may_lower_usage |= matches!(
-            command,
-            Command::DropTable { .. } | Command::ExpireStream { .. } | Command::AddSegment { .. }
-        );
-        if self.changes_owners(&command) {
-            self.effects.usage_changes.push(UsageChange::Owners);
+        if self.lock.is_some()
+            && let Err(rejection) = self.check_lock(&command)
+        {
+            return Ok(ApplyResult::Rejected(rejection));
         }
+        batch.savepoint();
+        let (changes_before, bulk_inserts_before) = self.effects.position();
+        let outgoing_before = self.outgoing.len();
         let (seq_before, had_changed_catalog) = (self.last_seq, self.catalog_changed);
-        let result = self.dispatch(batch, command);
+        let result = self.run(batch, command);
         debug_assert!(
             self.last_seq >= seq_before,
             "I1: the last seq has decreased"
@@ -312,6 +328,20 @@ impl Applier {
                 ApplyError::Failed(error) => Err(error),
             }
         })
+    }
+
+    /// Applies a command inside the caller's savepoint.
+    #[inline]
+    fn run(&mut self, batch: &mut Batch, command: Command) -> Result<ApplyResult, ApplyError> {
+        self.seq_before_command = self.last_seq;
+        self.effects.may_lower_usage |= matches!(
+            command,
+            Command::DropTable { .. } | Command::ExpireStream { .. } | Command::AddSegment { .. }
+        );
+        if self.changes_owners(&command) {
+            self.effects.usage_changes.push(UsageChange::Owners);
+        }
+        self.dispatch(batch, command)
     }
 
     /// Returns whether a command can change an owner column, or the index through which quotas measure owned rows.
@@ -400,6 +430,9 @@ impl Applier {
             Command::Upload(command) => self.apply_upload(batch, command),
             Command::Relay(relay) => self.receive(batch, relay),
             Command::Connector(command) => self.apply_connector(batch, command),
+            Command::Stage { lock, command } => self.stage(batch, lock, command),
+            Command::SchemaLock { lock, command } => self.change_lock(batch, lock, &command),
+            Command::Transaction(commit) => self.commit_transaction(batch, *commit),
             Command::Audited { record, command } => {
                 // The record comes first, because the command changes in-memory state that no rollback restores.
                 store_meta::append_audit(batch, &record)?;
@@ -456,6 +489,7 @@ impl Applier {
         let key = (self.group.data(), number);
         let floors = store_meta::TABLE_FLOORS.get(batch, &key)?;
         self.follow_new_key(batch, &table)?;
+        self.adopt_uploads(batch, &table)?;
         self.repeat_purges_for_new_owner(batch, &table)?;
         store_meta::SCHEMAS.put(batch, &(key.0, number, table.schema_version), &table);
         self.schemas.insert(number, Arc::new(layouts));
@@ -491,6 +525,7 @@ impl Applier {
         hot_tier::drop_table(batch, table, &self.slots_of(table))?;
         self.delete_presence_records(batch, table, SeqId(u64::MAX))?;
         self.store_indexes(batch, table, &[])?;
+        self.drop_staged_indexes(batch, table)?;
         store_meta::SCHEMAS.delete_under(batch, &(self.group.data(), table))?;
         store_meta::TABLE_FLOORS.delete(batch, &(self.group.data(), table));
         store_meta::MEMBER_CHANGES.delete_under(batch, &table)?;
@@ -534,6 +569,7 @@ impl Applier {
         for table in Vec::from_iter(self.schemas.keys().copied().filter(|_| is_owner)) {
             let slice = Slice::new(table, &scope);
             truncate::clear_slice(batch, &slice, self.indexes_of(table))?;
+            self.clear_staged_entries(batch, &slice)?;
             truncate::delete_resume_floor(batch, slice)?;
             self.delete_slice_segments(batch, table, &scope)?;
         }

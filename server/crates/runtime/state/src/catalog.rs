@@ -10,23 +10,28 @@ pub(crate) mod outdated;
 mod topics;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use kalam_link_core::SeqId;
 use kalam_model::Analyzer;
 use kalam_model::Row;
 use kalam_model::{
-    ColumnId, Constraint, ConstraintRule, IndexDef, IndexState, Namespace, NamespaceDef,
-    RoutineDef, TableDef, TableId, TableNumber, ViewDef,
+    ColumnId, Constraint, ConstraintRule, IndexDef, IndexState, Namespace, NamespaceDef, RaftGroup,
+    RoutineDef, SchemaLock, TableDef, TableId, TableNumber, ViewDef,
 };
 use kalam_sql::{CheckCondition, PUBLIC_SCHEMA, PublicSchema};
 use kalam_sql::{EvalContext, Expr, RowValues};
-use kalam_store::{Layouts, Reader, system_records};
+use kalam_store::system_records::{self, EmptyKey};
+use kalam_store::{Layouts, Reader, schema_lock};
 
 pub use foreign_keys::{ForeignKeyLink, ForeignKeys};
 pub use topics::TopicCatalog;
 
 use crate::error::Error;
+
+/// The lowest version of a schema transaction's catalog. Published catalogs never reach it.
+const PRIVATE_VERSION_MIN: u64 = 1 << 62;
 
 /// A table's definition, with everything that is needed to read and write its rows.
 #[derive(Clone, Debug)]
@@ -190,6 +195,7 @@ pub struct Catalog {
     routines: BTreeMap<TableId, Arc<RoutineDef>>,
     overriding_routines: Vec<TableId>,
     topics: Arc<TopicCatalog>,
+    schema_lock: Option<Arc<SchemaLock>>,
     /// For each staging table, the table that it will replace.
     rewrites: BTreeMap<TableNumber, TableNumber>,
     /// These two are resolved on first use, and reset whenever a table changes.
@@ -337,6 +343,20 @@ impl Catalog {
         })
     }
 
+    /// Returns the schema lock while it is held. The catalogs of its holder have none.
+    #[must_use]
+    #[inline]
+    pub fn schema_lock(&self) -> Option<&SchemaLock> {
+        self.schema_lock.as_deref()
+    }
+
+    /// Returns whether a schema transaction has locked the table, which therefore accepts no writes.
+    #[must_use]
+    #[inline]
+    pub fn is_locked(&self, table: TableNumber) -> bool {
+        (self.schema_lock()).is_some_and(|lock| lock.tables.contains(&table))
+    }
+
     /// Returns the staging tables of the running and the abandoned rewrites.
     pub fn staging_tables(&self) -> impl Iterator<Item = &Arc<Table>> {
         self.rewrites
@@ -400,8 +420,10 @@ fn in_namespace<'a, T>(
 impl Catalog {
     /// Loads the catalog from the database.
     pub(crate) fn load(reader: &impl Reader) -> Result<Self, Error> {
+        let lock = schema_lock::record(RaftGroup::MAIN).get(reader, &EmptyKey)?;
         let mut catalog = Self {
             version: 1,
+            schema_lock: lock.map(Arc::new),
             ..Self::default()
         };
         for namespace in system_records::NAMESPACES.all(reader)? {
@@ -436,7 +458,22 @@ impl Catalog {
     }
 
     pub(crate) fn next_version(&mut self) {
-        self.version += 1;
+        static NEXT_PRIVATE_VERSION: AtomicU64 = AtomicU64::new(PRIVATE_VERSION_MIN);
+        self.version = match self.version {
+            PRIVATE_VERSION_MIN.. => NEXT_PRIVATE_VERSION.fetch_add(1, Ordering::Relaxed),
+            published => published + 1,
+        };
+    }
+
+    /// Turns this into the catalog of a schema transaction. Its versions are unique in the process, because caches are keyed by
+    /// version and a rollback would repeat one.
+    pub(crate) fn make_private(&mut self) {
+        (self.schema_lock, self.version) = (None, PRIVATE_VERSION_MIN);
+        self.next_version();
+    }
+
+    pub(crate) fn set_schema_lock(&mut self, lock: Option<Arc<SchemaLock>>) {
+        self.schema_lock = lock;
     }
 
     /// Gives a reloaded catalog the version after `previous`, because caches are keyed by version.

@@ -3,6 +3,7 @@
 mod levels;
 mod malformed_commands;
 mod recovery;
+mod schema_transactions;
 mod split;
 
 use std::sync::Arc;

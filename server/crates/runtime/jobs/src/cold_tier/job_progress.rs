@@ -1,5 +1,5 @@
 //! The progress of a flush, compaction or check job: its remaining slices, and those that wait for an unavailable
-//! storage.
+//! storage or a locked table.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
@@ -340,12 +340,19 @@ impl RunningJob {
                 error = error.for_administrators(),
                 "a job is waiting for an unavailable storage"
             );
-            self.retry_at = Instant::now() + self.retry_delay;
             self.job
                 .update(|info| info.error = Some((error.code(), error.for_administrators())));
         }
-        self.postponed.push(task);
+        self.postpone(task);
         Ok(())
+    }
+
+    /// Puts a task aside until the retry delay has elapsed.
+    pub fn postpone(&mut self, task: Task) {
+        if self.postponed.is_empty() {
+            self.retry_at = Instant::now() + self.retry_delay;
+        }
+        self.postponed.push(task);
     }
 
     /// Updates the job's status and progress after a round.

@@ -67,6 +67,12 @@ fn storage_error(error: Error) -> Result<kalam_segment::Error, Error> {
 /// files were left behind.
 pub(super) fn remove(handles: &mut ColdTierHandles, id: &str) -> Result<Option<Error>, Error> {
     handles.proposer.confirm_term(RaftGroup::MAIN)?;
+    if handles.state.catalog().schema_lock().is_some() {
+        // The transaction may have created a table in the storage, which must not be cleared then.
+        return Err(unexpected(ApplyResult::Rejected(Rejection::Locked {
+            table: None,
+        })));
+    }
     check_unused(handles, id)?;
     let failure = clear(handles, id)?;
     match handles

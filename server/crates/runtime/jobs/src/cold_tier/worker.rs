@@ -369,6 +369,8 @@ impl ColdTierWorker {
         }
         if std::mem::replace(&mut self.catalog_version, catalog.version()) != catalog.version() {
             self.flush_scheduler.update_policies(&catalog);
+            // A table may have been unlocked.
+            self.runs.iter_mut().for_each(RunningJob::retry_now);
         }
         updates
             .uncounted

@@ -13,8 +13,8 @@
 use std::sync::Arc;
 
 use kalam_model::{
-    ApplyResult, Command, PendingSegment, RaftGroup, Segment, SeqId, SeqRange, SliceDirectory,
-    Timestamp,
+    ApplyResult, Command, PendingSegment, RaftGroup, Rejection, Segment, SeqId, SeqRange,
+    SliceDirectory, Timestamp,
 };
 use kalam_segment::{Storage, block_on, block_on_all};
 use kalam_state::{Error, unexpected};
@@ -85,6 +85,10 @@ pub(super) fn run(handles: &mut ColdTierHandles, run: &mut RunningJob) -> Result
         else {
             break;
         };
+        if handles.state.catalog().is_locked(task.table) {
+            run.postpone(task);
+            continue;
+        }
         match next_step(handles, &run.job, &mut task) {
             Ok(NextStep::Write(planned_segment)) => {
                 bytes += planned_segment.plan.bytes();
@@ -341,6 +345,10 @@ fn has_live_rows(snapshot: &Snapshot, pending: &PendingSegment) -> Result<bool, 
 }
 
 fn try_again(run: &mut RunningJob, mut task: Task, result: ApplyResult) -> Result<(), Error> {
+    if let ApplyResult::Rejected(Rejection::Locked { .. }) = result {
+        run.postpone(task);
+        return Ok(());
+    }
     task.rejections += 1;
     if task.rejections > REJECTIONS_MAX {
         return Err(unexpected(result));

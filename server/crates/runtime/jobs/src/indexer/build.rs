@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use kalam_model::{
-    Command, ErrorCode, IndexDef, IndexEntry, IndexState, MetaCommand, Placement, RaftGroup, Scope,
-    SeqRange, TableOptions, Timestamp,
+    ApplyResult, Command, ErrorCode, IndexDef, IndexEntry, IndexState, MetaCommand, Placement,
+    RaftGroup, Rejection, Scope, SeqRange, TableOptions, Timestamp,
 };
 use kalam_segment::Error::{Missing, Unavailable};
 use kalam_segment::{block_on, storage_lease};
@@ -16,7 +16,8 @@ use kalam_store::list_slices::{SliceLister, SlicesWith};
 use kalam_store::{Direction, Slice, SliceReader, Snapshot, cold_tier, raft_groups};
 
 use super::{
-    COMMAND_ENTRIES, IndexWorker, RETRY_AFTER, is_interruption, mark_running, record_outcome,
+    COMMAND_ENTRIES, IndexWorker, RETRY_AFTER, is_interruption, is_locked, mark_running,
+    record_outcome,
 };
 use crate::registry::{Job, JobStatus};
 
@@ -54,6 +55,14 @@ impl Build {
             pending: Vec::new(),
             pending_entries: 0,
             pending_rows: 0,
+        }
+    }
+
+    /// Returns to the first row, because a command's entries were not stored.
+    fn restarted(self, index: &IndexDef) -> Self {
+        Self {
+            placements: self.placements,
+            ..Self::new(self.job, index)
         }
     }
 
@@ -97,7 +106,7 @@ impl IndexWorker {
         self.fill_slices(&mut build, index, &self.store.cluster_snapshot())
     }
 
-    /// Runs an index build, and returns it if it has to wait for a storage. If the build fails or its job is killed,
+    /// Runs an index build, and returns it if it has to wait for a storage or the schema lock. If the build fails or its job is killed,
     /// the index is dropped, so that no half-built index remains. An interrupted build keeps the index for the next
     /// leader. A failed rebuild keeps it too, and is returned.
     pub(super) fn build(&self, def: &IndexDef, mut build: Build) -> Result<Option<Build>, Error> {
@@ -119,12 +128,18 @@ impl IndexWorker {
         {
             return Ok(Some(build));
         }
+        if filled.as_ref().is_err_and(is_locked) {
+            return Ok(Some(build.restarted(def)));
+        }
         let built = filled.and_then(|()| {
             self.propose(
                 def,
                 Command::Meta(MetaCommand::FinishIndex { table, index }),
             )
         });
+        if built.as_ref().is_err_and(is_locked) {
+            return Ok(Some(build));
+        }
         // A job that was killed at the last moment also counts as failed, so its index is dropped.
         let built = built.and_then(|()| {
             job.finish(JobStatus::Completed, None)
@@ -148,10 +163,13 @@ impl IndexWorker {
                 build.restart_at = Some(Instant::now() + RETRY_AFTER);
                 return Ok(Some(build));
             }
-            dropped = self
-                .proposer
-                .propose_blocking(Command::Meta(MetaCommand::DropIndex { table, index }))
-                .map(drop);
+            let command = Command::Meta(MetaCommand::DropIndex { table, index });
+            match self.proposer.propose_blocking(command) {
+                Ok(ApplyResult::Rejected(Rejection::Locked { .. })) => {
+                    return Ok(Some(build.restarted(def)));
+                }
+                result => dropped = result.map(drop),
+            }
         }
         record_outcome(&job, &built);
         dropped.map(|()| None)

@@ -5,8 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use kalam_model::{Command, IndexDef, IndexNumber, IndexState, MetaCommand};
-use kalam_state::Error;
+use kalam_model::{
+    ApplyResult, Command, IndexDef, IndexNumber, IndexState, MetaCommand, Rejection,
+};
+use kalam_state::{Error, unexpected};
 
 use super::IndexWorker;
 
@@ -63,9 +65,11 @@ impl IndexWorker {
         Ok(())
     }
 
-    /// Proposes a step. A rejection means that an earlier leader or a statement has made the step unnecessary.
+    /// Proposes a step. Any rejection except for the schema lock means that an earlier leader or a statement has made the step unnecessary.
     fn propose_meta(&self, command: MetaCommand) -> Result<(), Error> {
-        let command = Command::Meta(command);
-        self.proposer.propose_blocking(command).map(drop)
+        match self.proposer.propose_blocking(Command::Meta(command))? {
+            locked @ ApplyResult::Rejected(Rejection::Locked { .. }) => Err(unexpected(locked)),
+            _ => Ok(()),
+        }
     }
 }

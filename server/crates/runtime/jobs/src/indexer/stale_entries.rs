@@ -20,8 +20,12 @@ impl IndexWorker {
     /// Returns the next few sweep requests that satisfy `is_wanted`, in the groups that this node leads.
     pub(super) fn next_sweeps(&self, is_wanted: fn(&Sweep) -> bool) -> Result<Vec<Sweep>, Error> {
         let (layout, mut sweeps) = (self.proposer.layout(), Vec::new());
+        let catalog = self.state.catalog();
         SWEEPS.visit(&self.store.snapshot(), &EmptyKey, |sweep| {
-            if is_wanted(&sweep) && self.proposer.leads(layout.group_of(&sweep.scope)) {
+            if is_wanted(&sweep)
+                && !catalog.is_locked(sweep.table)
+                && self.proposer.leads(layout.group_of(&sweep.scope))
+            {
                 sweeps.push(sweep);
             }
             if sweeps.len() < SLICES_PER_SWEEP {

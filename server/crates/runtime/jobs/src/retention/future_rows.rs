@@ -52,7 +52,9 @@ impl FutureRows {
                     .0
                     .entry(key)
                     .or_insert(known.remove(&key).unwrap_or_default());
-                if let Some(expired) = sample(samples, (now, last_seq), ttl_seconds) {
+                if let Some(expired) = sample(samples, (now, last_seq), ttl_seconds)
+                    && !catalog.is_locked(def.number)
+                {
                     let seqs = stream_table::floor_of(&def.options, now)..expired.next(0);
                     let slots = match (def.has_one_scope(), layout.slots_of(*group)) {
                         (true, _) if group.is_main() => 0..SLOTS,

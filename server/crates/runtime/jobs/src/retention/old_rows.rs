@@ -81,10 +81,11 @@ impl OldRows {
                     continue;
                 }
                 let mut progress = known.remove(&(group, table.number)).unwrap_or_default();
+                let is_locked = catalog.is_locked(table.number);
                 progress
                     .pass
-                    .take_if(|pass| pass.table.schema_version != table.schema_version);
-                if progress.pass.is_none() && progress.deleted_below < cutoff {
+                    .take_if(|pass| is_locked || pass.table.schema_version != table.schema_version);
+                if !is_locked && progress.pass.is_none() && progress.deleted_below < cutoff {
                     progress.pass = Some(Pass::new(table, cutoff, layout, group));
                 }
                 if let Err(error) = progress.take_turn(store, proposer, signal, cutoff) {
@@ -227,6 +228,7 @@ impl Pass {
                 ApplyResult::Written(_) => {}
                 ApplyResult::Rejected(
                     Rejection::Stale
+                    | Rejection::Locked { .. }
                     | Rejection::SchemaChanged { .. }
                     | Rejection::NoSuchTable { .. },
                 ) => self.has_left_rows = true,

@@ -239,7 +239,7 @@ impl<E: Environment> ReplicaState<E> {
 pub(super) fn may_change_permissions(command: &Command) -> bool {
     use MetaCommand as M;
     let Command::Meta(command) = command.without_audit() else {
-        return false;
+        return matches!(command, Command::Transaction(_));
     };
     !matches!(
         command,

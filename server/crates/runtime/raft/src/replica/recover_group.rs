@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kalam_model::{ApplyResult, Command, Generation, MetaCommand, RaftGroup};
+use kalam_model::{ApplyResult, Command, Generation, RaftGroup};
 use kalam_state::{Applier, outdated_tables, recover_group, recovery_warnings, unexpected};
 use kalam_store::raft_records::{self, RaftKey};
 
@@ -26,7 +26,7 @@ const RECOVERY_RETRY_PAUSE: Duration = Duration::from_secs(5);
 enum Conversion {
     Done,
     /// The main group must apply these commands first.
-    Requires(Vec<MetaCommand>),
+    Requires(Vec<Command>),
     /// A storage is unavailable, for this reason.
     Unreadable(String),
 }
@@ -122,9 +122,9 @@ impl<E: Environment> ReplicaState<E> {
     }
 
     /// Proposes commands until one fails, and then returns the reason.
-    async fn propose_in_order(self: &Arc<Self>, commands: Vec<MetaCommand>) -> Result<(), String> {
+    async fn propose_in_order(self: &Arc<Self>, commands: Vec<Command>) -> Result<(), String> {
         for command in commands {
-            let result = self.propose(Command::Meta(command)).await;
+            let result = self.propose(command).await;
             if let rejected @ ApplyResult::Rejected(_) =
                 result.map_err(|error| error.to_string())?
             {

@@ -26,7 +26,10 @@ impl<E: Environment> ReplicaState<E> {
     pub(super) async fn route(self: &Arc<Self>, command: Command) -> Result<ApplyResult, Error> {
         self.record_presence_write(&command);
         let may_be_relayed = may_change_permissions(&command)
-            || matches!(command.without_audit(), Command::AllUsers { .. });
+            || matches!(
+                command.without_audit(),
+                Command::AllUsers { .. } | Command::SchemaLock { .. }
+            );
         let (closed, definitions) = (closed_sockets(&command), self.outbox.get().end());
         let result = if self.layout().is_split() {
             Box::pin(self.propose_to_owners(command)).await?

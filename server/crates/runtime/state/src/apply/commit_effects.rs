@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kalam_model::topic::TopicNumber;
-use kalam_model::{Change, RaftGroup, Scope, SeqId, TableNumber, UserId};
+use kalam_model::{Change, RaftGroup, Scope, SeqId, TableDef, TableNumber, UserId};
 use kalam_store::Slice;
 
 use super::bulk_insert::BulkInsert;
@@ -34,6 +34,8 @@ pub struct Effects {
     /// Watched slices whose changes are missing from `changes`, because they were truncated, or because their old rows
     /// are in the cold tier and the command did not include them.
     pub incomplete_slices: BTreeSet<Slice>,
+    /// The watched slices whose changes a schema transaction has withheld, each with the schema version of those changes.
+    pub(crate) withheld_slices: BTreeSet<(Slice, u32)>,
     /// Changes to the membership rows that policies read.
     pub membership_changes: Vec<MembershipChange>,
     /// An upper bound on the hot rows that each slice gained. Only tables with a flush policy are counted.
@@ -68,18 +70,54 @@ impl Effects {
     /// Marks the slices of the changes that have an older schema version than `catalog`. A user group can write such rows
     /// after a subscriber has loaded the new version, and that subscriber must read them from storage (I6).
     pub fn mark_outdated_changes(&mut self, catalog: &Catalog) {
+        let is_outdated = |table: TableNumber, version: u32| {
+            (catalog.table_by_number(table)).is_some_and(|now| now.def.schema_version > version)
+        };
         let bulk = self.bulk_inserts.iter();
         let bulk = bulk.map(|insert| (insert.layouts.current(), &insert.scope));
         let single = (self.changes.iter()).map(|change| (&change.table, &change.scope));
         for (table, scope) in single.chain(bulk) {
-            if catalog
-                .table_by_number(table.number)
-                .is_some_and(|current| current.def.schema_version > table.schema_version)
-            {
+            if is_outdated(table.number, table.schema_version) {
                 self.incomplete_slices
                     .insert(Slice::new(table.number, scope));
             }
         }
+        for (slice, version) in &self.withheld_slices {
+            if is_outdated(slice.table(), *version) {
+                self.incomplete_slices.insert(slice.clone());
+            }
+        }
+    }
+
+    /// Returns the number of changes and of bulk inserts so far.
+    #[inline]
+    pub(super) fn position(&self) -> (usize, usize) {
+        (self.changes.len(), self.bulk_inserts.len())
+    }
+
+    /// Removes the changes from a [`position`](Self::position) on whose tables were altered or dropped afterwards. Subscribers
+    /// would get them under the old policies (I26), and reload anyway.
+    pub(super) fn withhold_outdated_changes(
+        &mut self,
+        (changes, bulk_inserts): (usize, usize),
+        version_of: impl Fn(TableNumber) -> Option<u32>,
+    ) {
+        let withheld = &mut self.withheld_slices;
+        let mut withholds = |table: &TableDef, scope: &Scope| {
+            let is_outdated = version_of(table.number) != Some(table.schema_version);
+            if is_outdated {
+                withheld.insert((Slice::new(table.number, scope), table.schema_version));
+            }
+            is_outdated
+        };
+        (self.changes)
+            .extract_if(changes.., |change| withholds(&change.table, &change.scope))
+            .for_each(drop);
+        (self.bulk_inserts)
+            .extract_if(bulk_inserts.., |insert| {
+                withholds(insert.layouts.current(), &insert.scope)
+            })
+            .for_each(drop);
     }
 
     /// Returns whether the commit has rows that need no fsync.

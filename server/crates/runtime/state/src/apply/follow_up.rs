@@ -2,10 +2,11 @@
 //! through the outbox.
 
 use kalam_model::topic::TopicCommand;
-use kalam_model::{ApplyResult, Command, MetaCommand, TableNumber};
+use kalam_model::{ApplyResult, Command, MetaCommand};
 use kalam_store::{Batch, cluster_records};
 
 use super::Applier;
+use crate::catalog::Catalog;
 use crate::error::Error;
 
 /// A read that failed while a command or its follow-up command was applied.
@@ -28,33 +29,10 @@ impl Applier {
             error,
             is_half_applied: false,
         };
-        let when_done = follow_ups_of(batch, command.without_audit()).map_err(unapplied)?;
-        let has_indexes = matches!(
-            command.without_audit(),
-            Command::Meta(MetaCommand::CreateTableWithIndexes { .. })
-        );
+        let follow_ups = FollowUps::of(batch, &command).map_err(unapplied)?;
         let applied = self.apply(batch, command).map_err(unapplied)?;
         self.fill_outbox(batch);
-        let follow_ups = match &applied {
-            ApplyResult::Table(table) => vec![Command::PutSchema {
-                table: table.clone(),
-            }],
-            ApplyResult::Indexes { table, indexes } => vec![Command::PutIndexes {
-                table: *table,
-                indexes: indexes.clone(),
-            }],
-            ApplyResult::Topic(def) => vec![Command::Topic {
-                topic: def.number,
-                command: TopicCommand::Define(def.clone()),
-            }],
-            ApplyResult::Done => when_done,
-            _ => return Ok(applied),
-        };
-        let indexes = match &applied {
-            ApplyResult::Table(table) if has_indexes => self.copy_of_indexes(table.number),
-            _ => None,
-        };
-        for command in follow_ups.into_iter().chain(indexes) {
+        for command in follow_ups.after(&applied, &self.catalog) {
             self.relay_follow_up(batch, &command);
             self.apply(batch, command).map_err(|error| ApplyFailure {
                 error,
@@ -63,12 +41,51 @@ impl Applier {
         }
         Ok(applied)
     }
+}
 
-    /// Returns the command that copies a table's indexes to the data group.
-    fn copy_of_indexes(&self, table: TableNumber) -> Option<Command> {
-        let indexes = self.catalog.table_by_number(table)?.indexes.iter();
-        let indexes = indexes.map(|index| (**index).clone()).collect();
-        Some(Command::PutIndexes { table, indexes })
+/// The part of a command that determines its follow-up commands, together with its result.
+pub(super) struct FollowUps {
+    when_done: Vec<Command>,
+    has_indexes: bool,
+}
+
+impl FollowUps {
+    #[inline]
+    pub fn of(batch: &Batch, command: &Command) -> Result<Self, Error> {
+        let command = command.without_audit();
+        Ok(Self {
+            when_done: follow_ups_of(batch, command)?,
+            has_indexes: matches!(
+                command,
+                Command::Meta(MetaCommand::CreateTableWithIndexes { .. })
+            ),
+        })
+    }
+
+    /// Returns the follow-up commands, given the command's result and the catalog after it.
+    #[inline]
+    pub fn after(self, applied: &ApplyResult, catalog: &Catalog) -> Vec<Command> {
+        match applied {
+            ApplyResult::Table(def) => {
+                let created = (catalog.table_by_number(def.number)).filter(|_| self.has_indexes);
+                let indexes = created.map(|table| Command::PutIndexes {
+                    table: def.number,
+                    indexes: Vec::from_iter(table.indexes.iter().map(|index| (**index).clone())),
+                });
+                let schema = Command::PutSchema { table: def.clone() };
+                [schema].into_iter().chain(indexes).collect()
+            }
+            ApplyResult::Indexes { table, indexes } => vec![Command::PutIndexes {
+                table: *table,
+                indexes: indexes.clone(),
+            }],
+            ApplyResult::Topic(def) => vec![Command::Topic {
+                topic: def.number,
+                command: TopicCommand::Define(def.clone()),
+            }],
+            ApplyResult::Done => self.when_done,
+            _ => Vec::new(),
+        }
     }
 }
 
@@ -106,7 +123,12 @@ fn follow_ups_of(batch: &Batch, command: &Command) -> Result<Vec<Command>, Error
             // A user group applies these one at a time. Its writes to the new table must find the foreign keys redirected.
             let tables = change.dependents.iter().chain([&change.table]).cloned();
             let schemas = tables.map(|table| Command::PutSchema { table });
+            let topics = change.topics.iter().map(|def| Command::Topic {
+                topic: def.number,
+                command: TopicCommand::Define(Box::new(def.clone())),
+            });
             schemas
+                .chain(topics)
                 .chain([Command::DropTable { table: change.old }])
                 .collect()
         }

@@ -7,8 +7,9 @@
 use std::ops::ControlFlow;
 
 use kalam_model::{Command, RaftGroup};
-use kalam_store::system_records::{EmptyKey, INDEXES, USERS};
-use kalam_store::{Batch, Store, Sync, purges, raft_groups, replicated_keys};
+use kalam_store::schema_lock::RELAYED_COMMIT_COUNTER;
+use kalam_store::system_records::{COUNTERS, EmptyKey, INDEXES, USERS};
+use kalam_store::{Batch, Outbox, Store, Sync, purges, raft_groups, replicated_keys};
 
 use super::Applier;
 use super::recover_group::repair_before_merge;
@@ -21,6 +22,7 @@ pub fn merge_groups(store: &Store) -> Result<(), Error> {
         return Ok(());
     }
     for group in layout.user_groups() {
+        finish_schema_transaction(store, group)?;
         repair_before_merge(store, group)?;
     }
     let snapshot = store.snapshot();
@@ -29,6 +31,10 @@ pub fn merge_groups(store: &Store) -> Result<(), Error> {
         let mut user_group = Applier::load_group(&snapshot, group)?;
         if user_group.definitions_received() < Some(main.outbox.end()) {
             user_group.catch_up_with(&main, &mut batch)?;
+        }
+        // The main group knows the staging tables, and drops them with its own lock.
+        for &table in user_group.schemas.keys() {
+            user_group.drop_staged_indexes(&mut batch, table)?;
         }
         let mut received = main.outbox.received_from(group);
         while received < user_group.outbox.end() {
@@ -44,8 +50,28 @@ pub fn merge_groups(store: &Store) -> Result<(), Error> {
         replicated_keys::clear_group_records(&mut batch, group)?;
     }
     main.outbox.delete(&mut batch)?;
+    COUNTERS.delete(&mut batch, RELAYED_COMMIT_COUNTER);
     raft_groups::delete_layout(&mut batch)?;
     main.finish(&mut batch);
+    Ok(batch.commit(Sync::Yes)?)
+}
+
+/// Gives a user group the commit or the rollback of the schema transaction whose lock it has, if the main group's outbox still has
+/// that record. The catalog does not show the transaction's writes.
+fn finish_schema_transaction(store: &Store, group: RaftGroup) -> Result<(), Error> {
+    let (snapshot, mut batch) = (store.snapshot(), store.batch());
+    let outbox = Outbox::read(&snapshot, RaftGroup::MAIN)?;
+    let mut replica = Applier::load_group(&snapshot, group)?;
+    while replica.lock.is_some() {
+        let received = replica.outbox.received_from(RaftGroup::MAIN);
+        let relay = outbox.relay_to(&snapshot, group, received)?;
+        if relay.first != received || relay.records.is_empty() {
+            break;
+        }
+        (replica.apply_with_follow_up(&mut batch, Command::Relay(relay)))
+            .map_err(|failure| failure.error)?;
+    }
+    replica.finish(&mut batch);
     Ok(batch.commit(Sync::Yes)?)
 }
 

@@ -94,6 +94,10 @@ impl Applier {
             for row in
                 presence_records::of_sockets(batch, self.group, sockets, END_ROWS_MAX - rows)?
             {
+                // The rows before it stay deleted, and the sender repeats the command for the rest.
+                if let Err(rejection) = self.check_unlocked(row.table) {
+                    return Ok(ApplyResult::Rejected(rejection));
+                }
                 row.delete(batch, self.group);
                 bytes += self.delete_presence_row(batch, row, time)?;
                 rows += 1;

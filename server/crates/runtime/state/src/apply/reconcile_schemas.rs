@@ -11,9 +11,11 @@ use super::Applier;
 use crate::catalog::Catalog;
 use crate::error::Error;
 
-/// Applies the missing commands, and drops the staging tables of interrupted rewrites. On the first start, this also creates the default namespace.
+/// Rolls back an interrupted schema transaction, applies the missing commands, and drops the staging tables that an earlier release
+/// has left in the catalog. On the first start, this also creates the default namespace.
 pub fn reconcile_schemas(applier: &mut Applier, store: &Store) -> Result<(), Error> {
     let mut batch = store.batch();
+    applier.release_abandoned_lock(&mut batch)?;
     for command in missing_commands(applier) {
         if let ApplyResult::Rejected(rejection) = applier.apply(&mut batch, command)? {
             return Err(Error::UnexpectedResult(Box::new(ApplyResult::Rejected(

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kalam_model::{
-    ApplyResult, Command, GroupId, IndexDef, IndexState, MetaCommand, OutboxRecord, RaftGroup,
-    TableId, TableNumber, Timestamp,
+    ApplyResult, Command, GroupId, IndexDef, IndexState, LockCommand, MetaCommand, OutboxRecord,
+    RaftGroup, TableId, TableNumber, Timestamp,
 };
 use kalam_store::all_users_jobs::user_group;
 use kalam_store::system_records::{INDEX_COPIES, RESUME_FLOOR, SCHEMAS, TABLES};
@@ -80,14 +80,19 @@ pub fn recover_group(
     batch: &mut Batch,
     group: RaftGroup,
     now: Timestamp,
-) -> Result<Vec<MetaCommand>, Error> {
+) -> Result<Vec<Command>, Error> {
     let (main, mut replica) = (
         Applier::load_group(snapshot, RaftGroup::MAIN)?,
         Applier::load_group(snapshot, group)?,
     );
     let is_behind = replica.definitions_received() < Some(main.outbox.end());
     Arc::make_mut(&mut replica.outbox).skip_to_main_group(batch, &main.outbox)?;
-    // A running rewrite must not finish, because the replica may lack rows that it has copied.
+    // A running schema transaction must not commit, because the replica may lack its staged data or the rows that it has read.
+    if let Some(lock) = &main.lock {
+        let (lock, command) = (lock.id, LockCommand::Release);
+        return Ok(vec![Command::SchemaLock { lock, command }]);
+    }
+    // An earlier release has left these.
     let staging = main
         .catalog
         .staging_tables()
@@ -97,7 +102,7 @@ pub fn recover_group(
         number: table.def.number,
     }));
     if !required.is_empty() {
-        return Ok(required);
+        return Ok(required.into_iter().map(Command::Meta).collect());
     }
     let purges = purges_of_accounts(batch)?;
     replica.purge_requests(batch, &purges)?;
@@ -113,6 +118,7 @@ pub fn recover_group(
         for command in missing_definitions(&main.catalog, &replica) {
             replica.apply(batch, command)?;
         }
+        replica.release_abandoned_lock(batch)?;
         // The rows of purged users must not be displaced, and must not make a column nullable.
         for command in purges {
             replica.apply(batch, command)?;
@@ -127,7 +133,7 @@ pub fn recover_group(
     RESUME_FLOOR.put(batch, &group.data(), &replica.last_seq);
     replica.fill_outbox(batch);
     replica.finish(batch);
-    Ok(required)
+    Ok(required.into_iter().map(Command::Meta).collect())
 }
 
 /// Recovers a user group in the database of a single node, if the group's rows may not fit the catalog.
@@ -148,7 +154,7 @@ pub(super) fn repair_before_merge(store: &Store, group: RaftGroup) -> Result<(),
         }
         batch = store.batch();
         for command in required {
-            let applied = main.apply_with_follow_up(&mut batch, Command::Meta(command));
+            let applied = main.apply_with_follow_up(&mut batch, command);
             if let rejected @ ApplyResult::Rejected(_) = applied.map_err(|failure| failure.error)? {
                 return Err(Error::UnexpectedResult(Box::new(rejected)));
             }

@@ -39,16 +39,26 @@ impl Applier {
         }
     }
 
+    /// Returns whether this is the main group of a split cluster.
+    pub(super) fn relays_definitions(&self) -> bool {
+        self.layout.is_split() && self.group.is_main()
+    }
+
+    /// Returns whether the user groups need a follow-up command. Call it before applying the command.
+    pub(super) fn is_relayed(&self, command: &Command) -> bool {
+        self.relays_definitions()
+            && match command {
+                Command::PutSchema { table } => !table.has_one_scope(),
+                Command::PutIndexes { table, .. } | Command::DropTable { table } => {
+                    self.is_per_user(*table)
+                }
+                _ => true,
+            }
+    }
+
     /// Sends a command to the user groups unless it concerns a shared table. Call it before applying the command.
     pub(super) fn relay_follow_up(&mut self, batch: &mut Batch, command: &Command) {
-        let concerns_users = match command {
-            Command::PutSchema { table } => !table.has_one_scope(),
-            Command::PutIndexes { table, .. } | Command::DropTable { table } => {
-                self.is_per_user(*table)
-            }
-            _ => true,
-        };
-        if self.layout.is_split() && concerns_users {
+        if self.is_relayed(command) {
             self.outgoing
                 .push(OutboxRecord::FollowUp(Box::new(command.clone())));
             self.fill_outbox(batch);
@@ -98,6 +108,11 @@ impl Applier {
                 self.append_messages(batch, partition, messages)?
             }
             OutboxRecord::FileTask(task, seq) => self.queue_file_task(batch, task, seq)?,
+            OutboxRecord::SchemaLock(id, command) => {
+                self.seq_before_command = self.last_seq;
+                self.change_lock(batch, id, &command)?;
+            }
+            OutboxRecord::Transaction(commit) => self.receive_transaction(batch, *commit)?,
         }
         Ok(())
     }

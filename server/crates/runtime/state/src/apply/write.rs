@@ -117,7 +117,7 @@ impl Applier {
     }
 
     /// Completes the shortened updates, so that constraints, quotas, topics and subscribers see whole rows.
-    fn restore_prefixes(
+    pub(super) fn restore_prefixes(
         &self,
         batch: &Batch,
         command: &mut WriteCommand,
@@ -305,6 +305,7 @@ impl Applier {
     /// Checks the write against the data group's own copy of the schema, so that every replica decides the same way.
     pub(super) fn check_schema(&self, write: &TableWrite) -> Result<Arc<Layouts>, Rejection> {
         let table = write.table;
+        self.check_unlocked(table)?;
         let layouts = self
             .schemas
             .get(&table)

@@ -174,7 +174,8 @@ impl LostGroup {
                 return recovery_warnings(&Applier::load(&store).unwrap().catalog(), &outdated);
             }
             for command in required {
-                self.change(command);
+                let result = self.node.apply(RaftGroup::MAIN, command);
+                assert!(!matches!(result, ApplyResult::Rejected(_)), "{result:?}");
             }
         }
         panic!("the recovery has not finished");

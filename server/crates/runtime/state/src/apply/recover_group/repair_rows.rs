@@ -133,12 +133,7 @@ impl<'a> TableRepair<'a> {
             has_displaced: false,
             with_nulls: BTreeSet::new(),
         };
-        rewriter.repair_table().map_err(|error| match error {
-            ApplyError::Failed(error) => error,
-            ApplyError::Rejected(rejection) => {
-                Error::UnexpectedResult(Box::new(kalam_model::ApplyResult::Rejected(rejection)))
-            }
-        })?;
+        rewriter.repair_table()?;
         let mut required = Vec::new();
         if rewriter.has_displaced && rewriter.displaced.is_none() {
             let table = displaced_rows::define(self.catalog, &shape, now);
