@@ -147,10 +147,11 @@ fn a_check_validates_each_statement_as_its_call_runs_it() {
         db.live("SELECT id FROM deals WHERE id = twice(1)");
         db.query("SELECT id FROM deals WHERE stage = 'wonn'");
         db.query("INSERT INTO deals (id) VALUES ($1)");
-        db.live("SELECT id FROM deals WHERE stage = $1 AND due < $2");"#;
+        db.live("SELECT id FROM deals WHERE stage = $1 AND due < $2");
+        db.query("UPDATE deals SET title = NULL WHERE id = $1");"#;
     let (succeeds, output) = dev_check(DEALS, ("app.ts", source));
-    let failed = Vec::from_iter((1..=6).filter(|line| output.contains(&format!("app.ts:{line}:"))));
-    assert!(!succeeds && failed == [2, 3, 4, 5], "{output}");
+    let failed = Vec::from_iter((1..=7).filter(|line| output.contains(&format!("app.ts:{line}:"))));
+    assert!(!succeeds && failed == [2, 3, 4, 5, 7], "{output}");
 }
 
 #[test]
@@ -158,6 +159,8 @@ fn a_check_validates_routines_and_triggers() {
     let definitions = "CREATE PROCEDURE misspelt() LANGUAGE plpgsql AS $$ BEGIN DELETE FROM deals WHERE titel = ''; END $$;
         CREATE PROCEDURE win() LANGUAGE plpgsql AS $$ BEGIN UPDATE deals SET stage = 'wonn'; END $$;
         CREATE PROCEDURE untitled() LANGUAGE plpgsql AS $$ BEGIN INSERT INTO deals (id) VALUES (1); END $$;
+        CREATE PROCEDURE blank() LANGUAGE plpgsql AS $$ BEGIN INSERT INTO deals (id, title) VALUES (1, NULL); END $$;
+        CREATE PROCEDURE guarded_insert(t TEXT) LANGUAGE plpgsql AS $$ BEGIN INSERT INTO deals (id, title) VALUES (twice(1), t); END $$;
         CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.changed := now(); RETURN NEW; END $$;
         CREATE TRIGGER touch BEFORE UPDATE ON deals FOR EACH ROW EXECUTE FUNCTION touch();
         CREATE SHARED TABLE tags (id INT PRIMARY KEY);
@@ -170,7 +173,13 @@ fn a_check_validates_routines_and_triggers() {
         CREATE TRIGGER guarded BEFORE UPDATE ON tags FOR EACH ROW EXECUTE FUNCTION guarded();";
     let (succeeds, output) = dev_check(DEALS, ("migrations/2.sql", definitions));
     assert!(!succeeds, "{output}");
-    for part in ["titel", "wonn", "untitled", "has no field `changed`"] {
+    for part in [
+        "titel",
+        "wonn",
+        "untitled",
+        "blank",
+        "has no field `changed`",
+    ] {
         assert!(output.contains(part), "{part}: {output}");
     }
     assert!(

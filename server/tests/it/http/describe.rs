@@ -162,6 +162,12 @@ async fn a_statement_that_always_fails_is_an_error() {
         ),
         ("INSERT INTO a (id) VALUES ($1)", "name"),
         ("INSERT INTO a (id) VALUES (one())", "name"),
+        (
+            "INSERT INTO a (id, name) VALUES ($1, NULL)",
+            "cannot be null",
+        ),
+        ("UPDATE a SET name = NULL WHERE id = $1", "cannot be null"),
+        ("UPDATE filled SET n = NULL", "cannot be null"),
         ("INSERT INTO a (id) SELECT a FROM b", "name"),
         (
             "SUBSCRIBE TO SELECT id FROM b WHERE at > now()",
@@ -171,6 +177,11 @@ async fn a_statement_that_always_fails_is_an_error() {
         // These can succeed.
         ("SELECT id FROM a WHERE mood = $1", " -> "),
         ("INSERT INTO filled (id) VALUES ($1)", " -> "),
+        ("INSERT INTO filled VALUES ($1, NULL)", " -> "),
+        (
+            "INSERT INTO a (id, name, note) VALUES (one(), $1, NULL)",
+            " -> ",
+        ),
         (
             "SUBSCRIBE TO SELECT id FROM a WHERE mood = $1 ORDER BY id LIMIT $2",
             " -> ",

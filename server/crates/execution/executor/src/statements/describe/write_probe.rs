@@ -120,6 +120,10 @@ impl<'a> WriteProbe<'a> {
         }
         assignments.iter().try_for_each(|one| {
             let column = dml_plan::column(&one.column, &self.table)?;
+            // An upsert can succeed without running its assignments.
+            if is_null(&one.value) && matches!(self.statement, Statement::Update(_)) {
+                self.check_null(column, TriggerEvent::Update)?;
+            }
             self.check_cell(&one.value, column, false)
         })
     }
@@ -133,6 +137,9 @@ impl<'a> WriteProbe<'a> {
             let mut given = Vec::new();
             for (cell, &column) in row.iter().zip(&targets) {
                 self.check_cell(cell, column, insert.overrides_identity)?;
+                if is_null(cell) {
+                    self.check_null(column, TriggerEvent::Insert)?;
+                }
                 given.extend(matches!(cell, Cell::Expr(_)).then_some(column));
             }
             self.check_required(&given)?;
@@ -142,21 +149,26 @@ impl<'a> WriteProbe<'a> {
 
     /// Fails unless `given` has every NOT NULL column that neither a default nor a trigger can fill.
     fn check_required(&self, given: &[usize]) -> Result<(), Error> {
+        let columns = self.table.def.visible_columns().iter().enumerate();
+        columns
+            .filter(|(index, column)| column.default.is_none() && !given.contains(index))
+            .try_for_each(|(index, _)| self.check_null(index, TriggerEvent::Insert))
+    }
+
+    /// Fails if a column that receives NULL is NOT NULL, unless a trigger can replace the value.
+    fn check_null(&self, index: usize, event: TriggerEvent) -> Result<(), Error> {
         let def = &self.table.def;
         let may_fill = |trigger: &TriggerDef| {
-            trigger.timing == TriggerTiming::Before && trigger.fires_on(TriggerEvent::Insert)
+            trigger.timing == TriggerTiming::Before && trigger.fires_on(event)
         };
-        let mut columns = def.visible_columns().iter().enumerate();
-        let missing = columns.find(|(index, column)| {
-            !def.accepts_null(column) && column.default.is_none() && !given.contains(index)
-        });
-        match missing {
-            Some((_, column)) if !def.triggers.iter().any(may_fill) => Err(Error::NullColumn {
-                column: column.name.clone(),
-                row: None,
-            }),
-            _ => Ok(()),
+        let column = &def.columns[index];
+        if def.accepts_null(column) || def.triggers.iter().any(may_fill) {
+            return Ok(());
         }
+        Err(Error::NullColumn {
+            column: column.name.clone(),
+            row: None,
+        })
     }
 
     /// Fails for a value of a generated column, and for a string that is not a label of the column's enum.
@@ -305,4 +317,9 @@ impl<'a> WriteProbe<'a> {
         });
         Ok(query)
     }
+}
+
+/// Returns whether the value is the literal NULL. The stand-in for a routine's variable has a cast.
+fn is_null(cell: &Cell) -> bool {
+    matches!(cell, Cell::Expr(Expr::Value(literal)) if literal.value == ast::Value::Null)
 }
