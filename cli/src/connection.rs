@@ -13,6 +13,7 @@ mod trust;
 
 use std::io::{IsTerminal as _, Write as _};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use kalam_link::{Auth, Client};
 
@@ -31,6 +32,8 @@ const DEFAULT_HOST: &str = "127.0.0.1";
 const DEFAULT_PORT: u16 = 8080;
 const DEFAULT_USER: &str = "root";
 const DEFAULT_INSTANCE: &str = "default";
+/// Effectively no limit. The client adds its timeout to an `Instant`, which must not overflow.
+const NO_TIMEOUT: Duration = Duration::from_hours(24 * 365);
 
 /// The server URL and the credentials to use.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +42,7 @@ pub struct Target {
     pub url: String,
     pub identity: Identity,
     pub trust: Trust,
+    pub is_untimed: bool,
 }
 
 impl Target {
@@ -160,6 +164,7 @@ pub fn resolve(
         url,
         identity,
         trust,
+        is_untimed: connection.is_untimed,
     })
 }
 
@@ -345,7 +350,10 @@ fn build(target: Target, directories: &UserDirectories) -> Result<(Client, Targe
     };
     let first = split_urls(&target.url).next().unwrap_or_default();
     let others = split_urls(&target.url).skip(1);
-    let builder = others.fold(Client::builder(first), |builder, url| builder.url(url));
+    let mut builder = others.fold(Client::builder(first), |builder, url| builder.url(url));
+    if target.is_untimed {
+        builder = builder.request_timeout(NO_TIMEOUT);
+    }
     let client = target.trust.build_client(builder.auth(auth))?;
     Ok((client, Target { identity, ..target }))
 }

@@ -1,21 +1,18 @@
 //! `kalam migrate`: creates, applies and lists numbered SQL files.
 //!
-//! `files` reads the directory, and `steps` splits each file into the units that are applied and recorded. `history`
-//! stores those records on the server. `runner` holds the `lock`, and sends a `step_request` for each missing step.
-//! `down_sections` and `data_loss` keep a file from deleting data that its author meant to keep. `record_files`
-//! changes only the history.
+//! `files` reads the directory, and `steps` splits each file into the units that are recorded. `history` stores those
+//! records on the server. `runner` sends each pending file with its records as a `script`. `down_sections` keeps a file from
+//! undoing itself. `record_files` changes only the history.
 
-mod data_loss;
 mod down_sections;
 mod error;
 mod files;
 mod history;
-mod lock;
 mod private_rows;
 mod queued_writes;
 mod record_files;
 mod runner;
-mod step_request;
+mod script;
 mod steps;
 
 use std::io::{self, IsTerminal as _, Write as _};
@@ -58,7 +55,11 @@ enum Action {
         name: Vec<String>,
     },
     /// Apply the pending migrations in order
-    Up(runner::Options),
+    Up {
+        /// Run the pending migrations, print each result, and roll back
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// List the migrations and their state
     Status {
         /// Output format
@@ -79,13 +80,21 @@ enum Action {
 
 pub async fn run(args: Args, connection: &ConnectionArgs, color: Color) -> Result<ExitCode, Error> {
     let project = args.project.as_deref();
+    let connection = &ConnectionArgs {
+        is_untimed: !matches!(args.action, Action::Status { .. }),
+        ..connection.clone()
+    };
     match args.action {
         Action::New { name } => create(&args.dir, &name.join(" "))?,
-        Action::Up(options) => {
+        Action::Up { dry_run } => {
             let migrations = files::read_all(&args.dir)?;
             let client = connect(connection).await?;
             let colors = color_mode(color, io::stderr().is_terminal());
-            runner::run(History::new(&client, project), &migrations, options, colors).await?;
+            let history = History::new(&client, project);
+            match dry_run {
+                true => runner::dry_run(&history, &migrations, colors).await?,
+                false => runner::apply(&history, &migrations, Notices::Show, colors).await?,
+            }
         }
         Action::Status { format } => {
             let migrations = files::read_all(&args.dir)?;
@@ -116,9 +125,7 @@ pub async fn apply_written(
     while migrations.pop_if(|last| last.steps.is_empty()).is_some() {}
     let colors = color_mode(color, io::stderr().is_terminal());
     let history = History::new(client, None);
-    let mut options = runner::Options::DEFAULT;
-    options.notices = notices;
-    runner::run(history, &migrations, options, colors).await
+    runner::apply(&history, &migrations, notices, colors).await
 }
 
 fn create(directory: &Path, name: &str) -> Result<(), Error> {
@@ -180,7 +187,7 @@ fn status_row(migration: &Migration, progress: &Progress) -> Vec<Json> {
         "changed"
     } else if progress.applied_at.is_some() {
         "applied"
-    } else if progress.started_at.is_some() {
+    } else if progress.has_unknown_outcome {
         "started"
     } else if progress.checksums.is_empty() {
         "pending"

@@ -57,6 +57,9 @@ pub struct ConnectionArgs {
     /// PEM file of the CA to trust [env: KALAM_CA_CERT]
     #[arg(long, global = true, value_name = "FILE")]
     pub ca_cert: Option<PathBuf>,
+    /// Whether the client waits for a response without a timeout, as a migration needs.
+    #[arg(skip)]
+    pub is_untimed: bool,
 }
 
 /// Each option with the options that it conflicts with.

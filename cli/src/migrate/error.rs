@@ -34,26 +34,18 @@ pub enum MigrateError {
     },
     #[error("migration {version} was applied to this server, but the directory has no such file")]
     NoFile { version: i64 },
+    #[error("{place}: this statement ends a transaction that the file has not started")]
+    NoBegin { place: String },
     #[error(
-        "{place}: an earlier run started this statement, and it is unknown whether it took effect"
+        "an earlier release started statement {number} of `{file}`, and it is unknown whether it took effect"
     )]
-    UnknownOutcome { place: String },
-    #[error(
-        "{place}: this statement would delete other users' data in `{table}`, which the statement at {copy} has not copied"
-    )]
-    DataLoss {
-        place: String,
-        table: String,
-        copy: String,
-    },
+    UnknownOutcome { file: String, number: usize },
     #[error("the migration directory has no file `{file}`")]
     UnknownFile { file: String },
     #[error("this server already has a migration history")]
     HasHistory,
     #[error("`{file}` has not been completely applied to this server")]
     NotApplied { file: String },
-    #[error("another runner still holds the migration lock after {seconds} s")]
-    Locked { seconds: u64 },
     #[error("migrations require the role `dba` or `system`")]
     NotAdministrator,
     #[error("the tables in `{namespace}` do not contain a valid migration history")]
@@ -99,13 +91,10 @@ impl MigrateError {
             Self::NoFile { .. } => {
                 "update your copy of the directory, or pass `--project` if it belongs to another application"
             }
+            Self::NoBegin { .. } => "remove it, because the whole file runs in one transaction",
             Self::UnknownOutcome { .. } => {
-                "inspect the schema, then run `kalam migrate up` with `--interrupted skip` if the statement took \
-                 effect, or with `--interrupted retry` if it did not"
-            }
-            Self::DataLoss { .. } => {
-                "a write reaches only one user's rows of a USER table: repeat it inside EXECUTE FOR ALL USERS (…) before \
-                 this statement, or pass `--allow-data-loss`"
+                "inspect the schema, and find the row without `applied_at` in the history's table `statements`: set its \
+                 `applied_at` if the statement took effect, or else delete the row"
             }
             Self::UnknownFile { .. } | Self::HasHistory => {
                 "`kalam migrate status` lists the files and their state"
@@ -113,7 +102,6 @@ impl MigrateError {
             Self::NotApplied { .. } => {
                 "keep its applied statements unchanged, and finish it with `kalam migrate up`"
             }
-            Self::Locked { .. } => "try again later, or pass a longer `--wait`",
             Self::Name { .. }
             | Self::Unclosed { .. }
             | Self::NotAdministrator

@@ -1,10 +1,11 @@
 //! The migration history: ordinary SHARED tables that record each applied step and each completed file.
 //!
-//! The primary key of `statements` is what makes a step run at most once. A step either commits together with its row,
-//! or inserts the row first, as a *claim* without `applied_at`.
+//! The primary keys make a step run at most once, because the step commits together with its row.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
+use kalam_link::core::quote;
 use kalam_link::{Client, Json, json};
 use serde::de::DeserializeOwned;
 
@@ -14,6 +15,8 @@ use crate::error::Error;
 
 const NAMESPACE: &str = "kalam_migrations";
 const PROJECT_BYTES_MAX: usize = 40;
+/// Keeps an INSERT well below the size of a WebSocket message.
+const INSERT_ROWS_MAX: usize = 1_000;
 
 /// The history of one project on a server.
 pub struct History<'a> {
@@ -31,8 +34,8 @@ pub struct Records(BTreeMap<i64, Progress>);
 pub struct Progress {
     /// The checksums of the applied steps, in order.
     pub checksums: Vec<String>,
-    /// The time at which the next step was claimed, if the claim is still open.
-    pub started_at: Option<i64>,
+    /// Whether the next step has a row without `applied_at`. Earlier releases inserted one before they ran DDL.
+    pub has_unknown_outcome: bool,
     /// The time at which the file was completed.
     pub applied_at: Option<i64>,
     /// The name that the file had when it was completed.
@@ -75,22 +78,22 @@ impl<'a> History<'a> {
         }
     }
 
-    /// Creates the history tables unless they exist. `files` comes last, because `exists` looks for it.
+    /// Creates the history tables unless they exist. `BEGIN MIGRATION` waits for another runner without a timeout.
     pub async fn create(&self) -> Result<(), Error> {
         if self.exists().await? {
             return Ok(());
         }
         let namespace = &self.namespace;
         let sql = format!(
-            "CREATE NAMESPACE IF NOT EXISTS {namespace};
-             CREATE SHARED TABLE IF NOT EXISTS {namespace}.lock (
-               id INT PRIMARY KEY, runner TEXT NOT NULL, expires_at TIMESTAMP NOT NULL);
+            "BEGIN MIGRATION;
+             CREATE NAMESPACE IF NOT EXISTS {namespace};
              CREATE SHARED TABLE IF NOT EXISTS {namespace}.statements (
                version BIGINT, number INT, checksum TEXT NOT NULL, runner TEXT NOT NULL,
                started_at TIMESTAMP NOT NULL DEFAULT NOW(), applied_at TIMESTAMP, PRIMARY KEY (version, number));
              CREATE SHARED TABLE IF NOT EXISTS {namespace}.files (
                version BIGINT PRIMARY KEY, name TEXT NOT NULL, applied_by TEXT NOT NULL DEFAULT CURRENT_USER(),
-               applied_at TIMESTAMP NOT NULL DEFAULT NOW())"
+               applied_at TIMESTAMP NOT NULL DEFAULT NOW());
+             COMMIT"
         );
         self.client.query(sql, &[]).await?;
         Ok(())
@@ -110,10 +113,44 @@ impl<'a> History<'a> {
              AND table_name IN ('files', 'statements') AND column_name = 'version' AND data_type <> 'BIGINT'"
         );
         for (table,) in self.rows::<(String,)>(&narrow).await? {
-            let sql = format!("ALTER TABLE {namespace}.{table} ALTER COLUMN version TYPE BIGINT");
+            let sql = format!(
+                "BEGIN MIGRATION; ALTER TABLE {namespace}.{table} ALTER COLUMN version TYPE BIGINT; COMMIT"
+            );
             self.client.query(sql, &[]).await?;
         }
         Ok(())
+    }
+
+    /// Returns the INSERT that records the files as completed.
+    pub fn insert_files(&self, migrations: &[Migration]) -> String {
+        let row = |one: &Migration| format!("({}, {})", one.version, quote::literal(&one.name));
+        format!(
+            "INSERT INTO {}.files (version, name) VALUES {}",
+            self.namespace,
+            Vec::from_iter(migrations.iter().map(row)).join(", ")
+        )
+    }
+
+    /// Returns the INSERTs that record the steps at these indexes. `command` shows an administrator whether the steps ran.
+    pub fn insert_steps(
+        &self,
+        migration: &Migration,
+        indexes: Range<usize>,
+        command: &str,
+    ) -> Vec<String> {
+        let rows = Vec::from_iter(indexes.map(|index| {
+            let (version, number) = (migration.version, index + 1);
+            let checksum = &migration.steps[index].checksum;
+            format!("({version}, {number}, '{checksum}', '{command}', NOW())")
+        }));
+        let insert = |rows: &[String]| {
+            format!(
+                "INSERT INTO {}.statements (version, number, checksum, runner, applied_at) VALUES {}",
+                self.namespace,
+                rows.join(", ")
+            )
+        };
+        rows.chunks(INSERT_ROWS_MAX).map(insert).collect()
     }
 
     pub async fn read_if_exists(&self) -> Result<Records, Error> {
@@ -135,18 +172,18 @@ impl<'a> History<'a> {
             (progress.name, progress.applied_at) = (Some(name), Some(applied_at));
         }
         let steps = format!(
-            "SELECT version::TEXT AS digits, number, checksum, started_at, applied_at FROM {namespace}.statements \
+            "SELECT version::TEXT AS digits, number, checksum, applied_at FROM {namespace}.statements \
              ORDER BY version, number"
         );
-        let steps: Vec<(String, usize, String, i64, Option<i64>)> = self.rows(&steps).await?;
-        for (version, number, checksum, started_at, applied_at) in steps {
+        let steps: Vec<(String, usize, String, Option<i64>)> = self.rows(&steps).await?;
+        for (version, number, checksum, applied_at) in steps {
             let progress = records.entry(parse(version)?).or_default();
             if number != progress.checksums.len() + 1 {
                 return Err(self.invalid());
             }
             match applied_at {
                 Some(_) => progress.checksums.push(checksum),
-                None => progress.started_at = Some(started_at),
+                None => progress.has_unknown_outcome = true,
             }
         }
         Ok(Records(records))
@@ -174,7 +211,7 @@ impl Records {
     pub fn of(&self, migration: &Migration) -> &Progress {
         static PENDING: Progress = Progress {
             checksums: Vec::new(),
-            started_at: None,
+            has_unknown_outcome: false,
             applied_at: None,
             name: None,
         };
@@ -201,9 +238,30 @@ impl Records {
             None => Ok(()),
         }
     }
+
+    /// Works like [`check`](Self::check), but also fails for a pending file that cannot run.
+    pub fn check_applicable(&self, migrations: &[Migration]) -> Result<(), MigrateError> {
+        self.check(migrations)?;
+        for migration in migrations {
+            let (progress, file) = (self.of(migration), migration.path.clone());
+            if progress.has_unknown_outcome {
+                let number = progress.checksums.len() + 1;
+                return Err(MigrateError::UnknownOutcome { file, number });
+            }
+            if migration.steps.is_empty() && progress.checksums.is_empty() {
+                return Err(MigrateError::Empty { file });
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Progress {
+    /// Returns the index of the first step that has not been applied, or `None` if the file is completed.
+    pub fn next_step(&self) -> Option<usize> {
+        self.applied_at.is_none().then_some(self.checksums.len())
+    }
+
     /// Returns whether an earlier release has applied the file's steps, and also steps of its down section.
     pub fn includes_down(&self, migration: &Migration) -> bool {
         let applied = migration.steps_with_down.iter().take(self.checksums.len());

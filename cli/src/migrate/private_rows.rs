@@ -1,46 +1,45 @@
-//! Warns about the steps that insert into a USER table, because only the migrator's account can then read the rows.
+//! Warns about the statements that insert into a USER table, if only the migrator's account can then read the rows.
 
-use kalam_link::core::statements::split;
-use kalam_link::{SqlRequest, Transport};
+use kalam_link::core::quote;
+use kalam_link::{Client, Json, SqlRequest, Transport};
 
-use super::step_request::StepRequest;
+use super::runner::print;
+use super::script::Statement;
 use super::steps::tokens;
 use crate::script_parser::is_any_of;
 
-/// Returns a warning for each USER table into which an applied step has inserted.
-pub async fn warnings(request: &StepRequest<'_>) -> Vec<String> {
-    let (step, mut warnings) = (request.step, Vec::new());
-    let mut tables = Vec::new();
-    for statement in split(&step.sql) {
-        tables.extend(inserted_tables(statement.text));
-    }
-    tables.dedup();
-    for table in tables {
-        let show = SqlRequest {
-            sql: format!("SHOW CREATE TABLE {table}"),
-            namespace_id: step.namespace.clone(),
+/// Prints a warning for each USER table into which a committed statement has inserted only the migrator's rows.
+pub async fn warn(client: &Client, statement: &Statement<'_>) {
+    let first_value = async |sql: String| {
+        let request = SqlRequest {
+            sql,
+            namespace_id: Some(statement.namespace.clone()),
             ..SqlRequest::default()
         };
-        // The step has committed, so the migration must not fail here.
-        let Ok(response) = request.history.client.request(show, Transport::Http).await else {
+        // The statement has committed, so the migration must not fail here.
+        let response = client.request(request, Transport::Http).await.ok()?;
+        let rows = response.results.into_iter().next()?.rows?;
+        rows.into_iter().flatten().next()
+    };
+    // A copy from another USER table runs for every account.
+    let may_be_copy = tokens(&statement.sql).any(|word| is_any_of(word, &["from"]));
+    for table in inserted_tables(&statement.sql) {
+        let definition = first_value(format!("SHOW CREATE TABLE {table}")).await;
+        if !matches!(definition, Some(Json::String(sql)) if sql.starts_with("CREATE USER TABLE")) {
             continue;
-        };
-        let rows = response
-            .results
-            .into_iter()
-            .filter_map(|result| result.rows);
-        if (rows.flatten().flatten()).any(|sql| {
-            sql.as_str()
-                .is_some_and(|sql| sql.starts_with("CREATE USER TABLE"))
-        }) {
-            warnings.push(format!(
+        }
+        let others = format!(
+            "SELECT true FROM all_users({}) WHERE _user <> CURRENT_USER() LIMIT 1",
+            quote::literal(&table)
+        );
+        if !may_be_copy || first_value(others).await.is_none() {
+            print(&format!(
                 "Warning: {} inserts into `{table}`, which is a USER table, so no other account can read those rows. \
                  Use CREATE SHARED TABLE for common rows, or EXECUTE AS USER to choose the account.",
-                request.migration.place(step)
+                statement.place()
             ));
         }
     }
-    warnings
 }
 
 /// Returns the tables that an INSERT, a WITH query or CREATE TABLE … AS fills, as they are written.

@@ -1,10 +1,8 @@
 //! `kalam migrate baseline` and `repair`, which record files as applied without running them.
 //!
-//! Each changes the history in one transaction. Its primary keys reject a conflict with a runner, so neither needs the lock.
+//! Each changes the history in one transaction. Its primary keys reject a conflict with a runner.
 
 use std::path::Path;
-
-use kalam_link::core::quote;
 
 use super::MigrateError;
 use super::files::Migration;
@@ -26,12 +24,8 @@ pub async fn baseline(
         return Err(MigrateError::HasHistory.into());
     }
     history.widen_versions(adopted).await?;
-    let row = |one: &Migration| format!("({}, {})", one.version, quote::literal(&one.name));
-    let sql = format!(
-        "BEGIN; {statements}; INSERT INTO {}.files (version, name) VALUES {}; COMMIT",
-        history.namespace,
-        Vec::from_iter(adopted.iter().map(row)).join(", ")
-    );
+    let files = history.insert_files(adopted);
+    let sql = format!("BEGIN MIGRATION; {statements}; {files}; COMMIT");
     history.client.query(sql, &[]).await?;
     let count = pluralize(adopted.len() as u64, "migration");
     print(&format!("Recorded {count} as applied."));
@@ -53,7 +47,7 @@ pub async fn repair(
         return Err(MigrateError::NotApplied { file }.into());
     }
     let sql = format!(
-        "BEGIN; DELETE FROM {}.statements WHERE version = {}; {statements}; COMMIT",
+        "BEGIN MIGRATION; DELETE FROM {}.statements WHERE version = {}; {statements}; COMMIT",
         history.namespace, migration.version
     );
     history.client.query(sql, &[]).await?;
@@ -80,28 +74,19 @@ fn position(migrations: &[Migration], file: &Path) -> Result<usize, MigrateError
     })
 }
 
-/// Returns the INSERT that records every step of the files. `runner` shows an administrator that the steps did not run.
+/// Returns the INSERTs that record every step of the files.
 fn insert_statements(
     history: &History<'_>,
     migrations: &[Migration],
-    runner: &str,
+    command: &str,
 ) -> Result<String, MigrateError> {
-    let mut rows = Vec::new();
+    let mut inserts = Vec::new();
     for migration in migrations {
         if migration.steps.is_empty() {
             let file = migration.path.clone();
             return Err(MigrateError::Empty { file });
         }
-        for (number, step) in (1_usize..).zip(&migration.steps) {
-            let (version, checksum) = (migration.version, &step.checksum);
-            rows.push(format!(
-                "({version}, {number}, '{checksum}', '{runner}', NOW())"
-            ));
-        }
+        inserts.extend(history.insert_steps(migration, 0..migration.steps.len(), command));
     }
-    Ok(format!(
-        "INSERT INTO {}.statements (version, number, checksum, runner, applied_at) VALUES {}",
-        history.namespace,
-        rows.join(", ")
-    ))
+    Ok(inserts.join("; "))
 }

@@ -4,15 +4,11 @@ use kalam_link::core::statements::{Ending, Open, Statement, split};
 use sha2::{Digest as _, Sha256};
 
 use super::MigrateError;
-use crate::script_parser::{
-    TransactionEnd, chosen_namespace, code_pieces, is_begin, starts_with, transaction_end,
-};
+use crate::script_parser::{chosen_namespace, code_pieces, is_begin, transaction_end};
 use crate::sql_file::unversioned_dump;
 
-/// The first words of the statements that can run in a transaction, apart from USE.
-const TRANSACTIONAL: [&str; 9] = [
-    "SELECT", "VALUES", "WITH", "EXPLAIN", "INSERT", "UPDATE", "DELETE", "TRUNCATE", "CALL",
-];
+/// The comment line that takes the next step out of its file's transaction.
+pub const NO_TRANSACTION: &str = "-- kalam:no-transaction";
 
 /// One statement or transaction of a migration.
 #[derive(Debug)]
@@ -23,20 +19,8 @@ pub struct Step {
     pub checksum: String,
     /// The namespace that the last USE before this step selected.
     pub namespace: Option<String>,
-    pub kind: StepKind,
-}
-
-/// The type of a step, which determines whether it can commit together with its record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StepKind {
-    /// A statement that can run in a transaction.
-    Transactional,
-    /// A transaction, whose COMMIT starts at this byte offset of the step.
-    Committed { commit_at: usize },
-    /// A transaction that ends with ROLLBACK.
-    RolledBack,
-    /// DDL, or another statement that cannot run in a transaction.
-    Standalone,
+    /// Whether [`NO_TRANSACTION`] precedes the step.
+    pub runs_alone: bool,
 }
 
 /// Splits the text of the file at `path`.
@@ -44,7 +28,7 @@ pub fn split_file(text: &str, path: &str) -> Result<Vec<Step>, MigrateError> {
     let mut steps = Vec::new();
     let (mut namespace, mut line, mut counted) = (None::<String>, 1_u64, 0);
     let is_old_dump = unversioned_dump::is_dump(text);
-    let mut statements = split(text);
+    let (mut statements, mut end) = (split(text), 0);
     while let Some(first) = statements.next() {
         line += text[counted..first.start].matches('\n').count() as u64;
         counted = first.start;
@@ -52,8 +36,12 @@ pub fn split_file(text: &str, path: &str) -> Result<Vec<Step>, MigrateError> {
             place: format!("{path}:{line}"),
             what,
         };
-        let (last, kind) = step_end(first, &mut statements).map_err(unclosed)?;
-        let sql = &text[first.start..last.start + last.text.len()];
+        let last = last_statement(first, &mut statements).map_err(unclosed)?;
+        let runs_alone = text[end..first.start]
+            .lines()
+            .any(|line| line.trim() == NO_TRANSACTION);
+        end = last.start + last.text.len();
+        let sql = &text[first.start..end];
         steps.push(Step {
             sql: if is_old_dump {
                 unversioned_dump::with_policy_version(sql)
@@ -63,7 +51,7 @@ pub fn split_file(text: &str, path: &str) -> Result<Vec<Step>, MigrateError> {
             line,
             checksum: checksum(sql),
             namespace: namespace.clone(),
-            kind,
+            runs_alone,
         });
         namespace = chosen_namespace(sql).or(namespace);
     }
@@ -71,7 +59,7 @@ pub fn split_file(text: &str, path: &str) -> Result<Vec<Step>, MigrateError> {
 }
 
 /// Returns the SHA-256 hash of the tokens of `sql`, so that whitespace and comments can change.
-fn checksum(sql: &str) -> String {
+pub fn checksum(sql: &str) -> String {
     let mut hash = Sha256::new();
     for token in tokens(sql) {
         hash.update((token.len() as u64).to_be_bytes());
@@ -80,25 +68,19 @@ fn checksum(sql: &str) -> String {
     hex::encode(hash.finalize())
 }
 
-/// Returns the last statement and the type of the step that starts with `first`, or else the construct that is not
-/// closed.
-fn step_end<'a>(
+/// Returns the last statement of the step that starts with `first`, or else the construct that is not closed.
+fn last_statement<'a>(
     first: Statement<'a>,
     rest: &mut impl Iterator<Item = Statement<'a>>,
-) -> Result<(Statement<'a>, StepKind), &'static str> {
+) -> Result<Statement<'a>, &'static str> {
     check_closed(first)?;
     if !is_begin(first.text) {
-        return Ok((first, statement_kind(first.text)));
+        return Ok(first);
     }
     for statement in rest {
         check_closed(statement)?;
-        let commit_at = statement.start - first.start;
-        match transaction_end(statement.text) {
-            Some(TransactionEnd::Commit) => {
-                return Ok((statement, StepKind::Committed { commit_at }));
-            }
-            Some(TransactionEnd::Rollback) => return Ok((statement, StepKind::RolledBack)),
-            None => {}
+        if transaction_end(statement.text).is_some() {
+            return Ok(statement);
         }
     }
     Err("the transaction")
@@ -110,22 +92,6 @@ fn check_closed(statement: Statement<'_>) -> Result<(), &'static str> {
         Ending::Inside(Open::String | Open::DollarString) => Err("a string"),
         Ending::Inside(Open::QuotedName) => Err("a quoted name"),
         Ending::Inside(Open::Comment) => Err("a comment"),
-    }
-}
-
-fn statement_kind(sql: &str) -> StepKind {
-    let verb = match starts_with(sql, &["EXECUTE"]) {
-        // EXECUTE FOR ALL USERS commits for each user, so it cannot be part of a transaction.
-        true if starts_with(tokens(sql).nth(1).unwrap_or_default(), &["FOR"]) => {
-            return StepKind::Standalone;
-        }
-        true => tokens(sql).skip_while(|token| *token != "(").nth(1),
-        false => tokens(sql).next(),
-    };
-    if starts_with(verb.unwrap_or_default(), &TRANSACTIONAL) || chosen_namespace(sql).is_some() {
-        StepKind::Transactional
-    } else {
-        StepKind::Standalone
     }
 }
 

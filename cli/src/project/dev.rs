@@ -131,7 +131,10 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
     };
     let database = connect_as_root(&data, &url).await?;
     let mut attempted = Sources::read();
-    update_or_report(&database, Some(notices), color).await;
+    tokio::select! {
+        () = update_or_report(&database, Some(notices), color) => {}
+        () = &mut stop => return Err(Error::Interrupted),
+    }
     print(&format!(
         "\nWeb app:  {app_url}\nAdmin UI: {url}/ui (the password of root is in {})\n\
          Mail appears here instead of being sent. Press Ctrl-C to stop.",
@@ -149,7 +152,6 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
     let mut app = ProcessGroup::spawn("npm run dev", &mut command)?;
 
     let mut previous = attempted.clone();
-    // A signal takes effect between updates, because cancelling DDL would leave its outcome unknown.
     while tokio::time::timeout(POLL_INTERVAL, &mut stop)
         .await
         .is_err()
@@ -163,7 +165,10 @@ pub async fn run(args: &Args, color: Color) -> Result<ExitCode, Error> {
         if sources != attempted && sources == previous {
             let notices = (sources.schema != attempted.schema).then_some(Notices::Show);
             attempted = previous;
-            update_or_report(&database, notices, color).await;
+            tokio::select! {
+                () = update_or_report(&database, notices, color) => {}
+                () = &mut stop => break,
+            }
             let accounts = |kalam: &Settings| (kalam.worker.clone(), kalam.service.clone());
             if notices.is_some()
                 && read_manifest()
@@ -291,6 +296,7 @@ async fn connect_as_root(data: &Path, url: &str) -> Result<LocalDatabase, Error>
         url: Some(url.to_owned()),
         user: Some("root".to_owned()),
         password: password.map(|text| text.trim().to_owned()),
+        is_untimed: true,
         ..ConnectionArgs::default()
     };
     let sign_in = async {

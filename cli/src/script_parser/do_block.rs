@@ -7,7 +7,7 @@ use super::{code_pieces, is_any_of, starts_with};
 const DDL: [&str; 6] = ["CREATE", "ALTER", "DROP", "GRANT", "REVOKE", "COMMENT"];
 const WRITES: [&str; 4] = ["INSERT", "UPDATE", "DELETE", "WITH"];
 
-/// Returns whether `sql` is a DO block with DDL, whose statements commit separately.
+/// Returns whether `sql` is a DO block with DDL.
 pub fn has_ddl(sql: &str) -> bool {
     let has_ddl =
         |body: &String| split(body).any(|part| starts_with(split_off_statement(part.text).1, &DDL));

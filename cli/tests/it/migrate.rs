@@ -1,10 +1,10 @@
-//! `kalam migrate` with one runner: numbering, resuming, checksums and file encodings.
+//! `kalam migrate` with one runner: numbering, failures, checksums and file encodings.
 
-mod data_loss;
 mod down_sections;
 mod routines;
 mod runners;
 mod team;
+mod transactions;
 
 use std::process::Command;
 
@@ -65,34 +65,8 @@ impl Project {
 }
 
 #[test]
-fn a_backfill_reaches_other_users_only_with_execute_for_all_users() {
-    let project = Project::start();
-    project.sql(
-        "CREATE USER TABLE t (id INT PRIMARY KEY, n INT CHECK (n < 2)); CREATE USER 'ann' WITH INTERNAL;
-        EXECUTE AS USER 'ann' (INSERT INTO t VALUES (1, 0))",
-    );
-    let notice = "Notice: `default.t` is a USER table";
-    let shown = project.server.run(&["-c", "SELECT * FROM t"], "");
-    assert!(String::from_utf8(shown.stderr).unwrap().contains(notice));
-    project.write("0001_plain.sql", "UPDATE t SET n = n + 1;");
-    project.check("up", 1, "would use only yours");
-    project.write(
-        "0001_plain.sql",
-        "EXECUTE AS USER 'root' (UPDATE t SET n = n + 1);",
-    );
-    project.check("up", 0, "0001_plain");
-    let increment = "EXECUTE FOR ALL USERS (UPDATE t SET n = n + 1);";
-    project.write("0002_all.sql", increment);
-    project.check("up", 0, "0002_all");
-    assert_eq!(project.sql("SELECT n FROM all_users('t')"), "1");
-    // A job that fails for one user may have changed the others, so it must not be repeated automatically.
-    project.write("0003_again.sql", increment);
-    project.check("up", 1, "may have taken effect");
-}
-
-#[test]
 #[ignore = "slow"]
-fn a_corrected_file_resumes_where_it_failed() {
+fn a_failed_file_is_rolled_back_and_can_be_corrected() {
     let project = Project::start();
     let created = project.create("Add the-counter");
     assert!(created.ends_with("_add_the_counter.sql"), "{created}");
@@ -112,25 +86,21 @@ fn a_corrected_file_resumes_where_it_failed() {
     );
     project.check("up", 1, "0001_add_the_counter.sql:7: error: expected");
     project.check("up", 1, "2 │   ADD COLUMN a INT oops\n");
-    project.check(
-        "status -F csv",
-        0,
-        ",partial,6,5,\n2,0002_it's_later.sql,pending",
-    );
     write("ALTER TABLE counter ADD COLUMN n INT");
-    project.check("up", 1, "Statement 6 of 6 had no effect");
+    project.check("up", 1, "0001_add_the_counter.sql:6: error");
+    project.check("up", 1, "0001_add_the_counter.sql was rolled back.");
     write("BEGIN;\nUPDATE counter SET n = n + 100;\nINSERT INTO counter VALUES (1, 0);\nCOMMIT;");
     project.check("up", 1, "[CONSTRAINT_VIOLATION]");
-    assert_eq!(project.sql("SELECT n FROM app.counter"), "1");
+    write("COMMIT; SELECT oops");
+    project.check("up", 1, "counter.sql:6: this statement ends a transaction");
+    project.check("status -F csv", 0, "counter.sql,pending,7,0,\n");
+    let app = "SELECT count(*) FROM system.namespaces WHERE namespace_id = 'app'";
+    assert_eq!(project.sql(app), "0");
     write(
         "BEGIN; UPDATE counter SET n = n + 100; SAVEPOINT a; DELETE FROM counter; ROLLBACK TO a; COMMIT;
          BEGIN; DELETE FROM counter; ROLLBACK;",
     );
-    project.check(
-        "up",
-        0,
-        "Resuming 0001_add_the_counter.sql after statement 5",
-    );
+    project.check("up", 0, "Applied 2 migrations.");
     project.check("up", 0, "No migrations to apply.");
     project.check("status -F csv", 0, "2,0002_it's_later.sql,applied,1,1,20");
     assert_eq!(project.sql("SELECT n FROM app.counter"), "111");

@@ -57,25 +57,12 @@ fn bodies_are_single_steps_and_blocks_test_the_catalog() {
     project.write("2.sql", "CALL put(5)");
     project.check("up", 1, "context: function default.put, line 4");
     project.write("2.sql", "DO $$ BEGIN DELETE FROM t; RAISE 'DROP'; END $$");
-    project.check("up", 1, "had no effect");
+    project.check("up", 1, "was rolled back");
     assert_eq!(project.sql("SELECT sum(n) FROM t"), "12");
     project.write(
         "2.sql",
         "DO $$ BEGIN DROP POLICY p ON t; RAISE 'late'; END $$",
     );
-    project.check("up", 1, "may have taken effect");
-}
-
-#[test]
-fn the_data_loss_check_reads_do_blocks() {
-    let project = Project::start();
-    project.sql(
-        "CREATE USER TABLE t (id INT PRIMARY KEY, a INT, b INT); CREATE USER 'ann' WITH INTERNAL;
-        EXECUTE AS USER 'ann' (INSERT INTO t VALUES (1, 1, NULL))",
-    );
-    project.write(
-        "1.sql",
-        "DO $$ BEGIN UPDATE t SET b = a; IF true THEN ALTER TABLE t DROP COLUMN a; END IF; END $$",
-    );
-    project.check("up", 1, "--allow-data-loss");
+    project.check("up", 1, "was rolled back");
+    assert_eq!(project.sql("SELECT policyname FROM pg_policies"), "p");
 }

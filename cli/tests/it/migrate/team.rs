@@ -87,10 +87,8 @@ fn a_repair_accepts_a_corrected_file_without_running_it() {
         0,
         "1.sql:2: this statement has not run",
     );
-    project.check("up", 1, "Statement 2 of 2 had no effect");
+    project.check("up", 1, "2.sql was rolled back");
     project.check("repair 2", 1, "has not been completely applied");
-    project.write("2.sql", "INSERT INTO t VALUES (3)");
-    project.check("up", 1, "the file is partly applied");
     project.write("2.sql", "INSERT INTO t VALUES (2)");
     project.check("up", 0, "Applied 1 migration.");
     assert_eq!(project.sql("SELECT id FROM t"), "2");
