@@ -27,6 +27,11 @@ pub enum TypeStatement {
         name: TableRef,
         to: String,
     },
+    RenameValue {
+        name: TableRef,
+        from: String,
+        to: String,
+    },
     Drop {
         names: Vec<TableRef>,
         if_exists: IfExists,
@@ -68,9 +73,17 @@ pub(super) fn alter(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
         check_not_built_in(&to)?;
         return Ok(Statement::Type(TypeStatement::Rename { name, to }.into()));
     }
+    if input.eat("RENAME VALUE") {
+        let from = label(input)?;
+        input.expect("TO")?;
+        let to = label(input)?;
+        return Ok(Statement::Type(
+            TypeStatement::RenameValue { name, from, to }.into(),
+        ));
+    }
     if !input.eat("ADD VALUE") {
         return Err(Error::unsupported_with_hint(
-            "ALTER TYPE without ADD VALUE or RENAME TO",
+            "ALTER TYPE without ADD VALUE, RENAME VALUE or RENAME TO",
             "create a new type, and convert each column with ALTER COLUMN … TYPE … USING",
         ));
     }

@@ -1,6 +1,7 @@
 //! CREATE TYPE, ALTER TYPE and DROP TYPE. A new label reaches the type and all of its columns in one command.
 
 mod rename;
+mod rename_value;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use kalam_engine::Catalog;
 use kalam_model::routine::ValueType;
 use kalam_model::{
-    Action, DeclaredType, EnumType, Namespace, TableDef, TableId, TableKind, ViewDef,
+    Action, ColumnDef, DeclaredType, EnumType, Namespace, TableDef, TableId, TableKind, ViewDef,
 };
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
@@ -34,7 +35,9 @@ pub(crate) async fn run(
             Action::CreateTable(TableKind::User),
             std::slice::from_ref(name),
         ),
-        TypeStatement::AddValue { name, .. } | TypeStatement::Rename { name, .. } => (
+        TypeStatement::AddValue { name, .. }
+        | TypeStatement::Rename { name, .. }
+        | TypeStatement::RenameValue { name, .. } => (
             "ALTER_TYPE",
             Action::ChangeTable,
             std::slice::from_ref(name),
@@ -45,6 +48,11 @@ pub(crate) async fn run(
         return Err(Error::permission_denied("manage types"));
     }
     let target = Vec::from_iter(names.iter().map(|name| full_name(env, name))).join(", ");
+    if let TypeStatement::RenameValue { name, from, to } = statement {
+        let renaming = rename_value::run(env, name, (from.as_str(), to.as_str()));
+        env.audited(action, &target, renaming).await?;
+        return Ok(env.message(format!("Type '{target}' altered successfully")));
+    }
     let change = definition_change::run(env, |builder| match statement {
         TypeStatement::Create { name, labels } => create(env, builder, name, labels),
         TypeStatement::AddValue {
@@ -62,6 +70,9 @@ pub(crate) async fn run(
         TypeStatement::Rename { name, to } => {
             let old = find(env, &builder.catalog, name)?;
             rename::run(builder, &old, to).map(|()| "renamed successfully")
+        }
+        TypeStatement::RenameValue { .. } => {
+            Err(Error::internal("a label was renamed without a rewrite"))
         }
         TypeStatement::Drop { names, if_exists } => {
             let mut outcome = "not found";
@@ -204,10 +215,11 @@ fn store(builder: &mut ChangeBuilder<'_>, id: &TableId, def: EnumType) -> Result
 }
 
 fn has_column_of(table: &TableDef, id: &TableId) -> bool {
-    table
-        .columns
-        .iter()
-        .any(|column| column.enum_type().is_some_and(|own| own.id == *id))
+    table.columns.iter().any(|column| has_type(column, id))
+}
+
+fn has_type(column: &ColumnDef, id: &TableId) -> bool {
+    column.enum_type().is_some_and(|own| own.id == *id)
 }
 
 fn casts_to(view: &ViewDef, id: &TableId) -> bool {

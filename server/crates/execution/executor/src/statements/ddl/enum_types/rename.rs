@@ -34,7 +34,17 @@ fn user_of_name(catalog: &Catalog, id: &TableId) -> Option<String> {
     if let Some(user) = routines_and_views(catalog, id).next() {
         return Some(format!("`{user}`"));
     }
-    let has_cast = |sql: &str| with_new_name(sql, id, &id.name).is_some();
+    user_of_condition(catalog, id, &|sql| {
+        with_new_name(sql, id, &id.name).is_some()
+    })
+}
+
+/// Describes a policy, an index or a topic that can read a column of the type, if `uses` accepts one of its expressions.
+pub(super) fn user_of_condition(
+    catalog: &Catalog,
+    id: &TableId,
+    uses: &dyn Fn(&str) -> bool,
+) -> Option<String> {
     let has_column = |number| {
         let table = catalog.table_by_number(number);
         table.is_some_and(|table| has_column_of(&table.def, id))
@@ -44,7 +54,7 @@ fn user_of_name(catalog: &Catalog, id: &TableId) -> Option<String> {
         for policy in table.def.each_policy() {
             if (has_column(number) || policy.member_queries().any(|query| has_column(query.table)))
                 && (policy.conditions())
-                    .any(|one| has_cast(&one.sql) || one.root.any_filter(&|own| has_cast(&own.sql)))
+                    .any(|one| uses(&one.sql) || one.root.any_filter(&|own| uses(&own.sql)))
             {
                 return Some(format!("policy '{}' on `{name}`", policy.name));
             }
@@ -57,13 +67,13 @@ fn user_of_name(catalog: &Catalog, id: &TableId) -> Option<String> {
                 let keys = own.keys.iter().filter_map(|key| key.expression.as_deref());
                 keys.chain(own.predicate.as_deref())
             });
-            if expressions.any(has_cast) {
+            if expressions.any(uses) {
                 return Some(format!("index '{}' on `{name}`", index.name));
             }
         }
         for topic in catalog.topics().of_table(number) {
             let sources = topic.sources.iter().filter(|one| one.table == number);
-            if (sources.filter_map(|one| one.condition.as_deref())).any(has_cast) {
+            if (sources.filter_map(|one| one.condition.as_deref())).any(uses) {
                 return Some(format!("topic `{}`", topic.id));
             }
         }
