@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use kalam_engine::{Engine, IdGenerator, Job, ReadView};
 use kalam_model::Row;
@@ -21,6 +22,9 @@ use crate::user_data_error::UserDataError;
 
 /// The maximum number of attempts for a command whose rows the user changes concurrently.
 const ATTEMPTS_MAX: usize = 64;
+
+/// How long a command waits for a schema transaction that has locked its table.
+const LOCK_WAIT_MAX: Duration = Duration::from_mins(1);
 
 /// The treatment of newer rows that still have children.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -172,6 +176,11 @@ impl<'a> DifferenceWriter<'a> {
                 Rejection::Stale
                 | Rejection::DuplicateKey { .. }
                 | Rejection::UnusableUpload { .. } => UserDataError::Conflict,
+                Rejection::Locked { table: Some(table) } => {
+                    let deadline = Instant::now() + LOCK_WAIT_MAX;
+                    Handle::current().block_on(self.engine.wait_for_table(table, deadline))?;
+                    UserDataError::Conflict
+                }
                 Rejection::DuplicateValues { index, .. } => pair.duplicate_values(&index),
                 Rejection::ForeignKey { constraint, .. } => pair.broken_reference(&constraint),
                 Rejection::TooManyPostings => UserDataError::TooManyPostings,
