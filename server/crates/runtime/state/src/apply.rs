@@ -344,12 +344,15 @@ impl Applier {
         self.dispatch(batch, command)
     }
 
-    /// Returns whether a command can change an owner column, or the index through which quotas measure owned rows.
+    /// Returns whether a command can change an owner column, or the index through which quotas measure owned rows. So can the end
+    /// of a rewrite, before which staged rows count for nobody.
     fn changes_owners(&self, command: &Command) -> bool {
         let owner_column = |table| self.schema_of(table)?.options.owner_column;
         match command {
             Command::PutSchema { table } => {
+                let old = self.schema_of(table.number);
                 owner_column(table.number) != table.options.owner_column
+                    || old.is_some_and(|old| old.options.replaces != table.options.replaces)
             }
             Command::PutIndexes { table, .. } => owner_column(*table).is_some(),
             _ => false,
