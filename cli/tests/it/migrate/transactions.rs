@@ -18,6 +18,7 @@ fn with_notes() -> Project {
 #[test]
 fn a_backfill_reaches_all_users_or_none() {
     let project = with_notes();
+    project.sql("ALTER USER root SET kalam.user_rows = 'own'");
     let before = project.server.out(&["dump", "--schema"]);
     project.write("1.sql", format!("{BACKFILL}\nSELECT rating FROM notes"));
     project.check("up", 1, "1.sql:4: error");
