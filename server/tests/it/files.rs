@@ -7,6 +7,7 @@ mod interruptions;
 mod multipart;
 mod permissions;
 mod removal;
+mod rewrites;
 mod values;
 
 use std::path::{Path, PathBuf};

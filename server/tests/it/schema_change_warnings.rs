@@ -126,10 +126,15 @@ async fn a_failed_backfill_leaves_no_column_and_names_steps_that_work() {
     )
     .await;
     assert_eq!(error["code"], "INVALID_INPUT", "{error}");
-    let hint = error["hint"].as_str().unwrap();
-    assert!(hint.contains("ALTER COLUMN owner SET DEFAULT"), "{hint}");
     let rows = node.sql_ok("root", "SELECT * FROM t").await;
     assert_eq!(rows["results"][0]["rows"], json!([[1]]));
+
+    let function = "CREATE FUNCTION me() RETURNS TEXT RETURN CURRENT_USER()";
+    node.sql_ok("root", function).await;
+    let add = "ALTER TABLE t ADD COLUMN owner TEXT NOT NULL DEFAULT me()";
+    let response = node.sql("root", add).await;
+    let hint = response["error"]["hint"].as_str().unwrap();
+    assert!(hint.contains("ALTER COLUMN owner SET DEFAULT"), "{hint}");
 
     let steps = "ALTER TABLE t ADD COLUMN owner TEXT; ALTER TABLE t ALTER COLUMN owner SET DEFAULT CURRENT_USER();
         EXECUTE FOR ALL USERS (UPDATE t SET owner = CURRENT_USER());
@@ -140,22 +145,13 @@ async fn a_failed_backfill_leaves_no_column_and_names_steps_that_work() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn a_backfill_is_limited_to_100_000_rows() {
+async fn a_default_per_row_fills_a_large_table() {
     let node = TestNode::start().await;
     let fill = "CREATE SHARED TABLE t (id INT PRIMARY KEY); INSERT INTO t SELECT value FROM generate_series(0, 100000)";
     node.sql_ok("root", fill).await;
-    let error = error(
-        &node,
-        "ALTER TABLE t ADD COLUMN token UUID DEFAULT UUID_V7()",
-    )
-    .await;
-    assert!(
-        error["message"]
-            .as_str()
-            .unwrap()
-            .contains("more than 100000 rows"),
-        "{error}"
-    );
+    let add = "ALTER TABLE t ADD COLUMN token UUID DEFAULT UUID_V7(); SELECT count(DISTINCT token)::int FROM t";
+    let response = node.sql_ok("root", add).await;
+    assert_eq!(response["results"][1]["rows"], json!([[100_001]]));
     node.stop().await;
 }
 

@@ -1,6 +1,7 @@
 //! The statements that replace all rows of a table through a staging table.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -13,10 +14,17 @@ const SMALL_WRITES: (&str, &str) = ("KALAMDB_LIMITS_COMMAND_BYTES_MAX", "200000"
 const TREE: &str = "CREATE SHARED TABLE tree (id INT PRIMARY KEY, parent INT REFERENCES tree, name TEXT UNIQUE, n SERIAL);
     CREATE SHARED TABLE leaves (id INT PRIMARY KEY, tree INT REFERENCES tree)";
 const COPY: &str = "COPY tree (id, parent, name) FROM STDIN";
+const NO_EFFECT: &str = "DROP VIEW IF EXISTS missing";
 const ROWS: u32 = 6_000;
 
 async fn rows(node: &TestNode, user: &str, sql: &str) -> Value {
     node.sql_ok(user, sql).await["results"][0]["rows"].take()
+}
+
+/// Returns `Some` if a request waits, as DDL does for the schema lock.
+async fn waits(request: impl Future<Output = Value>) -> Option<()> {
+    let response = tokio::time::timeout(Duration::from_secs(1), request).await;
+    response.is_err().then_some(())
 }
 
 /// Returns rows whose parent is the last one.
@@ -102,20 +110,14 @@ async fn a_crash_during_a_load_leaves_the_table_as_it_was() {
     .await;
     server.sql_ok(TREE).await;
     let _copy = start_copy(address.to_string().parse().unwrap(), server.token()).await;
-    let table_count = async |server: &ServerProcess| {
-        server.sql_ok("SHOW TABLES IN default").await["results"][0]["row_count"].take()
-    };
-    eventually("the staging table", async || {
-        (table_count(&server).await == 3).then_some(())
+    eventually("the schema lock", async || {
+        waits(server.sql(NO_EFFECT)).await
     })
     .await;
-    assert_eq!(
-        server.sql("INSERT INTO tree (id) VALUES (0)").await["error"]["code"],
-        "CONFLICT"
-    );
     server.kill();
     let server = server.start_again().await;
-    assert_eq!(table_count(&server).await, 2);
+    let response = server.sql_ok("SELECT count(*)::int FROM tree").await;
+    assert_eq!(response["results"][0]["rows"], json!([[0]]));
     server.sql_ok("INSERT INTO tree (id) VALUES (1)").await;
     assert_no_violations(&server.sql("CHECK DATABASE").await);
 }
@@ -125,7 +127,9 @@ async fn a_crash_during_a_load_leaves_the_table_as_it_was() {
 async fn a_crash_during_a_schema_change_keeps_every_row() {
     const TABLE: &str = "CREATE SHARED TABLE t (id INT PRIMARY KEY, code TEXT UNIQUE);
         INSERT INTO t SELECT n, n::text FROM generate_series(1, 10000) AS s (n)";
-    let mut server = ServerProcess::start(&[]).await;
+    let address = crate::harness::unused_address();
+    let mut server =
+        ServerProcess::start(&[("KALAMDB_POSTGRES_LISTEN", &address.to_string())]).await;
     server.sql_ok(TABLE).await;
     for change in [
         "ALTER code TYPE INT USING code::int",
@@ -134,19 +138,19 @@ async fn a_crash_during_a_schema_change_keeps_every_row() {
         "ADD PRIMARY KEY (id)",
     ] {
         let sql = format!("ALTER TABLE t {change}");
-        let staging = eventually("the staging table", async || {
-            (server.sql_ok("SHOW TABLES IN default").await["results"][0]["row_count"] == 2)
-                .then_some(())
-        });
-        tokio::select! {
-            _ = server.sql_ok(&sql) => {}
-            () = staging => {}
-        }
+        let url = format!("postgres://root:{}@{address}/kalamdb", server.token());
+        let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls)
+            .await
+            .unwrap();
+        tokio::spawn(connection);
+        client
+            .batch_execute(&format!("BEGIN; {sql}"))
+            .await
+            .unwrap();
         server.kill();
         server = server.start_again().await;
         assert_no_violations(&server.sql("CHECK DATABASE").await);
-        // This fails if the change was complete before the crash.
-        server.sql(&sql).await;
+        server.sql_ok(&sql).await;
     }
     let response = server
         .sql_ok("SELECT count(*) FROM t WHERE twice = id * 2")
@@ -178,15 +182,8 @@ async fn a_cluster_drops_the_staging_table_of_a_dead_node() {
     )
     .await;
     let _copy = start_copy(address.to_string().parse().unwrap(), &token).await;
-    eventually("the staging table", async || {
-        (loader
-            .rows("SHOW TABLES IN default")
-            .await
-            .as_array()
-            .unwrap()
-            .len()
-            == 3)
-            .then_some(())
+    eventually("the schema lock", async || {
+        waits(loader.sql(NO_EFFECT)).await
     })
     .await;
     loader.kill();
@@ -299,16 +296,11 @@ async fn subscriptions_policies_and_backups_follow_a_rewrite() {
         "ALTER TABLE notes ALTER stars TYPE INT USING stars::int",
     )
     .await;
-    // The subscription can also reload the original table when its writes are stopped.
-    loop {
-        assert_eq!(
-            ann.next_typed("notes", "resync").await["reason"],
-            "schema_changed"
-        );
-        if ann.load("notes").await.column("stars") == [5] {
-            break;
-        }
-    }
+    assert_eq!(
+        ann.next_typed("notes", "resync").await["reason"],
+        "schema_changed"
+    );
+    assert_eq!(ann.load("notes").await.column("stars"), [5]);
     node.sql_ok(
         "root",
         "ALTER TABLE members ALTER since TYPE INT USING since::int",

@@ -225,7 +225,8 @@ fn check_indexable(table: &Table, old: &ColumnDef, new: &ColumnDef) -> Result<()
         new.data_type,
         DataType::Json | DataType::Embedding(_) | DataType::File
     );
-    if new.data_type == DataType::File
+    // A conversion of a FILE column would delete its files.
+    if [old.data_type, new.data_type].contains(&DataType::File)
         || table.def.is_key(old.id) && (!is_sortable || new.is_citext())
     {
         return Err(Error::definition(
