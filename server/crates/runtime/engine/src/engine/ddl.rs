@@ -142,15 +142,6 @@ impl Engine {
         checked.map_err(|rejection| unexpected(ApplyResult::Rejected(rejection)))
     }
 
-    /// Fails if another object needs a column that `new` drops or an index on that column, ahead of a statement's first command.
-    pub fn check_dropped_columns(&self, table: &Table, new: &TableDef) -> Result<(), Error> {
-        let checked = self.catalog().check_dropped_columns(table, new);
-        checked.map_err(|rejection| match rejection {
-            Rejection::Topic(rejection) => rejection.into(),
-            other => unexpected(ApplyResult::Rejected(other)),
-        })
-    }
-
     /// Drops the table and all of its rows.
     pub async fn drop_table(&self, table: &Table) -> Result<(), Error> {
         let id = table.def.id.clone();

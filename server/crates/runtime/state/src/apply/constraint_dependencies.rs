@@ -8,27 +8,7 @@ use kalam_model::{
 };
 use kalam_store::{Batch, cluster_records};
 
-use super::policy_dependencies;
-use super::topic::check_sources_fit;
 use crate::catalog::{Catalog, Table};
-
-impl Catalog {
-    /// Rejects `new` as the next definition of `table` if a policy or a topic needs a column that it drops, or if an index on such
-    /// a column cannot be dropped.
-    pub fn check_dropped_columns(&self, table: &Table, new: &TableDef) -> Result<(), Rejection> {
-        policy_dependencies::check_alter(self, &table.def, new)?;
-        for topic in self.topics().of_table(new.number) {
-            check_sources_fit(self, topic, new).map_err(Rejection::Topic)?;
-        }
-        let mut rest = table.clone();
-        for index in table.indexes.iter().filter(|index| !index.fits(new)) {
-            policy_dependencies::check_drop_index(self, &rest, index.number)?;
-            check_drop_index(self, &rest, index.number)?;
-            rest.indexes.retain(|other| other.number != index.number);
-        }
-        Ok(())
-    }
-}
 
 /// Returns a table's indexes for [`check_definition`]. A rebuild never drops its index, and may have to wait for a recovery that
 /// alters the table.

@@ -70,7 +70,15 @@ pub(crate) async fn run(
     let altering = Box::pin(async {
         match change {
             AlterTable::Several(changes) => several::alter(env, reference, changes).await,
-            _ => alter(env, reference, &table, change).await,
+            _ => {
+                alter(
+                    env,
+                    reference,
+                    &tables::target_table(env, reference)?,
+                    change,
+                )
+                .await
+            }
         }
     });
     match env.audited("ALTER_TABLE", &target, altering).await? {

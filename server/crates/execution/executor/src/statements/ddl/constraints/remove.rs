@@ -93,8 +93,7 @@ pub(crate) async fn release_column(
     Ok(())
 }
 
-/// Drops the indexes whose columns `new`, the next version of `table`, lacks. That version is a later command, so it is
-/// checked first: a rejected DROP COLUMN must not lose an index.
+/// Drops the indexes whose columns `new`, the next version of `table`, lacks.
 pub(crate) async fn release_indexes(
     env: &StatementEnv<'_>,
     table: &Table,
@@ -105,9 +104,6 @@ pub(crate) async fn release_indexes(
     for index in &dropped {
         super::replace_foreign_key_index(env, index).await?;
     }
-    let current = engine.catalog().table_by_number(new.number).cloned();
-    let current = current.ok_or(Error::Conflict)?;
-    engine.check_dropped_columns(&current, new)?;
     for index in dropped {
         match engine.drop_index(index).await {
             Err(IndexNotFound(_)) => {}
