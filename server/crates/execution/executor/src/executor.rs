@@ -3,7 +3,6 @@
 mod bulk_load;
 mod consume_topic;
 pub(crate) mod describe;
-mod dispatch;
 pub(crate) mod file_access;
 mod file_placeholders;
 mod log_failures;
@@ -139,6 +138,7 @@ impl Executor {
                 unsent,
                 transactions: TransactionCounters::default(),
                 impersonations: RecentImpersonations::default(),
+                schema_transaction: None,
             }),
             cache: Arc::new(cache),
         };
@@ -189,11 +189,29 @@ impl Executor {
         outcome
     }
 
-    /// Creates a session whose transaction is already open.
-    pub fn begin(&self, caller: &Caller, isolation: IsolationLevel) -> Result<Session, Error> {
-        let mut session = Session::new(isolation, Autocommit::Off);
-        session.begin(caller, TransactionModes::default(), &self.open_transactions)?;
+    /// Creates a session whose transaction is already open. It is serializable unless `modes` has another level.
+    pub fn begin(&self, caller: &Caller, modes: TransactionModes) -> Result<Session, Error> {
+        let mut session = Session::new(IsolationLevel::Serializable, Autocommit::Off);
+        session.begin(caller, modes, &self.open_transactions)?;
         Ok(session)
+    }
+
+    /// Returns the executor that describes statements and objects as the session's transaction sees them.
+    #[inline]
+    #[must_use]
+    pub fn seen_by(&self, session: Option<&Session>) -> Cow<'_, Self> {
+        match session.and_then(Session::private_state) {
+            Some(state) => Cow::Owned(Self {
+                state,
+                ..self.clone()
+            }),
+            None => Cow::Borrowed(self),
+        }
+    }
+
+    #[must_use]
+    pub fn state(&self) -> &ExecutorState {
+        &self.state
     }
 
     /// Runs a request that consists of a single SELECT, and returns its rows as a stream of batches.

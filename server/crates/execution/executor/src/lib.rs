@@ -30,7 +30,7 @@ pub use kalam_query::request::rounded_parameters::{rounded_params, write_out_rou
 pub use kalam_query::request::routine_context::{CatalogQueries, WritingCalls};
 pub use kalam_query::request::row_locks::LockWait;
 pub use kalam_query::request::script_handle::ScriptHandle;
-pub use kalam_query::request::statement_env::{Freshness, RequestMeta, WsOrigin};
+pub use kalam_query::request::statement_env::{ExecutorState, Freshness, RequestMeta, WsOrigin};
 pub use kalam_query::request::transaction_counters::TransactionUsage;
 pub use kalam_query::request::write_batch::{
     BatchOutcome, NumberedWrite, WriteBatch, WriteStatus, Writer,

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use kalam_model::{Caller, Timestamp};
 use kalam_query::prepared::statement_cache::{Prepared, StatementCache};
-use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::request::statement_env::{ExecutorState, StatementEnv};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::error::transaction::TransactionError;
 use kalam_query_runtime::output::result::StatementResult;
@@ -79,6 +79,12 @@ impl Session {
         }
     }
 
+    /// Returns the executor state that sees the definitions of the open transaction, if that is a schema transaction.
+    pub(crate) fn private_state(&self) -> Option<Arc<ExecutorState>> {
+        let open = self.current.as_ref()?.slot.lock();
+        open.as_ref()?.private_state().cloned()
+    }
+
     /// Marks the open transaction as failed. Call it for a request of the transaction that is rejected without running.
     pub fn fail(&mut self) {
         if let Some(current) = &mut self.current {
@@ -141,7 +147,10 @@ impl Session {
     ) -> Result<StatementResult, Error> {
         match (&prepared.parsed.statement, self.current.as_mut()) {
             (Statement::Rollback, _) => {
-                self.current = None;
+                let open = self.current.take().and_then(|own| own.slot.lock().take());
+                if let Some(open) = open {
+                    Box::pin(open.roll_back()).await;
+                }
                 Ok(env.message("Transaction rolled back"))
             }
             (Statement::Begin(modes), None) => {
@@ -164,6 +173,22 @@ impl Session {
             }
             (_, Some(current)) => current.run(env, prepared, cache, open_transactions).await,
         }
+    }
+
+    /// Makes the open transaction a schema transaction in which the caller can stage rows for the table of an INSERT. Each call
+    /// restarts the transaction's timeout.
+    pub(crate) async fn prepare_staged_write(
+        &mut self,
+        env: &StatementEnv<'_>,
+        insert: &Prepared,
+        cache: &StatementCache,
+        open_transactions: &OpenTransactions,
+    ) -> Result<Arc<ExecutorState>, Error> {
+        let current = self.current.as_mut().ok_or(TransactionError::NotOpen)?;
+        let mut open = current.take(env, open_transactions)?;
+        let state = Box::pin(open.prepare_staged_write(env, insert, cache)).await;
+        current.put_back(open)?;
+        state
     }
 }
 
@@ -190,9 +215,15 @@ impl CurrentTransaction {
             open.run(&env, prepared, cache).await
         };
         self.has_failed = result.is_err();
-        open.reserve_memory()?;
-        *self.slot.lock() = Some(open);
+        self.put_back(open)?;
         result
+    }
+
+    /// Lets the transaction wait for its next statement. An error leaves the transaction rolled back.
+    fn put_back(&mut self, mut open: Box<InteractiveTransaction>) -> Result<(), TransactionError> {
+        self.deadline = open.update_registration()?;
+        *self.slot.lock() = Some(open);
+        Ok(())
     }
 
     /// Takes the transaction out of its slot. An error leaves the transaction rolled back.

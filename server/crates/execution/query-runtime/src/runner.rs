@@ -62,8 +62,8 @@ pub struct QueryRunner {
     pub results: ResultCache,
     pub queries: Arc<RunningQueries>,
     limits: Limits,
-    resources: SharedResources,
-    threads: QueryThreads,
+    resources: Arc<SharedResources>,
+    threads: Arc<QueryThreads>,
 }
 
 impl QueryRunner {
@@ -78,8 +78,8 @@ impl QueryRunner {
         let runner = Arc::new(Self {
             results: ResultCache::new(limits.result_cache_bytes),
             queries: Arc::new(RunningQueries::new()),
-            resources: SharedResources::new(&limits, engine.store()),
-            threads: QueryThreads::default(),
+            resources: Arc::new(SharedResources::new(&limits, engine.store())),
+            threads: Arc::default(),
             engine,
             planner,
             limits,
@@ -99,6 +99,20 @@ impl QueryRunner {
             .register_system_tables(system::live_query_source::tables(), Box::new(read))
             .expect("system tables have valid names");
         runner
+    }
+
+    /// Returns a runner for the private engine of a schema transaction. It shares this runner's threads and memory.
+    pub fn private(&self, engine: Arc<Engine>) -> Arc<Self> {
+        Arc::new(Self {
+            engine,
+            planner: Arc::clone(&self.planner),
+            facts: self.facts.clone(),
+            results: ResultCache::new(0),
+            queries: Arc::clone(&self.queries),
+            limits: self.limits.clone(),
+            resources: Arc::clone(&self.resources),
+            threads: Arc::clone(&self.threads),
+        })
     }
 
     /// Plans a query, and starts it.

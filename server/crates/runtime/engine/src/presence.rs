@@ -6,7 +6,7 @@
 //! the `socket_monitor` module deletes the rows.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use kalam_live::ConnQueue;
@@ -42,6 +42,7 @@ pub struct Presence {
     rows: Mutex<BTreeMap<RowOwner, BTreeSet<SeqId>>>,
     worker: Worker,
     id: OnceLock<i64>,
+    queue: Weak<ConnQueue>,
 }
 
 impl std::fmt::Debug for Presence {
@@ -67,6 +68,7 @@ impl Presence {
             runtime,
             rows: Mutex::default(),
             id: OnceLock::new(),
+            queue: Arc::downgrade(queue),
         })
     }
 
@@ -76,6 +78,12 @@ impl Presence {
         *self
             .id
             .get_or_init(|| self.engine.snowflakes().next(Timestamp::now()))
+    }
+
+    /// Returns the connection's id in this node's `system.sessions`, unless it has closed.
+    #[must_use]
+    pub fn session_id(&self) -> Option<String> {
+        self.engine.live().session_id(&*self.queue.upgrade()?)
     }
 
     /// Returns the connection's identity as a topic consumer.

@@ -279,6 +279,18 @@ impl Live {
         self.registry.kill(live_id)
     }
 
+    /// Returns the id of the connection that has this queue.
+    #[must_use]
+    pub fn session_id(&self, queue: &ConnQueue) -> Option<String> {
+        let mut found = None;
+        self.registry.visit_connections(|number, connected| {
+            if std::ptr::eq(Arc::as_ptr(&connected.queue), queue) {
+                found = Some(number.to_string());
+            }
+        });
+        found
+    }
+
     /// Closes a connection, if it still exists.
     pub fn kill_session(&self, session_id: &str) {
         let wanted = session_id.parse().ok();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kalam_engine::Catalog;
 use kalam_engine::cluster::BoxFuture;
-use kalam_executor::{CatalogQueries, VisibleSchema};
+use kalam_executor::{CatalogQueries, ExecutorState, VisibleSchema};
 use kalam_model::{Caller, ErrorCode, IndexDef, Namespace, Role, ServerError, Timestamp, UserId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -91,12 +91,13 @@ impl CatalogRunner {
     pub async fn run(
         &self,
         context: &Context,
+        state: &ExecutorState,
         request: CatalogRequest,
         parameters: &[Parameter],
     ) -> Result<(Rows, CatalogRequest), Error> {
         let account = request.account();
         let (types, columns) = describe(&request.query, parameters)?;
-        let (rows, request) = self.run_on_thread(context, request, types).await?;
+        let (rows, request) = self.run_on_thread(context, state, request, types).await?;
         let bytes = rows
             .iter()
             .flatten()
@@ -110,6 +111,7 @@ impl CatalogRunner {
     async fn run_on_thread(
         &self,
         context: &Context,
+        state: &ExecutorState,
         request: CatalogRequest,
         types: Vec<Type>,
     ) -> Result<(Vec<Vec<Option<String>>>, CatalogRequest), Error> {
@@ -118,7 +120,7 @@ impl CatalogRunner {
         let permits = tokio::time::timeout_at(deadline, self.wait_for_thread(&account))
             .await
             .map_err(|_| statement_timeout())??;
-        let schema = self.schema(context, &request, account).await?;
+        let schema = self.schema(state, &request, account).await?;
         let (query, values) = (Arc::clone(&request.query), request.values.clone());
         let mut session = QuerySession {
             request,
@@ -160,24 +162,21 @@ impl CatalogRunner {
 
     async fn schema(
         &self,
-        context: &Context,
+        state: &ExecutorState,
         request: &CatalogRequest,
         session_user: UserId,
     ) -> Result<Schema, Error> {
-        context
+        state
             .engine
             .catch_up(Duration::ZERO)
             .await
             .map_err(|error| query_error(error.into()))?;
-        let (caller, catalog) = (&request.caller, context.engine.catalog());
+        let (caller, catalog) = (&request.caller, state.engine.catalog());
         let cached = self.schemas.lock().get(&caller.role).cloned();
         let visible = match cached {
             Some((source, visible)) if source.as_ptr() == Arc::as_ptr(&catalog) => visible,
             _ => Arc::new(
-                context
-                    .runner
-                    .executor
-                    .visible_schema(caller)
+                VisibleSchema::of(state, caller)
                     .await
                     .map_err(query_error)?,
             ),
@@ -230,6 +229,7 @@ impl CatalogQueries for Context {
 
     fn is_true<'a>(
         &'a self,
+        state: &'a ExecutorState,
         caller: &'a Caller,
         namespace: &'a Namespace,
         sql: &'a str,
@@ -257,7 +257,10 @@ impl CatalogQueries for Context {
                 pid: 0,
                 queued: None,
             };
-            let (rows, _) = self.catalog.run_on_thread(self, request, types).await?;
+            let (rows, _) = self
+                .catalog
+                .run_on_thread(self, state, request, types)
+                .await?;
             Ok(rows == [[Some("t".to_owned())]])
         };
         Box::pin(async move { evaluating.await.map_err(server_error) })

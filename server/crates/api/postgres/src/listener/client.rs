@@ -1,10 +1,12 @@
 //! An authenticated client. Every wait of its connection goes through this module, which also watches for the events that
 //! cancel a statement or close the connection.
 
+use std::future::poll_fn;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use kalam_engine::live::{SessionEntry, SessionEvent};
@@ -295,18 +297,22 @@ impl Client {
         is_committing: &AtomicBool,
     ) -> Result<T, Error> {
         self.cancel_key.take()?;
-        if let std::task::Poll::Ready(output) = futures::poll!(work.as_mut()) {
+        // A write to a locked table clears the flag again while it waits.
+        let uninterrupted = poll_fn(|context| match work.as_mut().poll(context) {
+            Poll::Ready(output) => Poll::Ready(Some(output)),
+            Poll::Pending if is_committing.load(Ordering::Relaxed) => Poll::Pending,
+            Poll::Pending => Poll::Ready(None),
+        });
+        if let Some(output) = uninterrupted.await {
             return Ok(output);
         }
+        let error = tokio::select! {
+            biased;
+            output = work.as_mut() => return Ok(output),
+            error = Box::pin(self.interruption()) => error,
+        };
         if !is_committing.load(Ordering::Relaxed) {
-            let error = tokio::select! {
-                biased;
-                output = work.as_mut() => return Ok(output),
-                error = Box::pin(self.interruption()) => error,
-            };
-            if !is_committing.load(Ordering::Relaxed) {
-                return Err(error);
-            }
+            return Err(error);
         }
         Ok(work.await)
     }

@@ -45,6 +45,8 @@ pub(super) struct Connection {
     /// The authenticated account, whatever role is set.
     caller: Caller,
     address: IpAddr,
+    /// The request id of the connection's statements, which is its process id.
+    request_id: Box<str>,
     presence: Arc<Presence>,
     /// The state of a cluster member when the current statement was admitted.
     freshness: Freshness,
@@ -74,6 +76,7 @@ impl Connection {
                 Handle::current(),
                 client.access.entry.queue(),
             ),
+            request_id: client.cancel_key.pid.to_string().into(),
             context,
             client,
             caller,

@@ -34,9 +34,9 @@ pub(crate) enum Effect {
     Call,
     /// A statement such as SHOW TABLES or CONSUME, which runs beside the transaction.
     Independent,
-    /// ACK or EXECUTE FOR ALL USERS. A client would lose data if it expected a rollback to undo them.
+    /// ACK or an administrative statement. A client would lose data if it expected a rollback to undo them.
     OutsideBlock,
-    /// DDL or an administrative statement, which cannot be rolled back.
+    /// DDL or EXECUTE FOR ALL USERS, which makes its transaction a schema transaction.
     Definition,
 }
 
@@ -122,6 +122,11 @@ impl Command {
         is_any(&self.keywords, &WRITES)
     }
 
+    /// Returns whether an [independent](Effect::Independent) statement only looks up definitions.
+    pub(crate) fn is_lookup(&self) -> bool {
+        is_any(&self.keywords, &["ANALYZE", "SHOW", "DESCRIBE", "DESC"])
+    }
+
     /// Returns whether the statement may run in a failed transaction.
     pub(crate) const fn ends_failure(&self) -> bool {
         matches!(
@@ -191,7 +196,7 @@ fn parse_action(sql: &str) -> Result<Action, Error> {
 }
 
 #[deny(clippy::wildcard_enum_match_arm)]
-fn effect_of(statement: &Statement) -> Effect {
+pub(crate) fn effect_of(statement: &Statement) -> Effect {
     use kalam_sql::statement::StatementKind as K;
     match statement.kind() {
         K::Query(_) => Effect::Read,
@@ -200,7 +205,8 @@ fn effect_of(statement: &Statement) -> Effect {
         K::Utility if statement.properties().columns == ResultColumns::Listing => {
             Effect::Independent
         }
-        K::Utility | K::Begin | K::End | K::Control | K::Use => Effect::Definition,
+        K::Utility => Effect::OutsideBlock,
+        K::Definition | K::Begin | K::End | K::Control | K::Use => Effect::Definition,
     }
 }
 
@@ -215,7 +221,7 @@ fn classify(code: &[&str]) -> (Effect, String) {
         "ANALYZE" | "SHOW" | "DESCRIBE" | "DESC" | "CONSUME" | "NACK" | "KEEP" | "SUBSCRIBE"
         | "KILL" => (Effect::Independent, first),
         "ACK" | "UNDO" => (Effect::OutsideBlock, first),
-        "EXECUTE" if word(code, 4) == "(" => (Effect::OutsideBlock, classify_query(&code[5..]).1),
+        "EXECUTE" if word(code, 4) == "(" => (Effect::Definition, classify_query(&code[5..]).1),
         "CREATE" | "ALTER" | "DROP" => {
             let object = match word(code, 1).as_str() {
                 "USER" | "SHARED" | "STREAM" if word(code, 2) == "TABLE" => word(code, 2),

@@ -10,7 +10,7 @@ use kalam_link_core::value::FieldFlag;
 use kalam_model::{
     Caller, ColumnType, DataType, DeclaredType, Field, Namespace, NamespaceDef, ViewDef,
 };
-use kalam_query::request::statement_env::{RequestMeta, StatementEnv};
+use kalam_query::request::statement_env::{ExecutorState, RequestMeta, StatementEnv};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::names::visibility;
 use kalam_query_runtime::system::type_name;
@@ -18,10 +18,10 @@ use kalam_sql::ParameterType;
 use kalam_sql::statement::ResultColumns;
 use serde_json::Value as Json;
 
-use super::{Executor, dispatch};
+use super::Executor;
 use crate::statements::ddl::namespaces;
 use crate::statements::describe::{self, ParameterTypes};
-use crate::statements::users;
+use crate::statements::{dispatch, users};
 
 /// The objects that a caller may see. They depend only on the caller's role.
 pub struct VisibleSchema {
@@ -109,13 +109,8 @@ impl Executor {
             let mut types = ParameterTypes(vec![None; env.params.len()]);
             if let Some(prepared) = script.statements.first().filter(|_| count > 0) {
                 let described = describe::parameters(&env, &prepared.parsed.statement, &mut types);
-                described.await.inspect_err(|error| {
-                    self.log_failure(
-                        (caller, None),
-                        (&request, &script.statements),
-                        &error.to_server_error(),
-                    );
-                })?;
+                let failed = (&*request, &script.statements[..]);
+                (described.await).map_err(|error| self.report_unnamed(caller, failed, &error))?;
             }
             if let Some(expanded) = expanded {
                 for (number, element) in (count + 1..).zip(types.0.split_off(count)) {
@@ -165,15 +160,9 @@ impl Executor {
                     .schema
                     .to_vec());
             }
-            describe::columns(&env, statement)
-                .await
-                .inspect_err(|error| {
-                    self.log_failure(
-                        (caller, None),
-                        (&request, &script.statements),
-                        &error.to_server_error(),
-                    );
-                })
+            let described = describe::columns(&env, statement).await;
+            let failed = (&*request, &script.statements[..]);
+            described.map_err(|error| self.report_unnamed(caller, failed, &error))
         })
     }
 
@@ -200,14 +189,16 @@ impl Executor {
         let catalog = self.state.engine.catalog();
         namespaces::visible(&catalog, caller, catalog.public_schema().resolve(name))
     }
+}
 
-    pub fn visible_schema<'a>(
-        &'a self,
+impl VisibleSchema {
+    pub fn of<'a>(
+        state: &'a ExecutorState,
         caller: &'a Caller,
-    ) -> BoxFuture<'a, Result<VisibleSchema, Error>> {
+    ) -> BoxFuture<'a, Result<Self, Error>> {
         Box::pin(async move {
             let context = StatementEnv::new(
-                &self.state,
+                state,
                 caller,
                 Namespace::default_namespace(),
                 RequestMeta::default(),
@@ -221,13 +212,12 @@ impl Executor {
                     .map(|view| (Arc::clone(view), Vec::new())),
             );
             for (view, fields) in &mut views {
-                *fields = self
-                    .state
+                *fields = state
                     .runner
                     .view_fields(caller, Arc::clone(view), &context)
                     .await?;
             }
-            Ok(VisibleSchema {
+            Ok(Self {
                 namespaces: catalog
                     .namespaces()
                     .filter(|def| namespaces::visible(catalog, caller, def.name.as_str()).is_ok())

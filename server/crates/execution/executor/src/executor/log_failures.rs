@@ -31,9 +31,24 @@ impl Executor {
         sent
     }
 
+    /// Works like [`report_failure`](Self::report_failure) for work without a request id, whose error gets a new one.
+    #[cold]
+    pub(super) fn report_unnamed(
+        &self,
+        caller: &Caller,
+        failed: (&SqlRequest, &[Prepared]),
+        error: &Error,
+    ) -> Error {
+        let id = new_request_id();
+        let mut sent = self.report_failure((caller, id.as_deref()), failed, error);
+        sent.fields.request_id = sent.fields.request_id.take().or(id);
+        Error::Forwarded(Box::new(sent))
+    }
+
     /// Records the failure of a statement or a transaction. `statements` is empty if the request could not be parsed.
     ///
-    /// A request id that is a number, as clients give to WebSocket queries, is not unique. It is replaced with the returned id.
+    /// A request id that is a number, as WebSocket queries and PostgreSQL connections have, is not unique. It is replaced with
+    /// the returned id.
     #[cold]
     pub(super) fn log_failure(
         &self,

@@ -207,7 +207,7 @@ fn tables_of(
     use kalam_sql::statement::StatementKind as K;
     match statement.kind() {
         K::Begin | K::End | K::Write(Write::Call(_)) => Some(Vec::new()),
-        K::Control | K::Use | K::Utility => None,
+        K::Control | K::Use | K::Definition | K::Utility => None,
         K::Query(_) if matches!(statement, Statement::Explain { .. }) => None,
         K::Query(query) => match prepared.sources(&env.catalog(), &env.namespace, query) {
             Some(cached) => Some(cached.tables.iter().map(|def| def.id.clone()).collect()),

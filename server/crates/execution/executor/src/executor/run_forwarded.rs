@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 use super::Executor;
 use crate::statements::commit::{self, CommitUnit};
 use crate::statements::ddl::indexes;
+use crate::statements::dispatch;
 use crate::statements::dml::Step;
 
 impl Executor {
@@ -69,7 +70,7 @@ impl Executor {
         let (unit, key) = match &call.action {
             ForwardedAction::Utility => {
                 return Ok(vec![
-                    super::dispatch::run_utility_boxed(&first.env, first.statement).await?,
+                    dispatch::run_utility_boxed(&first.env, first.statement).await?,
                 ]);
             }
             ForwardedAction::WaitForIndex { table, index } => {

@@ -5,7 +5,7 @@ use std::pin::pin;
 use kalam_engine::cluster::BoxFuture;
 use kalam_link_core::http::SqlRequest;
 use kalam_model::Caller;
-use kalam_query::prepared::statement_cache::Prepared;
+use kalam_query::prepared::statement_cache::{Prepared, StatementCache};
 use kalam_query::request::idempotency::RequestKey;
 use kalam_query::request::long_polls;
 use kalam_query::request::statement_env::{FallbackNote, RequestMeta, StatementEnv};
@@ -14,10 +14,10 @@ use kalam_query_runtime::output::result::{self, StatementResult};
 use kalam_sql::statement::Statement;
 
 use super::slow_query_log::StatementTimer;
-use super::{Executor, Outcome, dispatch};
+use super::{Executor, Outcome};
 use crate::session::Session;
 use crate::statements::transaction::one_request;
-use crate::statements::{agent, all_users, ddl, read_barrier};
+use crate::statements::{agent, all_users, ddl, dispatch, read_barrier};
 
 impl Executor {
     #[inline]
@@ -89,6 +89,8 @@ impl Executor {
             outcome.results.push(result);
             return Ok(());
         }
+        // The record of an ordered write cannot be part of a schema transaction.
+        env.routines.is_top_level = meta.writer.is_none();
         // Transactions, writes and routines store, hash or read the JSON of their queries.
         if session.is_some() || !is_single_select(statements) {
             env.meta.data_rows = None;
@@ -116,6 +118,7 @@ impl Executor {
                 }
                 session => {
                     let (session, key) = (session.as_deref(), key.as_ref());
+                    let request = (request, &*self.cache);
                     run_unit(&mut env, session, statements, index, request, key, results).await
                 }
             };
@@ -166,7 +169,7 @@ async fn run_unit(
     session: Option<&Session>,
     statements: &[Prepared],
     index: usize,
-    request: &SqlRequest,
+    request: (&SqlRequest, &StatementCache),
     key: Option<&RequestKey>,
     results: &mut Vec<StatementResult>,
 ) -> Result<usize, Error> {
@@ -179,7 +182,7 @@ async fn run_unit(
         Statement::Begin(modes) => {
             let modes = session.map_or(*modes, |session| session.modes(*modes));
             let running = one_request::run(env, statements, index, modes, request, results);
-            return long_polls::write(request.sql.len(), Box::pin(running)).await;
+            return long_polls::write(request.0.sql.len(), Box::pin(running)).await;
         }
         Statement::UseNamespace { name } => {
             let (namespace, result) = ddl::namespaces::switch(env, name)?;

@@ -1,24 +1,27 @@
 //! A transaction that spans requests: it records its statements, so that it can be replayed after a conflict.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
 
 use kalam_engine::DrawnIds;
 use kalam_link_core::{ErrorCode, Role, UserId};
 use kalam_query::prepared::statement_cache::{Prepared, StatementCache};
 use kalam_query::request::replay_list::{ReplayList, StatementOutcome};
 use kalam_query::request::row_locks::{LockWait, RowLocks};
-use kalam_query::request::statement_env::StatementEnv;
+use kalam_query::request::statement_env::{ExecutorState, StatementEnv};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::error::transaction::TransactionError;
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::parse::transaction::{TransactionControl, TransactionModes};
-use kalam_sql::statement::Statement;
+use kalam_sql::statement::{Statement, StatementKind};
 
 use super::open_transactions::Registration;
 use crate::statements::commit::{self, CommitUnit};
 use crate::statements::dml::Step;
+use crate::statements::transaction::schema_block::{self, SchemaBlock};
 use crate::statements::transaction::{Transaction, check_kind, replay, schema_changes};
-use crate::statements::{read_barrier, users};
+use crate::statements::{read_barrier, schema_transaction, users};
 
 /// The number of times that a statement runs again after taking locks. Each run can find other keys.
 const RERUNS_MAX: usize = 32;
@@ -33,6 +36,8 @@ pub(super) struct InteractiveTransaction {
     locks: Option<RowLocks>,
     /// The number of locks at each savepoint.
     savepoint_locks: Vec<usize>,
+    /// The schema transaction that has taken over the writes and the savepoints.
+    schema_block: Option<Box<SchemaBlock>>,
 }
 
 impl InteractiveTransaction {
@@ -44,21 +49,33 @@ impl InteractiveTransaction {
             registration,
             locks: None,
             savepoint_locks: Vec::new(),
+            schema_block: None,
         }
     }
 
     pub fn has_savepoints(&self) -> bool {
-        self.transaction.has_savepoints()
+        self.pending().has_savepoints()
     }
 
-    /// Counts the transaction's current size towards the memory limits.
-    pub fn reserve_memory(&mut self) -> Result<(), TransactionError> {
-        let bytes = self.transaction.memory_bytes() + self.replay_list.memory_bytes();
+    pub fn private_state(&self) -> Option<&Arc<ExecutorState>> {
+        self.schema_block.as_deref().map(SchemaBlock::state)
+    }
+
+    /// Counts the transaction's current size towards the memory limits, and returns its deadline. A schema transaction can take
+    /// any time while it is not idle.
+    pub fn update_registration(&mut self) -> Result<Instant, TransactionError> {
+        let bytes = self.pending().memory_bytes() + self.replay_list.memory_bytes();
         let locks = self.locks.as_ref().map_or(0, RowLocks::memory_bytes);
-        self.registration.resize(bytes + locks)
+        let mut schema_bytes = 0;
+        if let Some(block) = &self.schema_block {
+            schema_bytes = block.recorded_memory_bytes();
+            self.registration.restart_timeout();
+        }
+        self.registration.resize(bytes + locks, schema_bytes)?;
+        Ok(self.registration.deadline)
     }
 
-    /// Runs a statement other than COMMIT and ROLLBACK, and adds it to the replay list.
+    /// Runs a statement other than COMMIT and ROLLBACK.
     pub async fn run(
         &mut self,
         env: &StatementEnv<'_>,
@@ -66,8 +83,14 @@ impl InteractiveTransaction {
         cache: &StatementCache,
     ) -> Result<StatementResult, Error> {
         let statement = &prepared.parsed.statement;
-        check_kind(statement)?;
-        let is_control = matches!(statement, Statement::TransactionControl(_));
+        let changes_schema = self.schema_block.is_some()
+            || self.replay_list.modes.is_migration
+            || matches!(statement.kind(), StatementKind::Definition);
+        if changes_schema {
+            schema_block::check_kind(statement, env.sql)?;
+        } else {
+            check_kind(statement)?;
+        }
         let impersonated = match statement {
             Statement::ExecuteAs { .. } => {
                 Box::pin(users::unwrap_execute_as(env, statement)).await?.0
@@ -78,9 +101,36 @@ impl InteractiveTransaction {
             let user = caller.user.clone();
             self.impersonated.entry(user).or_insert(caller.role);
         }
+        let step_env = StatementEnv {
+            caller: impersonated.as_ref().unwrap_or(env.caller),
+            ..env.clone()
+        };
+        if !changes_schema {
+            match self.run_replayable(&step_env, prepared, cache).await {
+                Err(error) if schema_transaction::is_requested_by(&error) => {}
+                result => return result,
+            }
+        }
+        let block = Box::pin(self.schema_block(env, cache)).await?;
+        Box::pin(block.run(&Step::new(step_env, prepared), cache)).await
+    }
+
+    fn pending(&self) -> &Transaction {
+        (self.schema_block.as_deref()).map_or(&self.transaction, SchemaBlock::pending)
+    }
+
+    /// Runs a statement of an ordinary transaction, and adds it to the replay list.
+    #[inline]
+    async fn run_replayable(
+        &mut self,
+        env: &StatementEnv<'_>,
+        prepared: &Prepared,
+        cache: &StatementCache,
+    ) -> Result<StatementResult, Error> {
+        let statement = &prepared.parsed.statement;
+        let is_control = matches!(statement, Statement::TransactionControl(_));
         let ids = env.state.ids.recording(DrawnIds::default());
         let env = StatementEnv {
-            caller: impersonated.as_ref().unwrap_or(env.caller),
             ids: &ids,
             ..env.clone()
         };
@@ -114,7 +164,10 @@ impl InteractiveTransaction {
         cache: &StatementCache,
     ) -> Result<(), Error> {
         let mut committed = Ok(());
-        if self.transaction.has_writes() {
+        if let Some(block) = self.schema_block.take() {
+            self.check_accounts(env)?;
+            committed = Box::pin(block.commit(env, None)).await;
+        } else if self.transaction.has_writes() {
             self.check_accounts(env)?;
             let first = Box::new(self.transaction.into_attempt(env, Vec::new())?);
             if let Some(locks) = &mut self.locks {
@@ -128,6 +181,45 @@ impl InteractiveTransaction {
             committed = commit::run(env, unit, None, Some(first)).await.map(drop);
         }
         env.state.transactions.count_commit(committed)
+    }
+
+    /// Rolls back, and waits until a schema transaction has released its lock.
+    pub async fn roll_back(self) {
+        if let Some(block) = self.schema_block {
+            block.roll_back().await;
+        }
+    }
+
+    /// See [`Session::prepare_staged_write`](super::Session::prepare_staged_write).
+    pub async fn prepare_staged_write(
+        &mut self,
+        env: &StatementEnv<'_>,
+        insert: &Prepared,
+        cache: &StatementCache,
+    ) -> Result<Arc<ExecutorState>, Error> {
+        let block = self.schema_block(env, cache).await?;
+        (block.prepare_staged_write(&Step::new(env.clone(), insert))).await?;
+        Ok(Arc::clone(block.state()))
+    }
+
+    /// Makes the transaction a schema transaction, unless it already is one.
+    async fn schema_block(
+        &mut self,
+        env: &StatementEnv<'_>,
+        cache: &StatementCache,
+    ) -> Result<&mut SchemaBlock, Error> {
+        let block = match self.schema_block.take() {
+            Some(block) => block,
+            None => {
+                let block = Box::pin(SchemaBlock::begin(env, &self.replay_list, cache)).await?;
+                let modes = self.replay_list.modes;
+                self.transaction = Transaction::interactive(modes);
+                self.replay_list = ReplayList::new(modes);
+                self.locks = None;
+                Box::new(block)
+            }
+        };
+        Ok(&mut **self.schema_block.insert(block))
     }
 
     /// Runs a statement, and then locks the keys that it has found. If their previous owner may have committed after the

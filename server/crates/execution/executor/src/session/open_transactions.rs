@@ -44,7 +44,8 @@ pub(crate) struct OpenTransactions {
 #[derive(Default)]
 struct Registry {
     next_id: u64,
-    /// The deadline and slot of each transaction. All have the same timeout, so the deadlines ascend with the ids.
+    /// The deadline and slot of each transaction. All have the same timeout, and a new deadline gets a new id, so the
+    /// deadlines ascend with the ids.
     slots: BTreeMap<u64, (Instant, Weak<Slot>)>,
     bytes: u64,
     user_bytes: HashMap<UserId, u64>,
@@ -57,6 +58,8 @@ pub(super) struct Registration {
     id: u64,
     user: UserId,
     bytes: u64,
+    /// The memory that counts only towards the node's limit.
+    schema_bytes: u64,
 }
 
 impl OpenTransactions {
@@ -97,19 +100,16 @@ impl OpenTransactions {
                 start,
             )))
         });
-        let mut state = self.state.lock();
-        let (id, deadline) = (state.next_id, Instant::now() + self.timeout);
-        state.next_id += 1;
-        state.slots.insert(id, (deadline, Arc::downgrade(slot)));
-        drop(state);
+        let (id, deadline) = self.state.lock().add(Arc::downgrade(slot), self.timeout);
         let mut registration = Registration {
             deadline,
             registry: Arc::clone(self),
             id,
             user: user.clone(),
             bytes: 0,
+            schema_bytes: 0,
         };
-        registration.resize(0)?;
+        registration.resize(0, 0)?;
         Ok(registration)
     }
 
@@ -135,6 +135,16 @@ impl OpenTransactions {
     }
 }
 
+impl Registry {
+    /// Returns the id and the deadline of a new entry.
+    fn add(&mut self, slot: Weak<Slot>, timeout: Duration) -> (u64, Instant) {
+        let (id, deadline) = (self.next_id, Instant::now() + timeout);
+        self.next_id += 1;
+        self.slots.insert(id, (deadline, slot));
+        (id, deadline)
+    }
+}
+
 async fn expire_forever(registry: Weak<OpenTransactions>) {
     while let Some(pause) = registry.upgrade().map(|registry| registry.expire()) {
         tokio::time::sleep(pause.max(EXPIRY_PAUSE_MIN)).await;
@@ -142,12 +152,24 @@ async fn expire_forever(registry: Weak<OpenTransactions>) {
 }
 
 impl Registration {
-    /// Sets the memory of the transaction's contents. Fails, and changes nothing, if that would exceed a limit.
-    pub fn resize(&mut self, content_bytes: usize) -> Result<(), TransactionError> {
+    pub fn restart_timeout(&mut self) {
+        let mut state = self.registry.state.lock();
+        if let Some((_, slot)) = state.slots.remove(&self.id) {
+            (self.id, self.deadline) = state.add(slot, self.registry.timeout);
+        }
+    }
+
+    /// Sets the memory of the transaction's contents, and of its private engine. Fails, and changes nothing, if that would
+    /// exceed a limit.
+    pub fn resize(
+        &mut self,
+        content_bytes: usize,
+        schema_bytes: usize,
+    ) -> Result<(), TransactionError> {
         let (registry, bytes) = (&self.registry, TRANSACTION_BYTES + content_bytes as u64);
         let mut state = registry.state.lock();
         let of_user = state.user_bytes.get(&self.user).copied().unwrap_or(0) - self.bytes + bytes;
-        let of_node = state.bytes - self.bytes + bytes;
+        let of_node = state.bytes - self.bytes - self.schema_bytes + bytes + schema_bytes as u64;
         if of_user > registry.user_bytes_max {
             return Err(TransactionError::Memory {
                 owner: "user",
@@ -164,7 +186,7 @@ impl Registration {
         }
         state.user_bytes.insert(self.user.clone(), of_user);
         state.bytes = of_node;
-        self.bytes = bytes;
+        (self.bytes, self.schema_bytes) = (bytes, schema_bytes as u64);
         Ok(())
     }
 }
@@ -173,7 +195,7 @@ impl Drop for Registration {
     fn drop(&mut self) {
         let mut state = self.registry.state.lock();
         state.slots.remove(&self.id);
-        state.bytes -= self.bytes;
+        state.bytes -= self.bytes + self.schema_bytes;
         if let Some(bytes) = state.user_bytes.get_mut(&self.user) {
             *bytes -= self.bytes;
             if *bytes == 0 {

@@ -20,7 +20,7 @@ mod rejections;
 mod request_keys;
 mod retry;
 mod single_group;
-mod stored_response;
+pub(crate) mod stored_response;
 mod unit;
 
 use std::sync::Arc;
@@ -30,17 +30,18 @@ use std::time::Duration;
 use kalam_engine::first_stale_read;
 use kalam_link_core::SeqId;
 use kalam_model::{
-    ApplyResult, ErrorCode, RaftGroup, Read, RowKey, Scope, Timestamp, WriteCommand,
+    ApplyResult, ErrorCode, RaftGroup, Read, Rejection, RequestRecord, RowKey, Scope, Timestamp,
+    WriteCommand,
 };
 use kalam_query::request::idempotency::{RequestKey, WriteResult};
 use kalam_query::request::row_locks::RowLocks;
 use kalam_query::request::statement_env::{Freshness, StatementEnv};
-use kalam_query::write_set::{KeyDependency, OldRows};
+use kalam_query::write_set::{KeyDependency, OldRows, WriteSet};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_store::{LastSeqs, Slice};
 
-use super::{forwarding, read_barrier};
+use super::{forwarding, read_barrier, schema_transaction};
 use locks::Locks;
 pub(crate) use rejections::check_retryable;
 use retry::{RejectedAttempt, RetryCause};
@@ -110,7 +111,8 @@ async fn run_attempts(
     let mut row_locks = None;
     let mut may_be_behind =
         env.meta.freshness == Freshness::Deferred && matches!(unit, CommitUnit::Statement(_));
-    for number in 0..attempts_max {
+    let mut numbers = 0..attempts_max;
+    while let Some(number) = numbers.next() {
         if retries.should_forward(env) {
             drop((turn.take(), std::mem::take(&mut retries.locks)));
             return Box::pin(forwarding::write(env, retries.group, unit, key)).await;
@@ -208,6 +210,17 @@ async fn run_attempts(
                 return Ok(finish(WriteResult::decode_all(&answer)?, outcome.first_seq));
             }
             ApplyResult::Done => return unit.ignored(),
+            ApplyResult::Rejected(Rejection::Locked { table: Some(table) }) => {
+                env.meta.unmark_committing();
+                drop((turn.take(), row_locks.take()));
+                retries.locks.finish().await?;
+                let deadline = schema_transaction::lock_deadline(env);
+                Box::pin(engine.wait_for_table(table, deadline)).await?;
+                env.check_time()?;
+                turn = Box::pin(locks::wait_for_turn(env, unit.steps())).await?;
+                numbers = 0..attempts_max;
+                continue;
+            }
             ApplyResult::Rejected(rejection) => rejection,
             _ => {
                 return Err(Error::internal(
@@ -237,6 +250,27 @@ async fn run_attempts(
         retries.rejections += 1;
     }
     Err(retries.explain(env, Error::Conflict))
+}
+
+/// Records the pending writes of a schema transaction. Their tables are locked, so no retry could change the outcome.
+pub(crate) async fn record(
+    env: &StatementEnv<'_>,
+    mut write_set: WriteSet,
+    request: Option<RequestRecord>,
+) -> Result<(), Error> {
+    env.read_with_deadline(write_set.fetch_old_rows(OldRows::Cold))
+        .await?;
+    let command = WriteCommand {
+        time: Timestamp::now(),
+        writes: write_set.seal().writes,
+        request,
+        ..WriteCommand::default()
+    };
+    if let ApplyResult::Rejected(rejection) = propose(env, command, false).await? {
+        check_retryable(rejection, env, None)?;
+        return Err(Error::Conflict);
+    }
+    Ok(())
 }
 
 /// Fills in the sequence numbers of results. `first_seq` belongs to the command's first mutation.

@@ -68,7 +68,7 @@ pub(crate) async fn parameters(
                 write.infer(env, types).await?;
             }
         }
-        K::Begin | K::End | K::Control | K::Use | K::Utility => {}
+        K::Begin | K::End | K::Control | K::Use | K::Definition | K::Utility => {}
     }
     Ok(())
 }

@@ -226,7 +226,7 @@ fn ends_applied(statement: &Statement) -> bool {
     use StatementKind as K;
     match statement.kind() {
         K::Query(_) | K::Write(_) | K::Begin | K::Use => true,
-        K::End | K::Control | K::Utility => false,
+        K::End | K::Control | K::Definition | K::Utility => false,
     }
 }
 

@@ -7,6 +7,7 @@ mod kept_view;
 pub(crate) mod merged;
 pub(crate) mod one_request;
 pub(crate) mod replay;
+pub(crate) mod schema_block;
 pub(crate) mod schema_changes;
 
 use std::time::Instant;
@@ -352,13 +353,17 @@ impl Transaction {
 
     /// Runs a call or a write, and undoes the statements of its routines if it fails.
     async fn write_atomically(&mut self, step: &Step<'_>) -> Result<PendingResult, Error> {
+        dml::check_widened(step)?;
         let checkpoint = self.checkpoint();
         let result = match step.statement {
             Statement::Call(call) => Box::pin(routines::evaluate(step, call, self)).await,
             _ => self.write(step).await,
         };
         self.routine_memory = None;
-        result.inspect_err(|_| self.roll_back_to(checkpoint))
+        result.map_err(|error| {
+            self.roll_back_to(checkpoint);
+            dml::request_staging(step, error)
+        })
     }
 
     async fn write(&mut self, step: &Step<'_>) -> Result<PendingResult, Error> {
@@ -368,7 +373,12 @@ impl Transaction {
         let env = &step.env;
         let budget = match self.writes.last() {
             Some(last) => last.budget,
-            None => WriteBudget::new(env.state.limits.command_bytes_max),
+            None => {
+                // The earlier writes of a schema transaction are part of the same command.
+                let schema_transaction = env.state.schema_transaction.as_ref();
+                let recorded = schema_transaction.map_or(0, |own| own.recorded_bytes());
+                WriteBudget::new(env.state.limits.command_bytes_max.saturating_sub(recorded))
+            }
         };
         let mut write_set = WriteSet::new(env.read_view.clone(), budget);
         let mut result = dml::evaluate_step(step, &mut write_set).await?;
@@ -523,19 +533,13 @@ fn may_reveal_by_cascade(catalog: &Catalog, writes: &[TableWrite]) -> bool {
     })
 }
 
-/// Rejects a statement that cannot be part of a transaction, because its effects cannot be rolled back or replayed.
+/// Rejects a statement that cannot be part of an ordinary transaction, because its effects cannot be rolled back or replayed.
 #[deny(clippy::wildcard_enum_match_arm)]
 pub(crate) fn check_kind(statement: &Statement) -> Result<(), Error> {
     use kalam_sql::statement::StatementKind as K;
     match statement.kind() {
         K::Query(_) | K::Write(_) | K::Control | K::Use => Ok(()),
         K::Begin => Err(Error::NestedTransaction),
-        K::End | K::Utility => Err(Error::Unsupported {
-            what: "this statement inside a transaction".to_owned(),
-            hint: Some(
-                "BEGIN … COMMIT can only contain SELECT, INSERT, UPDATE, DELETE, TRUNCATE and CALL"
-                    .to_owned(),
-            ),
-        }),
+        K::End | K::Definition | K::Utility => Err(TransactionError::NotTransactional.into()),
     }
 }

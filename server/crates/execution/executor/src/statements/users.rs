@@ -231,7 +231,7 @@ pub(crate) async fn impersonate_for_tables(
 pub(crate) fn audited_tables(env: &StatementEnv<'_>, statement: &Statement) -> Vec<String> {
     use kalam_sql::statement::StatementKind as K;
     let ids = match statement.kind() {
-        K::Begin | K::End | K::Control | K::Use | K::Utility => return Vec::new(),
+        K::Begin | K::End | K::Control | K::Use | K::Definition | K::Utility => return Vec::new(),
         K::Write(Write::Ctes(writes)) => {
             return writes
                 .parts

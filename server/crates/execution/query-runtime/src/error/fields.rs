@@ -2,6 +2,7 @@
 
 use kalam_engine::Error as EngineError;
 use kalam_link_core::diagnostics::{ErrorFields, ErrorKind};
+use kalam_model::sqlstate;
 
 use super::Error;
 use super::constraint::ConstraintError;
@@ -31,6 +32,12 @@ impl Error {
                 | EngineError::NeededByConstraint { .. },
             ) => {
                 fields.sqlstate = Some(DEPENDENT_OBJECTS_STILL_EXIST.to_owned());
+            }
+            Self::Transaction(TransactionError::NotTransactional) => {
+                fields.sqlstate = Some(sqlstate::ACTIVE_SQL_TRANSACTION.to_owned());
+            }
+            Self::Engine(EngineError::Locked { .. }) => {
+                fields.sqlstate = Some(sqlstate::LOCK_NOT_AVAILABLE.to_owned());
             }
             Self::Forwarded(error) => {
                 fields = (*error.fields).clone();

@@ -31,6 +31,13 @@ pub enum TransactionError {
     NoSavepoint { name: String },
     #[error("canceling statement due to lock timeout")]
     LockTimeout,
+    #[error("this statement cannot run inside a transaction")]
+    NotTransactional,
+    /// The statement has had no effect, and the executor runs it again.
+    #[error("this statement needs a schema transaction")]
+    NeedsSchemaTransaction,
+    #[error("a service's transaction with DDL can only use the tables that it has created")]
+    ExistingTable,
 }
 
 impl TransactionError {
@@ -39,7 +46,8 @@ impl TransactionError {
             Self::Aborted | Self::CommitAborted => ErrorCode::SqlExecutionError,
             Self::Timeout { .. } | Self::LockTimeout => ErrorCode::StatementTimeout,
             Self::Memory { .. } => ErrorCode::RateLimitExceeded,
-            Self::AccountChanged { .. } => ErrorCode::PermissionDenied,
+            Self::AccountChanged { .. } | Self::ExistingTable => ErrorCode::PermissionDenied,
+            Self::NotTransactional | Self::NeedsSchemaTransaction => ErrorCode::Unsupported,
             Self::NotOpen | Self::ReadOnly | Self::ModesAreFixed | Self::NoSavepoint { .. } => {
                 ErrorCode::InvalidSql
             }
@@ -57,8 +65,13 @@ impl TransactionError {
                 format!("use fewer or smaller transactions, or raise `limits.{setting}`")
             }
             Self::ModesAreFixed => "name the modes in BEGIN".to_owned(),
+            Self::NotTransactional => {
+                "run it by itself, outside BEGIN … COMMIT and DO blocks".to_owned()
+            }
+            Self::ExistingTable => "run the DDL in a separate transaction".to_owned(),
             Self::CommitAborted
             | Self::LockTimeout
+            | Self::NeedsSchemaTransaction
             | Self::AccountChanged { .. }
             | Self::ReadOnly
             | Self::NoSavepoint { .. } => return None,
@@ -76,6 +89,9 @@ impl TransactionError {
             Self::Memory { .. }
             | Self::AccountChanged { .. }
             | Self::ModesAreFixed
+            | Self::NotTransactional
+            | Self::NeedsSchemaTransaction
+            | Self::ExistingTable
             | Self::NoSavepoint { .. } => None,
         }
     }

@@ -493,6 +493,6 @@ fn is_cacheable(statement: &Statement) -> bool {
     use StatementKind as K;
     match statement.kind() {
         K::Query(_) | K::Write(_) | K::Begin | K::End | K::Control => true,
-        K::Use | K::Utility => false,
+        K::Use | K::Definition | K::Utility => false,
     }
 }

@@ -220,6 +220,21 @@ pub struct WriteResult {
 }
 
 impl WriteResult {
+    /// Copies a result that has no placeholders. Its message already contains its notices.
+    pub fn of_finished(result: &StatementResult) -> Self {
+        let array = result.rows.as_ref().map_or("[]", |rows| rows.get());
+        Self {
+            message: result.message.clone(),
+            row_count: result.row_count,
+            as_user: result.as_user.clone(),
+            schema: result.schema.to_vec(),
+            rows: array[1..array.len() - 1].to_owned(),
+            holes: Vec::new(),
+            notices: Vec::new(),
+            memory: GrowingReservation::default(),
+        }
+    }
+
     /// Encodes results for storage. They are arrays if possible, because field names would take 27 bytes per column. Every
     /// release decodes a struct from an array too, so the order of the fields here and in [`Field`] is part of the format.
     pub fn encode_all(results: &[Self]) -> Vec<u8> {

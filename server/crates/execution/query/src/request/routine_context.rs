@@ -4,6 +4,8 @@ use kalam_engine::cluster::BoxFuture;
 use kalam_model::{Caller, Namespace, ServerError};
 use serde::{Deserialize, Serialize};
 
+use super::statement_env::ExecutorState;
+
 /// The position of a statement among nested calls and triggers.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RoutineContext {
@@ -53,9 +55,10 @@ pub enum WritingCalls {
 
 /// The interpreter of PostgreSQL's catalog, with which a DO block tests whether an object exists.
 pub trait CatalogQueries: Send + Sync {
-    /// Runs `SELECT condition`. NULL counts as false.
+    /// Runs `SELECT condition` on the catalog of `state`. NULL counts as false.
     fn is_true<'a>(
         &'a self,
+        state: &'a ExecutorState,
         caller: &'a Caller,
         namespace: &'a Namespace,
         sql: &'a str,

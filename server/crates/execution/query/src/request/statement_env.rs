@@ -12,6 +12,7 @@ use futures::FutureExt as _;
 use kalam_backup::{Backups, Exports, UserRestores};
 use kalam_engine::{
     Catalog, Engine, IdGenerator, Job, JobInfo, JobStatus, Permissions, Presence, ReadView,
+    SchemaTransaction,
 };
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{DataType, Value};
@@ -96,6 +97,13 @@ impl RequestMeta<'_> {
             flag.store(true, Ordering::Relaxed);
         }
     }
+
+    /// Lets the request be cancelled again, because its command was rejected.
+    pub fn unmark_committing(&self) {
+        if let Some(flag) = self.is_committing {
+            flag.store(false, Ordering::Relaxed);
+        }
+    }
 }
 
 /// How a cluster member's state relates to the writes that were acknowledged before a request arrived.
@@ -161,6 +169,39 @@ pub struct ExecutorState {
     pub routines: RoutineCache,
     /// Unset until the server has supplied the interpreter, which in turn needs the executor.
     pub catalog_queries: OnceLock<Weak<dyn CatalogQueries>>,
+    /// The transaction that `engine` belongs to, if that is a private engine.
+    pub schema_transaction: Option<Arc<SchemaTransaction>>,
+}
+
+impl ExecutorState {
+    /// Returns the state for the statements of a schema transaction.
+    #[must_use]
+    pub fn private(&self, transaction: Arc<SchemaTransaction>) -> Self {
+        let engine = Arc::clone(transaction.engine());
+        Self {
+            backups: Arc::clone(&self.backups),
+            // A rollback to a savepoint uses the same sequence numbers for other rows.
+            limits: Limits {
+                result_cache_bytes: 0,
+                ..self.limits.clone()
+            },
+            runner: self.runner.private(Arc::clone(&engine)),
+            ids: IdGenerator::new(Arc::clone(&engine)),
+            engine,
+            exports: self.exports.clone(),
+            user_restores: UserRestores::default(),
+            job_tasks: self.job_tasks.clone(),
+            unsent: self.unsent.clone(),
+            transactions: TransactionCounters::default(),
+            impersonations: RecentImpersonations::default(),
+            new_writers: NewWriters::new(0),
+            serial_budget: SerialBudget::default(),
+            row_locks: Arc::default(),
+            routines: RoutineCache::default(),
+            catalog_queries: self.catalog_queries.clone(),
+            schema_transaction: Some(transaction),
+        }
+    }
 }
 
 /// The environment of one statement: its caller, namespace, parameters, time, deadline and result budget.

@@ -77,7 +77,7 @@ pub struct IndexedName {
 
 /// Parses an index statement. Returns `None` for any other statement, without consuming a token.
 ///
-/// CONCURRENTLY is accepted and ignored, because indexes are always built concurrently.
+/// CONCURRENTLY is ignored, because an index is always built concurrently outside a transaction.
 pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<IndexStatement>, Error> {
     Ok(Some(
         if input.is("CREATE INDEX") || input.is("CREATE UNIQUE") {

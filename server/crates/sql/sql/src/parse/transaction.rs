@@ -32,6 +32,8 @@ pub enum AccessMode {
 pub struct TransactionModes {
     pub isolation: Option<IsolationLevel>,
     pub access: Option<AccessMode>,
+    /// Whether the statement is BEGIN MIGRATION, which starts a schema transaction without a statement timeout.
+    pub is_migration: bool,
 }
 
 /// A statement that changes the state of an open transaction.
@@ -72,33 +74,36 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<Statement>
         return Err(Error::unsupported_with_hint("LOCK", hint));
     }
     let control = Statement::TransactionControl;
-    Ok(Some(
-        if input.eat("START TRANSACTION") || eat_verb(input, "BEGIN") {
-            Statement::Begin(modes(input)?)
-        } else if eat_verb(input, "COMMIT") || eat_verb(input, "END") {
-            reject_chain(input)?;
-            Statement::Commit
-        } else if eat_verb(input, "ROLLBACK") || eat_verb(input, "ABORT") {
-            if input.eat("TO") {
-                control(TransactionControl::RollbackTo(savepoint(input)?))
-            } else {
-                reject_chain(input)?;
-                Statement::Rollback
-            }
-        } else if input.eat("SAVEPOINT") {
-            control(TransactionControl::Savepoint(savepoint_name(input)?))
-        } else if input.eat("RELEASE") {
-            control(TransactionControl::Release(savepoint(input)?))
-        } else if input.eat("SET TRANSACTION") {
-            let modes = modes(input)?;
-            if modes == TransactionModes::default() {
-                return Err(input.expected("ISOLATION LEVEL, READ ONLY or READ WRITE"));
-            }
-            control(TransactionControl::SetModes(modes))
+    Ok(Some(if input.eat("BEGIN MIGRATION") {
+        Statement::Begin(TransactionModes {
+            is_migration: true,
+            ..TransactionModes::default()
+        })
+    } else if input.eat("START TRANSACTION") || eat_verb(input, "BEGIN") {
+        Statement::Begin(modes(input)?)
+    } else if eat_verb(input, "COMMIT") || eat_verb(input, "END") {
+        reject_chain(input)?;
+        Statement::Commit
+    } else if eat_verb(input, "ROLLBACK") || eat_verb(input, "ABORT") {
+        if input.eat("TO") {
+            control(TransactionControl::RollbackTo(savepoint(input)?))
         } else {
-            return Ok(None);
-        },
-    ))
+            reject_chain(input)?;
+            Statement::Rollback
+        }
+    } else if input.eat("SAVEPOINT") {
+        control(TransactionControl::Savepoint(savepoint_name(input)?))
+    } else if input.eat("RELEASE") {
+        control(TransactionControl::Release(savepoint(input)?))
+    } else if input.eat("SET TRANSACTION") {
+        let modes = modes(input)?;
+        if modes == TransactionModes::default() {
+            return Err(input.expected("ISOLATION LEVEL, READ ONLY or READ WRITE"));
+        }
+        control(TransactionControl::SetModes(modes))
+    } else {
+        return Ok(None);
+    }))
 }
 
 /// Removes FOR UPDATE and FOR SHARE from a query and its subqueries, and returns the strongest clause. The

@@ -22,7 +22,7 @@ use crate::parse::connector::{ConnectorAction, NewConnector};
 use crate::parse::index::IndexStatement;
 use crate::parse::policy::PolicyStatement;
 use crate::parse::saved_query::SavedQueryStatement;
-use crate::parse::topic::TopicStatement;
+use crate::parse::topic::{AlterTopic, TopicStatement};
 use crate::parse::user_data::{RestoreMode, UserDataStatement};
 
 /// The classification of a statement. EXECUTE AS USER has the properties of its inner statement.
@@ -53,7 +53,9 @@ pub enum StatementKind<'a> {
     /// SET TRANSACTION or a savepoint statement.
     Control,
     Use,
-    /// A statement that cannot be rolled back or replayed, such as DDL.
+    /// A statement that makes its transaction a schema transaction: DDL, or EXECUTE FOR ALL USERS.
+    Definition,
+    /// A statement that cannot be rolled back or replayed, such as a backup.
     Utility,
 }
 
@@ -131,7 +133,7 @@ impl Statement {
             Self::Truncate { table } => write(Write::Truncate(table)),
             Self::CteWrites(writes) => write(Write::Ctes(writes)),
             Self::Call(call) => write(Write::Call(call)),
-            Self::DoWithDdl { .. } => COMMAND.secret(),
+            Self::DoWithDdl { .. } => DEFINITION.secret(),
             Self::Begin(_) => COMMAND.kind(K::Begin).top_level(),
             Self::Commit | Self::Rollback => COMMAND.kind(K::End).top_level(),
             Self::TransactionControl(_) => COMMAND.kind(K::Control).top_level(),
@@ -140,11 +142,10 @@ impl Statement {
                 execute_as: Some(user),
                 ..statement.properties().top_level()
             },
-            Self::ExecuteForAllUsers(_) => COMMAND.top_level(),
+            Self::ExecuteForAllUsers(_) => DEFINITION.top_level(),
             Self::Subscribe(_) => returns(C::Subscription).top_level(),
             Self::UndoRun(_, UndoMode::SkipConflicts | UndoMode::Restart) => returns(C::Undo),
-            Self::UndoRun(_, UndoMode::Whole)
-            | Self::CreateNamespace { .. }
+            Self::CreateNamespace { .. }
             | Self::AlterNamespace { .. }
             | Self::DropNamespace { .. }
             | Self::CreateTable(_)
@@ -164,7 +165,8 @@ impl Statement {
             | Self::Policy(PolicyStatement::Drop { .. } | PolicyStatement::UpdatePrivilege(_))
             | Self::Routine(_)
             | Self::NoEffect(_)
-            | Self::Type(_)
+            | Self::Type(_) => DEFINITION,
+            Self::UndoRun(_, UndoMode::Whole)
             | Self::DropUser { .. }
             | Self::RestoreUser { .. }
             | Self::SavedQuery(Q::Save { .. } | Q::Drop { .. } | Q::ClearHistory) => COMMAND,
@@ -293,11 +295,13 @@ fn of_cluster(statement: &ClusterStatement) -> Properties<'_> {
 fn of_topic(statement: &TopicStatement) -> Properties<'_> {
     use TopicStatement as S;
     match statement {
-        S::Create { .. }
-        | S::Alter { .. }
+        S::Alter {
+            change: AlterTopic::DropGroup { .. },
+            ..
+        }
         | S::ResolveFailed { .. }
-        | S::Clear { .. }
-        | S::Drop { .. } => COMMAND,
+        | S::Clear { .. } => COMMAND,
+        S::Create { .. } | S::Alter { .. } | S::Drop { .. } => DEFINITION,
         S::Show => returns(ResultColumns::Listing),
         // The engine runs a consumer's statements on the leader, or catches up itself.
         S::Report { .. } => COMMAND.after(ReadBarrier::None),
@@ -315,8 +319,8 @@ fn of_connector(action: &ConnectorAction) -> Properties<'_> {
         A::Create {
             kind: NewConnector::Schedule { .. },
             ..
-        } => COMMAND.top_level(),
-        A::Create { .. } | A::Alter(_) | A::Drop(_) => COMMAND,
+        } => DEFINITION.top_level(),
+        A::Create { .. } | A::Alter(_) | A::Drop(_) => DEFINITION,
     }
 }
 
@@ -324,6 +328,8 @@ const LEADER: RequiredNode<'static> = RequiredNode::Leader;
 
 /// A utility statement that returns no rows.
 const COMMAND: Properties<'static> = returns(ResultColumns::None);
+
+const DEFINITION: Properties<'static> = COMMAND.kind(StatementKind::Definition);
 
 /// Returns the properties of a utility statement that any node can run.
 const fn returns(columns: ResultColumns) -> Properties<'static> {

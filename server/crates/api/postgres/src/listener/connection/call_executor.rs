@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use futures::TryFutureExt;
+use kalam_engine::Catalog;
 use kalam_engine::cluster::PERMISSIONS_AGE_MAX;
 use kalam_executor::{
     DataRowEncoder, Freshness, InputRows, LockWait, RequestMeta, RequestSettings, RowStream,
@@ -34,7 +35,7 @@ pub(super) enum Unit {
     /// The connection's transaction, which the first such statement opens.
     Transaction,
     Alone,
-    /// Alone and without cancellation, because DDL has several steps.
+    /// Alone and without cancellation, because an administrative statement has several steps.
     Uninterrupted,
 }
 
@@ -44,6 +45,7 @@ pub(super) struct Attachments<'a> {
     pub input_rows: Option<&'a Arc<InputRows>>,
     pub encoder: Option<&'a RowEncoder<'a>>,
     pub script: Option<&'a ScriptHandle>,
+    pub is_definition: bool,
 }
 
 impl Connection {
@@ -84,16 +86,20 @@ impl Connection {
         self.client.deadline = after(self.settings.timeout("statement_timeout"));
     }
 
+    /// Returns the catalog as the transaction sees it.
+    #[inline]
+    pub(super) fn catalog(&self) -> Arc<Catalog> {
+        let executor = self.transaction.executor(&self.context);
+        executor.state().engine.catalog()
+    }
+
     /// Returns the first schema of `search_path` that exists, or else the last one.
     pub(super) fn namespace(&self) -> Option<String> {
         let mut names = self.settings.search_path().peekable();
         loop {
             let name = names.next()?;
             if names.peek().is_none()
-                || self
-                    .context
-                    .runner
-                    .executor
+                || (self.transaction.executor(&self.context))
                     .find_namespace(&self.caller, &name)
                     .is_ok()
             {
@@ -200,9 +206,13 @@ impl Connection {
         attachments: Attachments<'_>,
         unit: Unit,
     ) -> Result<StatementResult, Error> {
+        if unit == Unit::Transaction {
+            self.open_session()?;
+        }
         let is_committing = AtomicBool::new(unit == Unit::Uninterrupted);
         let meta = self.meta();
         let meta = RequestMeta {
+            x_request_id: Some(&*self.request_id),
             input_rows: attachments.input_rows,
             data_rows: attachments
                 .encoder
@@ -210,9 +220,9 @@ impl Connection {
             script: attachments.script,
             presence: Some(&self.presence),
             settings: RequestSettings {
-                allows_missing_tables: unit == Unit::Uninterrupted
+                allows_missing_tables: attachments.is_definition
                     && self.settings.get("check_function_bodies")?.1 == "off",
-                is_untimed: unit == Unit::Uninterrupted
+                is_untimed: attachments.is_definition
                     && self.caller.role.is_admin()
                     && is_schema_change(&request.sql),
                 ..meta.settings
@@ -222,14 +232,6 @@ impl Connection {
             ..meta
         };
         let runner = &self.context.runner;
-        if unit == Unit::Transaction && self.transaction.session.is_none() {
-            self.transaction.session = Some(
-                runner
-                    .executor
-                    .begin(&self.caller, self.settings.isolation())
-                    .map_err(query_error)?,
-            );
-        }
         let session = self
             .transaction
             .session
@@ -260,6 +262,10 @@ impl Connection {
 
     pub(super) async fn stream(&mut self, request: &SqlRequest) -> Result<RowStream, Error> {
         let meta = self.meta();
+        let meta = RequestMeta {
+            x_request_id: Some(&*self.request_id),
+            ..meta
+        };
         let runner = &self.context.runner;
         let opening = runner
             .executor

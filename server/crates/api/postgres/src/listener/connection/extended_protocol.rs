@@ -266,7 +266,7 @@ impl Connection {
             self.client.output().describe(&[], &portal.formats)?;
         }
         let is_last = !self.transaction.is_explicit
-            && statement.command.is_dml()
+            && matches!(statement.command.action, Action::Execute(_))
             && matches!(self.client.peek().await?, Message::Sync(_));
         // RETURNING may not fit the described columns, and drivers repeat a statement that fails for that reason. The write
         // must therefore commit at the Sync. A write that returns `_seq` cannot wait.

@@ -26,7 +26,7 @@ impl Connection {
     }
 
     pub(super) async fn prepare(&mut self, key: CacheKey) -> Result<Arc<Statement>, Error> {
-        let catalog = self.context.engine.catalog();
+        let catalog = self.catalog();
         if let Some(statement) = self.context.statements.get(&key, &catalog) {
             return Ok(statement);
         }
@@ -57,7 +57,7 @@ impl Connection {
         };
         let statements = Statement::split(text, self.context.limits.sql_bytes_max)?;
         for statement in &statements {
-            // A syntax error must prevent the earlier statements too, because DDL cannot be rolled back.
+            // A syntax error must prevent the earlier statements too, because one of them can be COMMIT.
             if statements.len() > 1 && statement.is_for_executor() {
                 kalam_sql::parse(&statement.sql)
                     .map_err(|error| statement.locate(error.into(), &statement.sql))?;
@@ -83,11 +83,8 @@ impl Connection {
         let mut expected = if command.is_dml() || command.is_write() {
             self.admit(statement).await?;
             let request = self.request(statement.sql.clone(), Vec::new());
-            let inferring = self.context.runner.executor.parameter_types(
-                &self.caller,
-                request,
-                command.parameters,
-            );
+            let executor = self.transaction.executor(&self.context);
+            let inferring = executor.parameter_types(&self.caller, request, command.parameters);
             let locate = |error| statement.locate(query_error(error), &statement.sql);
             self.client.run(inferring.map_err(locate)).await?
         } else {
@@ -116,7 +113,7 @@ impl Connection {
                     statement.parameters.iter().map(Parameter::sample).collect(),
                 );
                 let caller = self.effective_caller(&[]).await?;
-                let executor = &self.context.runner.executor;
+                let executor = self.transaction.executor(&self.context);
                 let describing =
                     executor.result_columns_in(&caller, &request, self.settings.time_zone());
                 let locate = |error| statement.locate(query_error(error), &request.sql);

@@ -1,6 +1,7 @@
 //! Decides where a statement runs: in the connection, in the catalog interpreter or in the executor, and whether it is
 //! part of a transaction.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use kalam_executor::{IsolationLevel, StatementResult};
@@ -19,7 +20,7 @@ use crate::listener::catalog::CatalogRequest;
 use crate::listener::rows::Rows;
 use crate::listener::setval::SetvalQuery;
 use crate::listener::statement::Statement;
-use crate::protocol::command::{Action, Effect};
+use crate::protocol::command::{Action, Effect, effect_of};
 use crate::protocol::error::sqlstate;
 use crate::protocol::row_encoder::RowEncoder;
 use crate::protocol::types::Column;
@@ -86,7 +87,7 @@ impl Connection {
     async fn run_in_executor(
         &mut self,
         statement: &Statement,
-        effect: Effect,
+        mut effect: Effect,
         values: &[Option<String>],
         position: Position,
         fetch: Fetch<'_>,
@@ -103,15 +104,20 @@ impl Connection {
             .map(|(parameter, value)| parameter.to_json(value.as_deref(), style.zone));
         let mut request = self.bound_request(statement, params.collect::<Result<_, _>>()?);
         if matches!(effect, Effect::Definition | Effect::OutsideBlock) {
-            // Any misspelled statement arrives here, and must not commit the transaction.
-            self.check_definition(&request, &statement.command.keywords)
+            // The keywords do not classify a statement that is misspelled, or that parses only with its parameters.
+            effect = self
+                .check_definition(&request, &statement.command.keywords)
                 .map_err(|error| statement.locate(error, &request.sql))?;
         }
         self.apply_role(&mut request, effect)?;
-        let unit = self.unit_for(effect, position, &statement.command.keywords)?;
-        if unit == Unit::Uninterrupted {
-            Box::pin(self.commit_before_definition()).await?;
-        }
+        let sees_own_definitions = effect == Effect::Independent
+            && statement.command.is_lookup()
+            && matches!(self.transaction.executor(&self.context), Cow::Owned(_));
+        let unit = if sees_own_definitions {
+            Unit::Transaction
+        } else {
+            self.unit_for(effect, position, &statement.command.keywords)?
+        };
         if (effect, unit) == (Effect::Read, Unit::Alone) && matches!(fetch, Fetch::InParts) {
             let stream = Box::pin(self.stream(&request)).await?;
             return Ok(Rows::stream(
@@ -132,6 +138,7 @@ impl Connection {
             encoder: encoder.as_ref(),
             script: Some(&statement.script),
             input_rows: None,
+            is_definition: effect == Effect::Definition,
         };
         let result = self.call_with(&request, attachments, unit).await;
         let result = result.map_err(|error| statement.locate(error, &request.sql))?;
@@ -139,7 +146,6 @@ impl Connection {
             self.notify(Severity::Notice, sqlstate::SUCCESS, USER_TABLE_NOTICE);
         }
         self.transaction.has_run_query |= statement.command.is_dml();
-        self.transaction.has_definitions |= effect == Effect::Definition;
         self.send_notices(&result, effect);
         Ok(match result.rows {
             Some(rows) => Rows::encoded(
@@ -172,23 +178,26 @@ impl Connection {
     }
 
     fn table_count(&self) -> usize {
-        self.context.engine.catalog().tables().count()
+        self.catalog().tables().count()
     }
 
     /// Checks the syntax, rejects the policies of a dump, and protects the schema `public`, which the catalog shows as an existing schema.
-    fn check_definition(&self, request: &SqlRequest, keywords: &str) -> Result<(), Error> {
-        let public = self.context.engine.catalog().public_schema();
+    /// Returns the statement's effect.
+    fn check_definition(&self, request: &SqlRequest, keywords: &str) -> Result<Effect, Error> {
+        let public = self.catalog().public_schema();
         let params = request.params.as_deref().unwrap_or_default();
         let parsed = kalam_sql::parse_with(&request.sql, params, public)?.pop();
-        match parsed.map(|parsed| parsed.statement) {
+        let parsed = parsed.ok_or(kalam_sql::Error::Empty)?.statement;
+        let effect = effect_of(&parsed);
+        match parsed {
             // `pg_dump` turns `row_security` off. Its policies rely on later statements and on privileges to restrict them.
-            Some(Policy(PolicyStatement::Create(_))) if self.settings.forbids_row_security() => {
+            Policy(PolicyStatement::Create(_)) if self.settings.forbids_row_security() => {
                 Err(Error::unsupported("CREATE POLICY in a dump of PostgreSQL").with_hint(
                     "use kalam import, which also copies the privileges; in a script of your own, remove SET row_security = off",
                 ))
             }
-            _ if public == PublicSchema::Literal => Ok(()),
-            Some(CreateNamespace { name, .. })
+            _ if public == PublicSchema::Literal => Ok(effect),
+            CreateNamespace { name, .. }
                 if name == PUBLIC_SCHEMA && keywords == "CREATE SCHEMA" =>
             {
                 Err(Error::new(
@@ -196,11 +205,11 @@ impl Connection {
                     "schema `public` already exists",
                 ))
             }
-            Some(DropNamespace { name, .. }) if name == PUBLIC_SCHEMA => {
+            DropNamespace { name, .. } if name == PUBLIC_SCHEMA => {
                 Err(Error::unsupported("dropping the schema `public`")
                     .with_hint("drop its tables, or keep them in another schema"))
             }
-            _ => Ok(()),
+            _ => Ok(effect),
         }
     }
 
@@ -222,7 +231,7 @@ impl Connection {
                     format!("cannot execute {keywords} in a read-only transaction"),
                 ));
             }
-            Effect::OutsideBlock if transaction.is_explicit => {
+            Effect::OutsideBlock if transaction.is_explicit || transaction.session.is_some() => {
                 let hint =
                     "a rollback could not undo it: commit first, and send it in autocommit mode";
                 return Err(Error::new(
@@ -231,13 +240,13 @@ impl Connection {
                 )
                 .with_hint(hint));
             }
-            Effect::Definition | Effect::OutsideBlock => Unit::Uninterrupted,
+            Effect::OutsideBlock => Unit::Uninterrupted,
             _ if transaction.session.is_some() => Unit::Transaction,
             // Before its first write, READ COMMITTED takes a new snapshot for each query, so it needs no state.
             Effect::Read if is_alone || isolation == IsolationLevel::ReadCommitted => Unit::Alone,
-            Effect::Call if is_alone => Unit::Alone,
+            Effect::Call | Effect::Definition if is_alone => Unit::Alone,
             Effect::Write if is_alone && isolation != IsolationLevel::Serializable => Unit::Alone,
-            Effect::Read | Effect::Write | Effect::Call => Unit::Transaction,
+            Effect::Read | Effect::Write | Effect::Call | Effect::Definition => Unit::Transaction,
         })
     }
 
@@ -294,14 +303,12 @@ impl Connection {
             pid: self.client.cancel_key.pid,
             queued: Some(Vec::new()),
         };
-        let (rows, request) = self
-            .client
-            .run(
-                self.context
-                    .catalog
-                    .run(&self.context, request, &statement.parameters),
-            )
-            .await?;
+        let (rows, request) = {
+            let (context, parameters) = (&self.context, &statement.parameters);
+            let executor = self.transaction.executor(context);
+            let running = (context.catalog).run(context, executor.state(), request, parameters);
+            self.client.run(running).await?
+        };
         for sql in request.queued.unwrap_or_default() {
             let definition = Statement::new(&sql, None)?;
             self.run_in_executor(

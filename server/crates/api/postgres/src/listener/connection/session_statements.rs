@@ -77,9 +77,7 @@ S::SetConstraints => self.notify(Severity::Notice, sqlstate::SUCCESS, "SET CONST
     }
 
     pub(super) fn use_namespace(&mut self, name: &str) -> Result<(), Error> {
-        self.context
-            .runner
-            .executor
+        (self.transaction.executor(&self.context))
             .find_namespace(&self.caller, name)
             .map_err(query_error)?;
         self.set("search_path", &[name.to_owned()], Scope::Session)

@@ -22,7 +22,7 @@ impl Connection {
             return self.run_text(text).await;
         };
         let key = self.cache_key(sql, Vec::new());
-        let version = self.context.engine.catalog().version();
+        let version = self.catalog().version();
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((&key, version));
         match self.context.templates.get(&hash) {
             None => {

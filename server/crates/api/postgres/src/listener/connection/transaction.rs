@@ -1,22 +1,22 @@
 //! The transaction of a connection, as PostgreSQL clients see it.
 //!
 //! Without BEGIN, the statements up to a Sync, or those of one simple query, form an implicit transaction. The executor's
-//! transaction is opened only when a statement needs it, and DDL commits it early.
+//! transaction is opened only when a statement needs it.
 
-use kalam_executor::Session;
+use std::borrow::Cow;
+
+use kalam_executor::{Executor, Session};
 use kalam_model::Timestamp;
 use kalam_sql::parse::transaction::{AccessMode, TransactionControl, TransactionModes};
 
 use super::Connection;
 use super::call_executor::Unit;
+use crate::listener::{Context, query_error};
 use crate::protocol::command::Command;
 use crate::protocol::error::sqlstate;
 use crate::protocol::messages::response::TransactionStatus;
 use crate::protocol::settings::{Scope, Settings};
 use crate::protocol::{Error, Severity};
-
-/// A limit that matters only across DDL, because the executor's memory limit is lower by default.
-const SAVEPOINTS_MAX: usize = 10_000;
 
 /// The state of an implicit transaction or of a transaction block.
 #[derive(Default)]
@@ -26,16 +26,12 @@ pub(super) struct Transaction {
     pub is_exporting: bool,
     pub has_failed: bool,
     pub has_run_query: bool,
-    /// Whether DDL has run, which a rollback does not undo.
-    pub has_definitions: bool,
     pub session: Option<Session>,
     /// The value of `NOW()`, which the statements before the executor's transaction need too.
     pub started_at: Option<Timestamp>,
     /// The number of savepoints that have been created, including released ones.
     pub savepoints_created: u64,
     savepoints: Vec<Savepoint>,
-    /// The number of savepoints that precede the last DDL statement. They can only be released.
-    ended_savepoints: usize,
 }
 
 /// The state to which ROLLBACK TO returns, apart from the executor's.
@@ -50,6 +46,12 @@ impl Transaction {
     /// Fixes the value of `NOW()`, unless an earlier statement has.
     pub fn start(&mut self) {
         self.started_at.get_or_insert_with(Timestamp::now);
+    }
+
+    /// Returns the executor that sees the transaction's own definitions.
+    #[inline]
+    pub fn executor<'c>(&self, context: &'c Context) -> Cow<'c, Executor> {
+        context.runner.executor.seen_by(self.session.as_ref())
     }
 
     pub const fn status(&self) -> TransactionStatus {
@@ -94,7 +96,32 @@ impl Connection {
                 "there is already a transaction in progress",
             );
         }
-        self.set_modes(modes)
+        self.set_modes(modes)?;
+        if modes.is_migration {
+            if self.transaction.session.is_some() {
+                return Err(Error::new(
+                    sqlstate::ACTIVE_SQL_TRANSACTION,
+                    "BEGIN MIGRATION must be the first statement of its transaction",
+                ));
+            }
+            self.open_session_with(modes)?;
+        }
+        Ok(())
+    }
+
+    /// Opens the executor's transaction, unless it is open.
+    pub(super) fn open_session(&mut self) -> Result<(), Error> {
+        if self.transaction.session.is_some() {
+            return Ok(());
+        }
+        self.open_session_with(TransactionModes::default())
+    }
+
+    fn open_session_with(&mut self, mut modes: TransactionModes) -> Result<(), Error> {
+        modes.isolation = Some(self.settings.isolation());
+        let begun = self.context.runner.executor.begin(&self.caller, modes);
+        self.transaction.session = Some(begun.map_err(query_error)?);
+        Ok(())
     }
 
     /// Runs COMMIT, which ends the transaction even if it fails.
@@ -135,23 +162,8 @@ impl Connection {
             self.transaction.session.iter_mut().for_each(Session::fail);
             return;
         }
-        if self.transaction.has_definitions {
-            self.notify(Severity::Warning, sqlstate::WARNING, "the transaction's DDL, and the writes before it, were committed and are not rolled back");
-        }
         self.settings.roll_back();
         self.end_transaction().await;
-    }
-
-    /// Commits the pending writes. The client's transaction continues, and keeps the values of SET LOCAL.
-    pub(super) async fn commit_before_definition(&mut self) -> Result<(), Error> {
-        let has_pending = self.transaction.session.is_some();
-        self.transaction.ended_savepoints = self.transaction.savepoints.len();
-        self.commit_writes().await?;
-        if self.transaction.is_explicit && !self.transaction.has_definitions {
-            self.notify(Severity::Notice, sqlstate::SUCCESS, "DDL is not transactional: it commits immediately, together with the writes before it");
-        }
-        self.transaction.has_definitions |= has_pending;
-        Ok(())
     }
 
     /// Runs SET TRANSACTION or a savepoint statement.
@@ -175,15 +187,6 @@ impl Connection {
                     ),
                 ));
             }
-            TransactionControl::Savepoint(_)
-                if self.transaction.savepoints.len() == SAVEPOINTS_MAX =>
-            {
-                return Err(kalam_sql::Error::TooMany {
-                    what: "savepoints",
-                    max: SAVEPOINTS_MAX,
-                }
-                .into());
-            }
             TransactionControl::Savepoint(name) => {
                 self.call(&request, Unit::Transaction).await?;
                 self.transaction.savepoints.push(Savepoint {
@@ -195,20 +198,11 @@ impl Connection {
             }
             TransactionControl::Release(name) => {
                 let index = self.transaction.find_savepoint(name)?;
-                if index >= self.transaction.ended_savepoints {
-                    self.call(&request, Unit::Transaction).await?;
-                }
+                self.call(&request, Unit::Transaction).await?;
                 self.transaction.savepoints.truncate(index);
-                self.transaction.ended_savepoints = self.transaction.ended_savepoints.min(index);
             }
             TransactionControl::RollbackTo(name) => {
                 let index = self.transaction.find_savepoint(name)?;
-                if index < self.transaction.ended_savepoints {
-                    return Err(
-                        Error::unsupported("a rollback to a savepoint that precedes DDL")
-                            .with_hint("send ROLLBACK"),
-                    );
-                }
                 self.restart_timeout();
                 self.call(&request, Unit::Transaction).await?;
                 self.transaction.savepoints.truncate(index + 1);
@@ -251,13 +245,9 @@ impl Connection {
     }
 
     async fn commit_writes(&mut self) -> Result<(), Error> {
-        if self.transaction.session.is_some() {
-            let request = Self::control_request("COMMIT");
-            self.confirm_access(&request.sql).await?;
-            self.call(&request, Unit::Transaction).await?;
-            self.transaction.session = None;
-        }
-        Ok(())
+        let request = Self::control_request("COMMIT");
+        self.confirm_access(&request.sql).await?;
+        self.call(&request, Unit::Transaction).await.map(drop)
     }
 
     #[inline]

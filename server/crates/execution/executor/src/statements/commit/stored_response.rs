@@ -16,7 +16,7 @@ const NOTICE: &str =
     "Notice: the request was applied earlier, and the STREAM rows of its result have expired";
 
 /// Returns the record for the results of the unit's steps.
-pub(super) fn record(
+pub(crate) fn record(
     unit: CommitUnit<'_>,
     (key, slots): (&RequestKey, RequestSlots),
     results: &[WriteResult],

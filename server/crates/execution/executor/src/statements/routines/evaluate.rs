@@ -349,7 +349,7 @@ impl Interpreter<'_, '_> {
         let catalog = env.state.catalog_queries.get().and_then(Weak::upgrade);
         let catalog = catalog.ok_or_else(|| Error::unsupported("pg_catalog on this server"))?;
         let outcome = env
-            .with_deadline(catalog.is_true(env.caller, &env.namespace, &sql))
+            .with_deadline(catalog.is_true(env.state, env.caller, &env.namespace, &sql))
             .await?;
         let is_true = outcome.map_err(|error| Error::Forwarded(Box::new(error)))?;
         Ok(Output::Value(Datum::Scalar(Value::Boolean(is_true))))

@@ -6,6 +6,7 @@ use std::ops::{ControlFlow, Range};
 use std::pin::pin;
 use std::sync::Arc;
 
+use kalam_engine::SchemaSavepoint;
 use kalam_link_core::diagnostics::Notice;
 use kalam_link_core::{DataType, Value};
 use kalam_model::routine::ValueType;
@@ -42,11 +43,17 @@ pub(super) struct Interpreter<'a, 't> {
     /// The open loops, by the address of their `Fetch`.
     cursors: BTreeMap<Address, Cursor>,
     /// The open exception blocks, outermost first.
-    protected: Vec<(Range<Address>, &'a [Handler], Option<Checkpoint>)>,
+    protected: Vec<(Range<Address>, &'a [Handler], Option<BlockStart>)>,
     /// The last error of each exception block, by the slot of its variables.
     caught: BTreeMap<Slot, Failure>,
     result: Vec<Vec<Value>>,
     result_bytes: usize,
+}
+
+/// The state to which an exception block returns when it catches an error.
+enum BlockStart {
+    Writes(Checkpoint),
+    Schema(SchemaSavepoint),
 }
 
 /// The remaining rows of a FOR loop.
@@ -103,11 +110,13 @@ impl<'a, 't> Interpreter<'a, 't> {
                 Ok(ControlFlow::Break(Some(value))) => return Ok(Output::Value(value)),
                 Ok(ControlFlow::Break(None)) => break,
                 Err(error @ (Error::Conflict | Error::Killed)) => return Err(error),
-                Err(error) => self.catch(Failure::at(
-                    error,
-                    program.name.as_deref().unwrap_or_default(),
-                    *line,
-                ))?,
+                Err(error) => {
+                    let name = program.name.as_deref().unwrap_or_default();
+                    let start = self.catch(Failure::at(error, name, *line))?;
+                    if let Some(start) = start {
+                        Box::pin(self.roll_back_to(start)).await?;
+                    }
+                }
             }
         }
         let columns = Arc::clone(&program.result.columns);
@@ -166,11 +175,13 @@ impl<'a, 't> Interpreter<'a, 't> {
                 self.frame.slots[FOUND] = Datum::Scalar(Value::Boolean(has_fetched));
             }
             Instruction::Protect { end, handlers } => {
-                let checkpoint = match &self.host.writes {
-                    Writes::Transaction(transaction) => Some(transaction.checkpoint()),
-                    Writes::Forbidden | Writes::Autocommit(_) => None,
+                let start = match &self.host.writes {
+                    Writes::Transaction(own) => Some(BlockStart::Writes(own.checkpoint())),
+                    Writes::Autocommit(_) => (self.env.state.schema_transaction.as_ref())
+                        .map(|own| BlockStart::Schema(own.savepoint())),
+                    Writes::Forbidden => None,
                 };
-                self.protected.push((self.next..*end, handlers, checkpoint));
+                self.protected.push((self.next..*end, handlers, start));
             }
             Instruction::Raise(raise) => Box::pin(self.raise(raise)).await?,
             Instruction::Reraise(handler) => {
@@ -196,8 +207,26 @@ impl<'a, 't> Interpreter<'a, 't> {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Continues at the innermost handler for an error, or returns the error.
-    fn catch(&mut self, mut failure: Failure) -> Result<(), Error> {
+    async fn roll_back_to(&mut self, start: BlockStart) -> Result<(), Error> {
+        let schema_transaction = &self.env.state.schema_transaction;
+        match (start, &mut self.host.writes, schema_transaction) {
+            (BlockStart::Writes(checkpoint), Writes::Transaction(transaction), _) => {
+                transaction.roll_back_to(checkpoint);
+            }
+            (BlockStart::Schema(savepoint), _, Some(transaction)) => {
+                transaction.rollback_to(&savepoint).await?;
+            }
+            _ => {
+                return Err(Error::internal(
+                    "an exception block has lost its transaction",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Continues at the innermost handler for an error and returns the start of its block, or returns the error.
+    fn catch(&mut self, mut failure: Failure) -> Result<Option<BlockStart>, Error> {
         // A trigger that ignored the restrictions of an agent would let a write commit without its checks or its audit row.
         let is_denial = matches!(
             failure.error.code,
@@ -206,7 +235,7 @@ impl<'a, 't> Interpreter<'a, 't> {
         if is_denial && (self.env.caller.agent.is_some() || self.env.routines.is_undo) {
             self.protected.clear();
         }
-        while let Some((_, handlers, checkpoint)) = self.protected.pop() {
+        while let Some((_, handlers, start)) = self.protected.pop() {
             let catches = |handler: &&Handler| {
                 handler
                     .conditions
@@ -216,11 +245,6 @@ impl<'a, 't> Interpreter<'a, 't> {
             let Some(handler) = handlers.iter().find(catches) else {
                 continue;
             };
-            if let (Writes::Transaction(transaction), Some(checkpoint)) =
-                (&mut self.host.writes, checkpoint)
-            {
-                transaction.roll_back_to(checkpoint);
-            }
             let ServerError {
                 message,
                 details,
@@ -247,7 +271,7 @@ impl<'a, 't> Interpreter<'a, 't> {
             }
             self.caught.insert(handler.variables, failure);
             self.next = handler.start;
-            return Ok(());
+            return Ok(start);
         }
         let caller = self.env.caller;
         if (caller.is_definer() || self.host.redacts_errors || self.env.routines.is_in_trigger)

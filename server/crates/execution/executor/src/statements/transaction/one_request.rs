@@ -4,20 +4,24 @@
 use kalam_engine::{ConstraintChecks, ReadView};
 use kalam_link_core::SeqId;
 use kalam_link_core::http::SqlRequest;
-use kalam_model::Caller;
-use kalam_query::prepared::statement_cache::Prepared;
+use kalam_model::{Caller, Namespace};
+use kalam_query::prepared::statement_cache::{Prepared, StatementCache};
+use kalam_query::request::idempotency::{RequestKey, RequestSlots, WriteResult};
+use kalam_query::request::replay_list::ReplayList;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::SealedWrites;
 use kalam_query_runtime::Error;
+use kalam_query_runtime::error::transaction::TransactionError;
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::parse::transaction::TransactionModes;
-use kalam_sql::statement::Statement;
+use kalam_sql::statement::{Statement, StatementKind};
 
+use super::schema_block::{self, SchemaBlock};
 use super::{StepResult, Transaction, check_kind};
-use crate::statements::commit::{self, CommitUnit};
+use crate::statements::commit::{self, CommitUnit, stored_response};
 use crate::statements::dml::{PendingResult, Step};
 use crate::statements::routines::Reach;
-use crate::statements::{ddl, users};
+use crate::statements::{ddl, schema_transaction, users};
 
 /// The maximum number of statements between BEGIN and COMMIT.
 const STATEMENTS_MAX: usize = 1_000;
@@ -27,6 +31,7 @@ pub(crate) const STARTED: &str = "Transaction started";
 pub(crate) const COMMITTED: &str = "Transaction committed";
 
 /// The statement that ends a transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum TransactionEnd {
     Commit,
     Rollback,
@@ -39,7 +44,7 @@ pub(crate) async fn run(
     script: &[Prepared],
     begin: usize,
     modes: TransactionModes,
-    request: &SqlRequest,
+    (request, cache): (&SqlRequest, &StatementCache),
     results: &mut Vec<StatementResult>,
 ) -> Result<usize, Error> {
     let (end, kind) = find_end(script, begin)?;
@@ -56,6 +61,10 @@ pub(crate) async fn run(
     }
     let text = &request.sql[script[begin].parsed.range.start..script[end].parsed.range.end];
     let key = env.request_key(request, Some(begin), text)?;
+    let is_definition =
+        |one: &Prepared| matches!(one.parsed.statement.kind(), StatementKind::Definition);
+    let changes_schema =
+        env.routines.is_top_level && (modes.is_migration || inside.iter().any(is_definition));
     let mut namespace = env.namespace.clone();
     let mut steps = Vec::with_capacity(inside.len());
     for (offset, (prepared, impersonated)) in inside.iter().zip(&callers).enumerate() {
@@ -68,23 +77,40 @@ pub(crate) async fn run(
         };
         let step = Step::new(step_env, prepared);
         if let Statement::UseNamespace { name } = step.statement {
-            namespace = ddl::namespaces::switch(&step.env, name).map_err(at)?.0;
+            namespace = if changes_schema {
+                // An earlier step may create the namespace, so only the step itself checks that it exists.
+                Namespace::new(name).map_err(|error| at(error.into()))?
+            } else {
+                ddl::namespaces::switch(&step.env, name).map_err(at)?.0
+            };
         }
-        check_kind(step.statement).map_err(at)?;
+        if changes_schema {
+            schema_block::check_kind(step.statement, step.env.sql).map_err(at)?;
+        } else {
+            check_kind(step.statement).map_err(at)?;
+        }
         steps.push(step);
     }
-    let ran = match kind {
+    let key = key.as_ref().filter(|_| kind == TransactionEnd::Commit);
+    // An administrator's earlier attempt may have become a schema transaction, even if this one would not.
+    let is_admin = env.caller.role.is_admin();
+    let stored = stored_by_schema_block(env, key.filter(|_| is_admin))?;
+    let mut ran = match (stored, kind) {
+        (Some(results), _) => Ok(results),
+        _ if changes_schema => Err(TransactionError::NeedsSchemaTransaction.into()),
         _ if steps.is_empty() => Ok(Vec::new()),
-        TransactionEnd::Commit => {
-            let unit = CommitUnit::Request {
-                steps: &steps,
-                modes,
-            };
-            let committed = commit::run(env, unit, key.as_ref(), None).await;
-            env.state.transactions.count_commit(committed)
+        (None, TransactionEnd::Commit) => {
+            let steps = &steps;
+            commit::run(env, CommitUnit::Request { steps, modes }, key, None).await
         }
-        TransactionEnd::Rollback => dry_run(env, &steps, modes).await,
+        (None, TransactionEnd::Rollback) => dry_run(env, &steps, modes).await,
     };
+    if ran.as_ref().is_err_and(schema_transaction::is_requested_by) {
+        ran = Box::pin(run_in_schema_block(env, &steps, modes, kind, key, cache)).await;
+    }
+    if kind == TransactionEnd::Commit && !steps.is_empty() {
+        ran = env.state.transactions.count_commit(ran);
+    }
     let step_results = ran.map_err(|error| shifted(error, begin + 1))?;
     results.push(env.message(STARTED));
     results.extend(step_results);
@@ -128,6 +154,62 @@ pub(crate) async fn evaluate(
         results.push(result);
     }
     Ok((transaction, results))
+}
+
+/// Runs the steps as a schema transaction, which no concurrent write can conflict with.
+async fn run_in_schema_block(
+    env: &StatementEnv<'_>,
+    steps: &[Step<'_>],
+    modes: TransactionModes,
+    end: TransactionEnd,
+    key: Option<&RequestKey>,
+    cache: &StatementCache,
+) -> Result<Vec<StatementResult>, Error> {
+    let mut block = SchemaBlock::begin(env, &ReplayList::new(modes), cache).await?;
+    // An earlier attempt of the request has committed before it released the lock.
+    if let Some(results) = stored_by_schema_block(env, key)? {
+        block.roll_back().await;
+        return Ok(results);
+    }
+    let (mut results, mut result_budget) = (Vec::with_capacity(steps.len()), env.result_budget);
+    for (index, step) in steps.iter().enumerate() {
+        let env = StatementEnv {
+            result_budget,
+            ..step.env.clone()
+        };
+        let ran = block.run(&Step { env, ..*step }, cache).await;
+        let result = match ran {
+            Ok(result) => result,
+            Err(error) => {
+                block.roll_back().await;
+                return Err(numbered(error, index));
+            }
+        };
+        let bytes = result.rows.as_ref().map_or(0, |rows| rows.len());
+        result_budget.charge(&result.schema, bytes);
+        results.push(result);
+    }
+    if end == TransactionEnd::Rollback {
+        block.roll_back().await;
+        return Ok(results);
+    }
+    let record = key.map(|key| {
+        let request = (key, RequestSlots::new(None));
+        let stored = Vec::from_iter(results.iter().map(WriteResult::of_finished));
+        stored_response::record(CommitUnit::Request { steps, modes }, request, &stored)
+    });
+    block.commit(env, record).await?;
+    Ok(results)
+}
+
+/// Returns the results of an earlier attempt. Their slot depends on no table, because a retry finds the tables changed.
+fn stored_by_schema_block(
+    env: &StatementEnv<'_>,
+    key: Option<&RequestKey>,
+) -> Result<Option<Vec<StatementResult>>, Error> {
+    let Some(key) = key else { return Ok(None) };
+    let stored = key.stored(&env.state.engine, RequestSlots::new(None))?;
+    Ok(stored.map(|(first_seq, results)| commit::finish(results, first_seq)))
 }
 
 /// Runs the steps and discards their writes, so that no row gets a sequence number.

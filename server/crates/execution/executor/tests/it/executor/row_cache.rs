@@ -3,7 +3,7 @@
 use kalam_executor::{RequestMeta, Session};
 use kalam_link_core::http::SqlRequest;
 use kalam_model::{Command, GroupId};
-use kalam_sql::parse::transaction::IsolationLevel;
+use kalam_sql::parse::transaction::TransactionModes;
 use serde_json::{Value as Json, json};
 
 use crate::support::database::Db;
@@ -185,7 +185,7 @@ async fn i4_random_histories_give_the_rows_of_each_snapshot() {
         for round in 0..12 {
             let mut old = db
                 .executor
-                .begin(&alice(), IsolationLevel::Serializable)
+                .begin(&alice(), TransactionModes::default())
                 .unwrap();
             let mut results = Vec::new();
             for step in 0..16 {

@@ -5,6 +5,7 @@ use std::future::ready;
 use futures::FutureExt as _;
 use kalam_engine::cluster::BoxFuture;
 use kalam_link_core::diagnostics::Severity;
+use kalam_model::Role;
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::read;
 use kalam_query::request::idempotency::RequestKey;
@@ -14,15 +15,16 @@ use kalam_query_runtime::Error;
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::statement::{ImpersonatedUser, Statement, StatementKind};
 
-use crate::statements::{
+use super::transaction::schema_block;
+use super::{
     agent, all_users, api_keys, backups, check_database, cluster, cold_tier, connectors, ddl, dml,
-    forwarding, kill_query, live_queries, routines, routing, saved_queries, topics, user_data,
-    users,
+    forwarding, kill_query, live_queries, routines, routing, saved_queries, schema_transaction,
+    topics, user_data, users,
 };
 
 /// Runs one statement that is not USE and not part of a transaction.
 #[inline]
-pub(super) async fn run(
+pub(crate) async fn run(
     env: &StatementEnv<'_>,
     prepared: &Prepared,
     key: Option<&RequestKey>,
@@ -35,12 +37,20 @@ pub(super) async fn run(
     run_plain(env, prepared, statement, key).await
 }
 
-/// Runs a statement of a DO block.
-fn run_boxed<'a>(
+/// Runs a statement of a DO block in the block's schema transaction.
+fn run_nested<'a>(
     env: &'a StatementEnv<'a>,
     prepared: &'a Prepared,
 ) -> BoxFuture<'a, Result<StatementResult, Error>> {
-    Box::pin(run(env, prepared, None))
+    Box::pin(async move {
+        let statement = &prepared.parsed.statement;
+        schema_block::check_kind(statement, env.sql)?;
+        if let Some(transaction) = &env.state.schema_transaction {
+            let tables = schema_transaction::named_tables(env, statement.without_execute_as());
+            transaction.lock_tables(tables).await?;
+        }
+        run(env, prepared, None).await
+    })
 }
 
 async fn run_as(
@@ -73,10 +83,10 @@ async fn run_plain(
     statement: &Statement,
     key: Option<&RequestKey>,
 ) -> Result<StatementResult, Error> {
-    match (statement.kind(), statement) {
+    let written = match (statement.kind(), statement) {
         (StatementKind::Query(_), _) => {
             prepared.check_params(env.params)?;
-            read::run(env, prepared, statement).await
+            return read::run(env, prepared, statement).await;
         }
         (_, Statement::Call(call)) => {
             prepared.check_params(env.params)?;
@@ -92,39 +102,80 @@ async fn run_plain(
             let write = Box::pin(dml::run_one(env, prepared, statement, key));
             long_polls::write(env.input_bytes(), write).await
         }
-        (_, Statement::ExecuteForAllUsers(write)) => {
-            let running: BoxFuture<'_, _> = Box::pin(all_users::execute(env, prepared, write, key));
-            running.await
-        }
         (_, Statement::UndoRun(..)) => {
             prepared.check_params(env.params)?;
             let running: BoxFuture<'_, _> = Box::pin(agent::undo::run(env, prepared));
-            running.await
+            return running.await;
         }
         (_, Statement::Subscribe(select)) => {
             prepared.check_params(env.params)?;
-            Box::pin(live_queries::subscribe(env, select)).await
+            return Box::pin(live_queries::subscribe(env, select)).await;
         }
-        (_, other) => {
-            if !env.params.is_empty() {
-                prepared.check_params(env.params)?;
-            }
-            match routing::target(env, other)? {
-                Some(target) => Box::pin(forwarding::utility(env, target)).await,
-                None => {
-                    let mut result = run_utility_boxed(env, other).await?;
-                    for notice in &prepared.parsed.notices {
-                        result.notify(Severity::Notice, notice.clone());
-                    }
-                    Ok(result)
-                }
-            }
+        // An end user's DDL fails without waiting for the schema lock.
+        (StatementKind::Definition, _)
+            if !env.state.engine.is_private() && env.caller.role > Role::User =>
+        {
+            return Box::pin(run_definition(env, prepared, statement, key)).await;
         }
+        _ => return Box::pin(run_command(env, prepared, statement, key)).await,
+    };
+    match written {
+        Err(error) if schema_transaction::is_requested_by(&error) => {
+            schema_transaction::run_alone(env, prepared, key).await
+        }
+        written => written,
     }
 }
 
+/// Runs DDL outside a transaction, once no schema transaction is open.
+async fn run_definition(
+    env: &StatementEnv<'_>,
+    prepared: &Prepared,
+    statement: &Statement,
+    key: Option<&RequestKey>,
+) -> Result<StatementResult, Error> {
+    if schema_transaction::is_needed_alone(statement) {
+        return schema_transaction::run_alone(env, prepared, key).await;
+    }
+    let (engine, deadline) = (&env.state.engine, schema_transaction::lock_deadline(env));
+    loop {
+        let waiting = engine.wait_for_schema_lock(env.caller.role.is_admin(), deadline);
+        waiting.await?;
+        env.meta.mark_committing();
+        match run_command(env, prepared, statement, key).await {
+            Err(Error::Engine(kalam_engine::Error::Locked { .. })) => env.check_time()?,
+            result => return result,
+        }
+        env.meta.unmark_committing();
+    }
+}
+
+/// Runs DDL or an administrative statement on the engine of `env`.
+pub(crate) async fn run_command(
+    env: &StatementEnv<'_>,
+    prepared: &Prepared,
+    statement: &Statement,
+    key: Option<&RequestKey>,
+) -> Result<StatementResult, Error> {
+    if let Statement::ExecuteForAllUsers(write) = statement {
+        let running: BoxFuture<'_, _> = Box::pin(all_users::execute(env, prepared, write, key));
+        return running.await;
+    }
+    if !env.params.is_empty() {
+        prepared.check_params(env.params)?;
+    }
+    if let Some(target) = routing::target(env, statement)? {
+        return Box::pin(forwarding::utility(env, target)).await;
+    }
+    let mut result = run_utility_boxed(env, statement).await?;
+    for notice in &prepared.parsed.notices {
+        result.notify(Severity::Notice, notice.clone());
+    }
+    Ok(result)
+}
+
 /// Runs a utility statement, and adds the notices of its parts to its result.
-pub(super) fn run_utility_boxed<'s>(
+pub(crate) fn run_utility_boxed<'s>(
     env: &'s StatementEnv<'_>,
     statement: &'s Statement,
 ) -> BoxFuture<'s, Result<StatementResult, Error>> {
@@ -198,7 +249,7 @@ fn start_utility<'s>(
             ddl::policies::with_warnings(env, Box::pin(ddl::routines::run(env, statement))).boxed()
         }
         Statement::Type(statement) => ddl::enum_types::run(env, statement).boxed(),
-        Statement::DoWithDdl { body } => routines::run_with_ddl(env, body, run_boxed).boxed(),
+        Statement::DoWithDdl { body } => routines::run_with_ddl(env, body, run_nested).boxed(),
         Statement::Storage(statement) => cold_tier::run(env, statement).boxed(),
         Statement::Cluster(statement) => cluster::run(env, statement).boxed(),
         Statement::Backup(statement) => backups::run(env, statement).boxed(),
