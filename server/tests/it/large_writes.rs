@@ -1,6 +1,7 @@
 //! Writes of many rows: they do not block other writes, oversized ones fail early, and TRUNCATE and LIMIT replace them.
 
 mod drafts;
+mod rewrites;
 mod truncate;
 
 use futures::future::join_all;
@@ -23,13 +24,14 @@ async fn i13_an_oversized_write_fails_without_reading_the_remaining_rows() {
         let fill = format!("INSERT INTO t (id) SELECT value FROM {series}");
         node.sql_ok("root", &fill).await;
     }
+    node.create_user("importer", "service").await;
     // The last row divides by zero if it is ever read.
     for sql in [
         "DELETE FROM t WHERE 1 / (30000 - id) >= 0",
         "UPDATE t SET n = 1 WHERE 1 / (30000 - id) >= 0",
         "INSERT INTO t (id) SELECT -value FROM generate_series(1, 1000000000000)",
     ] {
-        let error = node.sql("root", sql).await["error"].clone();
+        let error = node.sql("importer", sql).await["error"].clone();
         assert_eq!(error["code"], "STATEMENT_TOO_LARGE", "{sql}: {error}");
         let hint = error["hint"].as_str().unwrap();
         assert!(hint.contains("TRUNCATE") && hint.contains("DELETE … LIMIT"));

@@ -50,7 +50,7 @@ async fn start_copy(address: std::net::SocketAddr, token: &str) -> impl Sized + 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_copy_into_an_empty_table_is_atomic() {
+async fn a_large_copy_is_atomic() {
     let node = TestNode::start_with(&[SMALL_WRITES]).await;
     let mut client = PgClient::open(&node, "root").await;
     client.ok(TREE).await;
@@ -94,7 +94,15 @@ async fn a_large_copy_into_an_empty_table_is_atomic() {
     );
     assert_eq!(client.code("DELETE FROM tree WHERE id = 1").await, "23503");
     let response = client.copy_in(COPY, &tree_rows(), 8_192).await;
-    assert_eq!(response["error"]["sqlstate"], "54000", "{response}");
+    assert_eq!(response["error"]["sqlstate"], "23505", "{response}");
+    client
+        .ok("BEGIN; DELETE FROM leaves; DELETE FROM tree")
+        .await;
+    let response = client.copy_in(COPY, &tree_rows(), 8_192).await;
+    assert_eq!(response["results"][0]["tag"], "COPY 6000", "{response}");
+    client.ok("ROLLBACK").await;
+    let count = client.ok("SELECT count(*)::int FROM tree").await;
+    assert_eq!(count, json!([[ROWS + 1]]));
     assert_no_violations(&node.sql("root", "CHECK DATABASE").await);
     node.stop().await;
 }

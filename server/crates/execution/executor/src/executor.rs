@@ -1,6 +1,6 @@
 //! The entry point of the crate: parses a request, dispatches each statement and collects the results.
 
-mod bulk_load;
+pub(crate) mod bulk_load;
 mod consume_topic;
 pub(crate) mod describe;
 pub(crate) mod file_access;

@@ -18,12 +18,12 @@ mod executor;
 mod session;
 mod statements;
 
+pub use executor::bulk_load::Load;
 pub use executor::describe::VisibleSchema;
 pub use executor::file_access::{FileRequest, MultipartStatement, UploadTarget};
 pub use executor::run_parameter_batch::{ParameterBatch, RowOutcomes};
 pub use executor::{Executor, Outcome, RowStream};
 pub use kalam_backup::{Download, ExportOptions, Exports};
-pub use kalam_engine::TableRewrite;
 pub use kalam_query::request::input_rows::{InputRows, InputSize};
 pub use kalam_query::request::request_settings::RequestSettings;
 pub use kalam_query::request::rounded_parameters::{rounded_params, write_out_rounded};

@@ -364,7 +364,9 @@ impl TableWrite {
         }
     }
 
-    fn encoded_bytes(&self) -> usize {
+    /// Estimates the encoded size, erring slightly high.
+    #[must_use]
+    pub fn encoded_bytes(&self) -> usize {
         const FRAME_BYTES: usize = 87;
         let user = match &self.scope {
             Scope::Shared => 0,

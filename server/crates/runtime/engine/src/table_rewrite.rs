@@ -29,6 +29,7 @@ pub struct TableRewrite {
     new: TableDef,
     staging: Arc<Table>,
     unsent: SliceBuffer<StagedRow>,
+    sent_rows: u64,
 }
 
 impl TableRewrite {
@@ -51,6 +52,7 @@ impl TableRewrite {
             new,
             staging,
             unsent: SliceBuffer::new(),
+            sent_rows: 0,
         })
     }
 
@@ -108,13 +110,26 @@ impl TableRewrite {
             return Ok(None);
         }
         let (table, time) = (self.staging.def.number, Timestamp::now());
+        let earlier = self.sent_rows;
+        self.sent_rows += slices
+            .iter()
+            .map(|(_, rows)| rows.len() as u64)
+            .sum::<u64>();
         let command = StageCommand::Rows {
             table,
             time,
             slices,
         };
         match self.engine.stage(command, bytes).await? {
-            ApplyResult::Rejected(rejection) => Ok(Some(rejection)),
+            ApplyResult::Rejected(mut rejection) => {
+                if let Rejection::DuplicateKey { mutation, .. }
+                | Rejection::DuplicateValues { mutation, .. }
+                | Rejection::KeyTooLong { mutation, .. } = &mut rejection
+                {
+                    *mutation += earlier;
+                }
+                Ok(Some(rejection))
+            }
             _ => Ok(None),
         }
     }

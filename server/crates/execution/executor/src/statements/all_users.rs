@@ -1,16 +1,17 @@
-//! EXECUTE FOR ALL USERS: checks the statement, queues it as a job, and waits for the job.
+//! EXECUTE FOR ALL USERS: checks the statement, queues it as a job, and waits for the job. In a transaction, it is atomic instead.
 //!
 //! The job is part of the replicated state, so any node can start, await and cancel it. [`runner`] runs it.
 
 pub(crate) mod notice;
 pub(crate) mod own_rows;
+pub(crate) mod owners;
 pub(crate) mod runner;
 mod stored_statement;
 
-use std::cell::OnceCell;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
-use kalam_engine::{Engine, JobStatus};
+use kalam_engine::{Engine, JobStatus, Table};
 use kalam_model::{
     AllUsersCommand, AllUsersJob, ApplyResult, Command, ErrorCode, GroupId, JobProgress, Rejection,
     Role, Timestamp, UserId,
@@ -30,7 +31,10 @@ use kalam_store::system_records::{EmptyKey, USERS};
 use twox_hash::XxHash64;
 
 use super::dml::{self, Step};
+use super::routines::describe::plain_write;
+use super::transaction::Transaction;
 use super::users;
+use owners::Owners;
 use stored_statement::StoredStatement;
 
 /// The number of tokens of a statement that `system.jobs` shows.
@@ -46,6 +50,17 @@ pub(crate) async fn execute(
     users::require_admin(env, "execute for all users")?;
     prepared.check_params(env.params)?;
     let engine = &env.state.engine;
+    let step = Step {
+        env: env.clone(),
+        prepared,
+        statement: write,
+    };
+    let plain = plain_write(&step)?
+        .ok_or_else(|| Error::unsupported("a write inside WITH in EXECUTE FOR ALL USERS"))?;
+    if engine.is_private() {
+        check(env, &plain)?;
+        return Box::pin(dml::run_for(&step, Owners::AllAsThemselves, key)).await;
+    }
     let key = match key {
         Some(key) => key.clone(),
         None => RequestKey::random(env.caller)?,
@@ -56,10 +71,10 @@ pub(crate) async fn execute(
     match earlier {
         Some(earlier) if earlier.request_hash != key.hash => return Err(key.reused()),
         Some(_) => {}
-        None => start(env, prepared, write, &id, &key).await?,
+        None => start(&step, &plain, &id, &key).await?,
     }
     let job = wait(env, &id).await?;
-    outcome(env, write, job)
+    outcome(env, &plain, job)
 }
 
 /// Cancels a job. Once this returns, the job changes no more rows.
@@ -75,35 +90,44 @@ pub(crate) async fn kill(env: &StatementEnv<'_>, id: &str) -> Result<(), Error> 
     }
 }
 
+/// Returns the table of a write that can run for all users.
+fn check(env: &StatementEnv<'_>, write: &Statement) -> Result<Arc<Table>, Error> {
+    let (catalog, namespace) = (env.catalog(), &env.namespace);
+    let reference = write
+        .written_table()
+        .ok_or(Error::internal("expected a write statement"))?;
+    let table = table_lookup::per_user_table(&catalog, env.caller, namespace, reference)?;
+    if !write.returning().is_empty() {
+        return Err(kalam_sql::parse::all_users::returning_error().into());
+    }
+    if let Statement::Update(update) = write
+        && let Some(id) = own_rows::protected_lookup(&catalog, namespace, update)
+    {
+        return Err(Error::Unsupported {
+            what: format!(
+                "a subquery on `{id}` in the SET list of EXECUTE FOR ALL USERS, which would store NULL where a policy hides the row from the user,"
+            ),
+            hint: Some(
+                "to read all rows, run the plain UPDATE in a migration or with kalam.user_rows = 'all'; to apply each user's policies, join the table with UPDATE … FROM"
+                    .to_owned(),
+            ),
+        });
+    }
+    Ok(table)
+}
+
+/// Starts the job. `write` is the step's statement without its calls of stored functions.
 async fn start(
-    env: &StatementEnv<'_>,
-    prepared: &Prepared,
+    step: &Step<'_>,
     write: &Statement,
     id: &str,
     key: &RequestKey,
 ) -> Result<(), Error> {
-    let reference = write
-        .written_table()
-        .ok_or(Error::internal("expected a write statement"))?;
-    let table =
-        table_lookup::per_user_table(&env.catalog(), env.caller, &env.namespace, reference)?;
-    if env.caller.role < Role::System {
-        let mut ids = own_rows::per_user_tables(&env.catalog(), &env.namespace, write);
-        ids.insert(table.def.id.clone());
-        for id in &ids {
-            let owner = OnceCell::new();
-            own_rows::has_other_owner(env, id, |account| {
-                !env.caller.may_impersonate(account) && owner.set(account.id.clone()).is_ok()
-            })?;
-            if let Some(owner) = owner.get() {
-                return Err(Error::permission_denied(format!(
-                    "`{owner}` has rows in `{id}`, and a dba may not act for the role `system`: run the statement as `{owner}`, or delete those rows"
-                )));
-            }
-        }
-    }
+    let env = &step.env;
+    let table = check(env, write)?;
+    owners::require_impersonation(env, write, &table)?;
     let statement = StoredStatement::of(env, &table.def).encode()?;
-    Box::pin(dry_run(env, prepared, write, id)).await?;
+    Box::pin(dry_run(step, write, id)).await?;
     let job = AllUsersJob {
         id: id.to_owned(),
         number: 0,
@@ -132,12 +156,8 @@ async fn start(
 
 /// Evaluates the write for a user without rows, and discards the result. A statement that would fail for every user
 /// then fails once, before there is a job.
-async fn dry_run(
-    env: &StatementEnv<'_>,
-    prepared: &Prepared,
-    write: &Statement,
-    job_id: &str,
-) -> Result<(), Error> {
+async fn dry_run(step: &Step<'_>, write: &Statement, job_id: &str) -> Result<(), Error> {
+    let env = &step.env;
     let nobody = UserId::new(job_id).ok_or(Error::internal("a job id is not a valid name"))?;
     let caller = env.caller.acting_as(nobody, Role::User);
     let read_view = env.read_view();
@@ -150,10 +170,17 @@ async fn dry_run(
             routines: RoutineContext::WITHOUT_TRIGGERS,
             ..env.clone()
         },
-        prepared,
-        statement: write,
+        ..*step
     };
-    let Err(error) = dml::evaluate_step(&step, &mut write_set).await else {
+    let evaluated = if let Statement::Call(_) = step.statement {
+        let (mut transaction, env) = (Transaction::autocommit(), step.env.clone());
+        Box::pin(transaction.run(Step { env, ..step }))
+            .await
+            .map(drop)
+    } else {
+        dml::evaluate_step(&step, &mut write_set).await.map(drop)
+    };
+    let Err(error) = evaluated else {
         return Ok(());
     };
     let denied = |action: String| {

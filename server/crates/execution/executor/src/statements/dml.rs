@@ -5,15 +5,19 @@ mod bulk_insert;
 mod cascade;
 mod column_reads;
 mod cte_writes;
+mod exclusive;
 mod file_values;
 mod insert;
 mod joined_returning;
+mod large_write;
 mod late_defaults;
 mod owner_column;
 mod pending_result;
+mod staged_rows;
 mod target_query;
 mod truncate;
 mod update_delete;
+mod write_part;
 
 use std::sync::Arc;
 
@@ -32,7 +36,11 @@ use kalam_sql::statement::{Statement, TableRef, Write};
 
 use super::all_users::own_rows::{self, KeyCheck, check_keys};
 use super::commit::{self, CommitUnit};
+pub(crate) use exclusive::{check_widened, request_staging, run_exclusively, run_for};
+use insert::QueryCursor;
+pub(crate) use large_write::LargeWrite;
 pub(crate) use pending_result::PendingResult;
+pub(crate) use write_part::WritePart;
 
 /// One statement of an atomic write, with its environment.
 pub(crate) struct Step<'a> {
@@ -65,7 +73,9 @@ pub(crate) async fn run_one(
         prepared,
         statement,
     };
-    let mut results = commit::run(env, CommitUnit::Statement(&step), key, None).await?;
+    check_widened(&step)?;
+    let committed = commit::run(env, CommitUnit::Statement(&step), key, None).await;
+    let mut results = committed.map_err(|error| request_staging(&step, error))?;
     results
         .pop()
         .ok_or_else(|| Error::internal("a write returned no result"))
@@ -81,8 +91,20 @@ pub(crate) async fn evaluate_step(
     if let Statement::CteWrites(_) = step.statement {
         return Box::pin(cte_writes::evaluate(step, write_set)).await;
     }
-    let result = evaluate_write(step, write_set).await?;
+    let result = evaluate_write(step, write_set, None).await?;
     check_routine_results(&step.env)?;
+    if let Some((table, scope)) = cascading_target(step, write_set)? {
+        Box::pin(cascade::expand(&step.env, &table, &scope, write_set)).await?;
+    }
+    Ok(result)
+}
+
+/// Returns the slice that a step has written, if foreign keys can cascade from its rows.
+#[inline]
+fn cascading_target(
+    step: &Step<'_>,
+    write_set: &WriteSet,
+) -> Result<Option<(Arc<Table>, Scope)>, Error> {
     if let Some(reference) = step.statement.written_table()
         && (matches!(step.statement, Statement::Delete(_)) || write_set.has_unique_references())
     {
@@ -90,15 +112,19 @@ pub(crate) async fn evaluate_step(
         if env.routines.deletes_purged_children
             || env.catalog().foreign_keys().has_cascades(table.def.number)
         {
-            Box::pin(cascade::expand(env, &table, &scope, write_set)).await?;
+            return Ok(Some((table, scope)));
         }
     }
-    Ok(result)
+    Ok(None)
 }
 
-/// Evaluates a write of one table, without its cascades.
+/// Evaluates a write of one table, without its cascades. Only a part of a large write has a `cursor`.
 #[inline]
-async fn evaluate_write(step: &Step<'_>, write_set: &mut WriteSet) -> Result<PendingResult, Error> {
+async fn evaluate_write(
+    step: &Step<'_>,
+    write_set: &mut WriteSet,
+    cursor: Option<&mut Option<QueryCursor>>,
+) -> Result<PendingResult, Error> {
     let env = &step.env;
     env.result_budget.check(0, 0)?;
     let Some(reference) = step.statement.written_table() else {
@@ -116,13 +142,16 @@ async fn evaluate_write(step: &Step<'_>, write_set: &mut WriteSet) -> Result<Pen
         .plan(&table, env.time_zone(), || compile(step.statement, &table))?;
     let (statement, def) = (step.statement, &table.def);
     let checks_keys = env.caller.role.is_admin() && !def.has_one_scope();
+    if checks_keys && !matches!(plan.kind, PlanKind::Insert(_)) {
+        own_rows::check_key_exemption(env, def)?;
+    }
     if checks_keys && may_change_several_rows(&plan.kind) {
         let moment = KeyCheck::BeforeWrite;
         Box::pin(check_keys(env, statement, def, write_set, id, moment)).await?;
     }
     let result = match (&plan.kind, statement) {
         (PlanKind::Insert(plan), Statement::Insert(statement)) => {
-            insert::evaluate(env, statement, &table, plan, write_set, id).await
+            insert::evaluate(env, statement, &table, plan, write_set, id, cursor).await
         }
         (PlanKind::Update(plan), Statement::Update(statement)) => {
             update_delete::update(env, statement, &table, plan, write_set, id).await

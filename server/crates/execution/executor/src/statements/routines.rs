@@ -31,7 +31,7 @@ use kalam_routines::program::Program;
 use kalam_routines::values::Rows;
 use kalam_sql::parse::call::{Call, CallForm};
 
-use super::dml::{self, PendingResult, Step};
+use super::dml::{self, PendingResult, Step, WritePart};
 use super::transaction::Transaction;
 use super::users;
 pub(crate) use definition_checks::{
@@ -116,6 +116,27 @@ pub(crate) async fn evaluate(
     Ok(result)
 }
 
+/// Evaluates a part of a large write that calls stored functions, on the step's view.
+pub(crate) async fn evaluate_part(
+    step: &Step<'_>,
+    call: &Call,
+    part: &mut WritePart,
+) -> Result<PendingResult, Error> {
+    let env = &step.env;
+    let compiled = compile(env, Some(step.prepared), call).await?;
+    let mut host = Host::new(Writes::Forbidden);
+    (host.may_write, host.part) = (true, Some(part));
+    host.client_write = Some(ClientWrite {
+        bytes: env.meta.settings.bytes,
+        result: None,
+    });
+    run_program(env, &compiled.program, &mut host).await?;
+    let written = host.client_write.and_then(|write| write.result);
+    let mut result = written.ok_or(Error::internal("a write returned no result"))?;
+    result.notices = host.notices;
+    Ok(result)
+}
+
 /// Runs a SELECT whose functions only read, for a client that wants its rows in batches.
 pub(crate) async fn batches(
     env: &StatementEnv<'_>,
@@ -145,7 +166,7 @@ pub(crate) async fn batches(
     })
 }
 
-/// Runs a DO block that contains DDL. `run` commits each of its statements.
+/// Runs a DO block that contains DDL. `run` records each of its statements in the block's schema transaction.
 pub(crate) async fn run_with_ddl(
     env: &StatementEnv<'_>,
     body: &str,

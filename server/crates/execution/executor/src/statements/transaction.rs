@@ -15,7 +15,7 @@ use std::time::Instant;
 use kalam_engine::cluster::BoxFuture;
 use kalam_engine::{Catalog, ConstraintChecks, Overlay, ReadView};
 use kalam_link_core::{Role, SeqId};
-use kalam_model::{OnDelete, Policy, TableWrite};
+use kalam_model::{OnDelete, Policy, TableWrite, WriteCommand};
 use kalam_query::read;
 use kalam_query::request::replay_list::Truncation;
 use kalam_query::request::statement_env::StatementEnv;
@@ -371,16 +371,7 @@ impl Transaction {
             return Err(TransactionError::ReadOnly.into());
         }
         let env = &step.env;
-        let budget = match self.writes.last() {
-            Some(last) => last.budget,
-            None => {
-                // The earlier writes of a schema transaction are part of the same command.
-                let schema_transaction = env.state.schema_transaction.as_ref();
-                let recorded = schema_transaction.map_or(0, |own| own.recorded_bytes());
-                WriteBudget::new(env.state.limits.command_bytes_max.saturating_sub(recorded))
-            }
-        };
-        let mut write_set = WriteSet::new(env.read_view.clone(), budget);
+        let mut write_set = WriteSet::new(env.read_view.clone(), self.budget(env));
         let mut result = dml::evaluate_step(step, &mut write_set).await?;
         if write_set.has_unique_references() {
             Box::pin(write_set.fetch_old_rows(OldRows::Cold)).await?;
@@ -393,6 +384,16 @@ impl Transaction {
         Ok(result)
     }
 
+    /// Returns the size of the writes so far. The recorded writes of a schema transaction are part of the same command.
+    fn budget(&self, env: &StatementEnv<'_>) -> WriteBudget {
+        if let Some(last) = self.writes.last() {
+            return last.budget;
+        }
+        let schema_transaction = env.state.schema_transaction.as_ref();
+        let recorded = schema_transaction.map_or(0, |own| own.recorded_bytes());
+        WriteBudget::new(env.state.limits.command_bytes_max.saturating_sub(recorded))
+    }
+
     /// Adds the write set of a statement to the overlay.
     fn apply(
         &mut self,
@@ -400,6 +401,7 @@ impl Transaction {
         mut write_set: WriteSet,
         result: &mut PendingResult,
     ) -> Result<(), Error> {
+        let earlier = self.budget(env);
         let view = self
             .view
             .as_mut()
@@ -407,11 +409,17 @@ impl Transaction {
         if let Some(keys) = &mut self.lock_keys {
             write_set.list_inserted_keys(keys);
         }
-        let budget = write_set.budget();
+        let mut budget = write_set.budget();
         let arbiters = Vec::from_iter(std::mem::take(&mut write_set.arbiters));
         let sealed = write_set.seal_for_overlay();
         if sealed.writes.is_empty() {
             return Ok(());
+        }
+        // A private engine limits the encoded size. Only now can the statement still start again as a rewrite.
+        if env.state.engine.is_private() {
+            let encoded: usize = sealed.writes.iter().map(TableWrite::encoded_bytes).sum();
+            budget = earlier;
+            budget.add(WriteCommand::default().encoded_bytes() + encoded)?;
         }
         view.record_truncations(&sealed.writes, &mut self.truncations)?;
         let checks = match self.checks {

@@ -129,6 +129,7 @@ fn account(name: &str, deleted_at: Option<Timestamp>) -> UserRecord {
         is_self_registered: false,
         default_table_type: None,
         uses_own_rows: false,
+        uses_all_rows: false,
     }
 }
 

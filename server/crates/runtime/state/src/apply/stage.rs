@@ -63,7 +63,7 @@ impl Applier {
     ) -> Result<(), ApplyError> {
         let layouts = self.schemas.get(&table);
         let layouts = Arc::clone(layouts.ok_or(Rejection::NoSuchTable { table })?);
-        let mut last = self.last_seq;
+        let (mut last, mut index) = (self.last_seq, 0);
         for (scope, rows) in slices {
             if let Scope::User(user) = &scope
                 && purges::markers(self.group).get(batch, user)?.is_some()
@@ -79,7 +79,8 @@ impl Applier {
                 let seq = kept.unwrap_or_else(|| last.next(time.unix_ms()));
                 last = last.max(seq);
                 self.copy_uploads(batch, &layouts, &scope, &row)?;
-                target.apply(batch, Mutation::Insert { row }, seq, 0)?;
+                target.apply(batch, Mutation::Insert { row }, seq, index)?;
+                index += 1;
             }
             target.indexes.check_in_any_order(batch)?;
         }

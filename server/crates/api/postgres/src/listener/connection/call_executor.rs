@@ -287,7 +287,7 @@ impl Connection {
     }
 
     /// Returns the context of the next request. Only the first request after a catch-up can rely on it.
-    fn meta(&mut self) -> RequestMeta<'static> {
+    pub(super) fn meta(&mut self) -> RequestMeta<'static> {
         self.caller.settings = self.settings.custom().cloned();
         RequestMeta {
             client_ip: Some(self.address),

@@ -1,14 +1,13 @@
 //! Runs COPY. An export is a query and an import is one INSERT, so both follow the usual permissions, policies and limits.
 //!
-//! An import that exceeds one write becomes many INSERTs into a staging table, if that table can replace the target.
+//! An import that exceeds one write is staged in batches, as a rewrite of its table.
 
 use std::sync::Arc;
 
 use futures::TryFutureExt;
-use kalam_executor::TableRewrite;
-use kalam_executor::{InputRows, RequestReservation};
+use kalam_executor::{InputRows, Load, RequestMeta, RequestReservation};
 use kalam_link_core::http::SqlRequest;
-use kalam_link_core::{DataType, Value, quote};
+use kalam_link_core::{DataType, Value};
 use kalam_model::Field;
 use kalam_sql::Zone;
 use kalam_sql::parse::copy::CopyStatement;
@@ -18,8 +17,8 @@ use super::Connection;
 use super::call_executor::Attachments;
 use super::call_executor::Unit;
 use super::run_statement::{Fetch, Position};
-use crate::listener::query_error;
 use crate::listener::statement::Statement;
+use crate::listener::{internal_error, query_error};
 use crate::protocol::command::Effect;
 use crate::protocol::copy::{BinaryWriter, CopyReader, CopyValue};
 use crate::protocol::error::sqlstate;
@@ -30,10 +29,10 @@ use crate::protocol::{Error, Type, parameters, types};
 /// The number of rows after which an import lets other tasks run.
 const ROWS_PER_YIELD: usize = 1_024;
 
-/// The share of the write limit that one INSERT into a staging table has.
+/// The share of the write limit that a staged batch has.
 const BATCHES_PER_WRITE: usize = 64;
 
-const LARGE_COPY_HINT: &str = "an administrator can copy any amount into an empty SHARED table without triggers, topics or FILE columns, outside a transaction";
+const LARGE_COPY_HINT: &str = "an administrator can copy any amount";
 
 /// The target of an import, and the rows that are not yet written.
 struct Import<'a> {
@@ -46,10 +45,8 @@ struct Import<'a> {
     lines: Vec<u64>,
     memory: RequestReservation,
     unit: Unit,
-    /// Whether the transaction has nothing else, so that the rows can be committed early.
-    is_alone: bool,
     /// The rewrite that has the earlier rows, if they have exceeded one write.
-    load: Option<TableRewrite>,
+    load: Option<Load>,
     written: u64,
 }
 
@@ -62,13 +59,14 @@ impl Connection {
     ) -> Result<u64, Error> {
         let mut copy = copy.clone();
         let (executor, select) = (
-            &self.context.runner.executor,
+            self.transaction.executor(&self.context),
             self.request(copy.query.clone(), Vec::new()),
         );
         let query = copy
             .whole_table
             .as_ref()
             .and_then(|table| executor.without_generated_columns(&self.caller, &select, table));
+        drop(executor);
         copy.query = query.unwrap_or(select.sql);
         let copy = &copy;
         match &copy.into {
@@ -130,8 +128,11 @@ impl Connection {
         let unit = self.unit_for(Effect::Write, position, "COPY FROM")?;
         let query = self.request(copy.query.clone(), Vec::new());
         let caller = self.effective_caller(&[]).await?;
-        let describing = self.context.runner.executor.result_columns(&caller, &query);
-        let fields = self.client.run(describing.map_err(query_error)).await?;
+        let fields = {
+            let executor = self.transaction.executor(&self.context);
+            let describing = executor.result_columns(&caller, &query);
+            self.client.run(describing.map_err(query_error)).await?
+        };
         let count = i16::try_from(fields.len())
             .map_err(|_| Error::unsupported("COPY with this many columns"))?;
         self.client.output().send(&CopyInResponse::new(
@@ -150,118 +151,59 @@ impl Connection {
             lines: Vec::new(),
             memory: RequestReservation::default(),
             unit,
-            is_alone: !self.transaction.is_explicit && self.transaction.session.is_none(),
             load: None,
             written: 0,
         };
-        let result = self.load(&mut import, copy).await;
-        if let Some(load) = &import.load {
-            load.cancel().await;
-        }
-        result
-    }
-
-    async fn load(&mut self, import: &mut Import<'_>, copy: &CopyStatement) -> Result<u64, Error> {
-        self.receive_rows(import, copy).await?;
-        let (rows, lines) = import.take_rows();
+        self.receive_rows(&mut import, copy).await?;
         if import.load.is_none() {
-            match self.insert(import, import.table, &rows, &lines).await {
-                Err(error) if error.code == sqlstate::PROGRAM_LIMIT_EXCEEDED => {
-                    self.begin_load(import, error).await?
-                }
-                inserted => return inserted,
-            }
+            return self.insert(&mut import).await;
         }
-        self.insert_in_batches(import, &rows, &lines).await?;
-        if let Some(load) = &import.load {
-            let (executor, request) = (
-                &self.context.runner.executor,
-                self.insert_request(&rows, import.table),
-            );
-            executor
-                .finish_load(&self.caller, &request, load)
-                .await
-                .map_err(query_error)?;
-        }
+        self.stage_rows(&mut import).await?;
+        self.call_load(&mut import, None)
+            .await
+            .map_err(|error| import.locate(error, &[]))?;
         Ok(import.written)
     }
 
-    /// Switches to a staging table, or fails with `too_large`.
-    async fn begin_load(&mut self, import: &mut Import<'_>, too_large: Error) -> Result<(), Error> {
-        if import.is_alone && self.role().is_none() {
-            let request = self.insert_request(&import.rows, import.table);
-            import.load = self
-                .context
-                .runner
-                .executor
-                .begin_load(&self.caller, &request)
-                .await
-                .map_err(query_error)?;
-        }
-        if import.load.is_none() {
-            return Err(too_large.with_hint(LARGE_COPY_HINT));
-        }
-        (import.unit, self.transaction.session) = (Unit::Alone, None);
-        Ok(())
-    }
-
-    async fn insert_in_batches(
-        &mut self,
-        import: &mut Import<'_>,
-        rows: &InputRows,
-        lines: &[u64],
-    ) -> Result<(), Error> {
-        let Some(id) = import.load.as_ref().map(|load| &load.staging().def.id) else {
-            return Ok(());
-        };
-        let (table, mut start) = (quote::qualified(id.namespace.as_str(), &id.name), 0);
-        while start < rows.row_count() {
-            let part = Arc::new(rows.part(
-                start,
-                self.context.limits.command_bytes_max / BATCHES_PER_WRITE,
-            ));
-            import.written += self.insert(import, &table, &part, &lines[start..]).await?;
-            start += part.row_count();
-        }
-        Ok(())
-    }
-
-    async fn insert(
-        &mut self,
-        import: &Import<'_>,
-        table: &str,
-        rows: &Arc<InputRows>,
-        lines: &[u64],
-    ) -> Result<u64, Error> {
-        let mut request = self.insert_request(rows, table);
+    async fn insert(&mut self, import: &mut Import<'_>) -> Result<u64, Error> {
+        let (rows, lines) = import.take_rows();
+        let mut request = self.insert_request(&rows, import.table);
         self.apply_role(&mut request, Effect::Write)?;
         let attachments = Attachments {
-            input_rows: Some(rows),
+            input_rows: Some(&rows),
             ..Attachments::default()
         };
         let inserted = self.call_with(&request, attachments, import.unit).await;
         inserted
             .map(|result| result.row_count)
-            .map_err(|mut error| {
-                // The message refers to one batch for the staging table, which the client does not know.
-                if let Some(load) = &import.load {
-                    let staging = load.staging().def.id.to_string();
-                    error.message = error.message.replace(&staging, import.table);
-                }
-                if let Some(row) = error.details.row {
-                    let (in_batch, in_copy) = (
-                        format!("row {row}"),
-                        format!("row {}", import.written + row),
-                    );
-                    error.message = error.message.replacen(&in_batch, &in_copy, 1);
-                }
-                let index = error.details.row.and_then(|row| row.checked_sub(1));
-                let context = match index.and_then(|index| lines.get(index as usize)) {
-                    Some(line) => format!("COPY {}, line {line}", import.table),
-                    None => format!("COPY {}", import.table),
-                };
-                error.with_context(context)
-            })
+            .map_err(|error| import.locate(error, &lines))
+    }
+
+    /// Adds the rows that have been received to the rewrite of the table.
+    async fn stage_rows(&mut self, import: &mut Import<'_>) -> Result<(), Error> {
+        let (rows, lines) = import.take_rows();
+        let staged = self.call_load(import, Some(&rows)).await;
+        import.written += staged.map_err(|error| import.locate(error, &lines))?;
+        Ok(())
+    }
+
+    /// Stages rows in the connection's transaction, or replaces the table if there are none.
+    async fn call_load(
+        &mut self,
+        import: &mut Import<'_>,
+        input_rows: Option<&Arc<InputRows>>,
+    ) -> Result<u64, Error> {
+        self.open_session()?;
+        let request = self.insert_request(&import.rows, import.table);
+        let meta = RequestMeta {
+            input_rows,
+            ..self.meta()
+        };
+        let session = (self.transaction.session.as_mut())
+            .ok_or_else(|| internal_error("a COPY has no transaction"))?;
+        let (executor, state) = (&self.context.runner.executor, (session, &mut import.load));
+        let loading = Box::pin(executor.load(state, &self.caller, &request, meta));
+        self.client.run(loading.map_err(query_error)).await
     }
 
     fn insert_request(&self, rows: &InputRows, table: &str) -> SqlRequest {
@@ -305,19 +247,18 @@ impl Connection {
                 error.with_context(format!("COPY {}, line {}", import.table, reader.line))
             })? {
                 let bytes = import.rows.size().written_bytes_min();
-                if import.load.is_none() && bytes > bytes_max {
-                    let too_large =
-                        query_error(kalam_executor::Error::StatementTooLarge { bytes_max });
-                    self.begin_load(
-                        import,
-                        too_large
-                            .with_context(format!("COPY {}, line {}", import.table, reader.line)),
-                    )
-                    .await?;
-                }
-                if import.load.is_some() && bytes >= bytes_max / BATCHES_PER_WRITE {
-                    let (rows, lines) = import.take_rows();
-                    self.insert_in_batches(import, &rows, &lines).await?;
+                let is_full = match import.load {
+                    None => bytes > bytes_max,
+                    Some(_) => bytes >= bytes_max / BATCHES_PER_WRITE,
+                };
+                if is_full && (!self.caller.role.is_admin() || self.role().is_some()) {
+                    let context = format!("COPY {}, line {}", import.table, reader.line);
+                    let error = kalam_executor::Error::StatementTooLarge { bytes_max };
+                    return Err(query_error(error)
+                        .with_context(context)
+                        .with_hint(LARGE_COPY_HINT));
+                } else if is_full {
+                    self.stage_rows(import).await?;
                 } else if import.lines.len().is_multiple_of(ROWS_PER_YIELD) {
                     tokio::task::yield_now().await;
                 }
@@ -337,6 +278,16 @@ impl Import<'_> {
             Arc::new(std::mem::replace(&mut self.rows, empty)),
             std::mem::take(&mut self.lines),
         )
+    }
+
+    /// Adds the line of the rejected row to an error. `lines` belongs to the rows after those that have been written.
+    fn locate(&self, error: Error, lines: &[u64]) -> Error {
+        let index = (error.details.row).and_then(|row| row.checked_sub(self.written + 1));
+        let context = match index.and_then(|index| lines.get(index as usize)) {
+            Some(line) => format!("COPY {}, line {line}", self.table),
+            None => format!("COPY {}", self.table),
+        };
+        error.with_context(context)
     }
 
     /// Takes the reader's next row. Returns false if the reader has no complete row.

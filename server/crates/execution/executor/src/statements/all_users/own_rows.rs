@@ -7,7 +7,8 @@
 use std::collections::BTreeSet;
 
 use kalam_engine::{Catalog, ReadView, Table};
-use kalam_model::{Namespace, Role, RowKey, Scope, TableDef, TableId, TableKind, UserRecord};
+use kalam_model::{Namespace, Role, RowKey, Scope, TableDef, TableId, TableKind};
+use kalam_model::{UserRecord, UserRowsSetting};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::long_polls;
 use kalam_query::request::statement_env::StatementEnv;
@@ -56,8 +57,9 @@ pub(crate) fn check(
 /// Like [`check`], for a query on which writes probably depend: an assertion, or the query of an ORM's loop.
 #[inline]
 pub(crate) fn check_query(env: &StatementEnv<'_>, prepared: &Prepared) -> Result<(), Error> {
-    let (parsed, rejects_partial_reads) =
-        (&prepared.parsed, env.meta.settings.rejects_partial_reads);
+    let parsed = &prepared.parsed;
+    let rejects_partial_reads =
+        env.meta.settings.rejects_partial_reads || env.state.engine.is_private();
     match &parsed.statement {
         query @ Statement::Select(_) if rejects_partial_reads || parsed.has_assertion => {
             check(env, prepared, query)
@@ -130,6 +132,70 @@ fn check_service_update(env: &StatementEnv<'_>, update: &Update) -> Result<(), E
     Ok(())
 }
 
+/// Like [`check`], for any UPDATE or DELETE of a per-user table. A key does not show whose row a migration means, or a
+/// routine of a caller who has chosen all rows.
+pub(crate) fn check_key_exemption(env: &StatementEnv<'_>, table: &TableDef) -> Result<(), Error> {
+    if has_chosen(env) {
+        return Ok(());
+    }
+    let is_exempt = match setting(env)? {
+        Some(rows) => rows == UserRowsSetting::Own,
+        None => !env.state.engine.is_private(),
+    };
+    if !is_exempt && has_other_owner(env, &table.id, |_| true)? {
+        return Err(Error::OtherUsersRows {
+            table: table.id.to_string(),
+        });
+    }
+    Ok(())
+}
+
+/// Returns whether the caller is an administrator who has chosen the rows of all users.
+pub(crate) fn means_all_users(env: &StatementEnv<'_>) -> Result<bool, Error> {
+    Ok(!has_chosen(env) && setting(env)? == Some(UserRowsSetting::All))
+}
+
+/// Returns whether a write can run once for each user: it changes a per-user table, or copies between such tables.
+pub(crate) fn can_widen(catalog: &Catalog, namespace: &Namespace, write: &Statement) -> bool {
+    let mut read = AccessedTables::new(catalog, namespace);
+    if let Statement::Insert(insert) = write {
+        let InsertSource::Query(query) = &insert.source else {
+            return false;
+        };
+        read.add_reads(query);
+        if !read.ids.iter().any(|id| is_per_user(catalog, id)) {
+            return false;
+        }
+    }
+    (write.written_table())
+        .and_then(|table| table_lookup::table_id(namespace, table))
+        .is_some_and(|id| is_per_user(catalog, &id))
+}
+
+/// Returns a table with policies that a subquery in the SET list of an UPDATE reads.
+pub(super) fn protected_lookup(
+    catalog: &Catalog,
+    namespace: &Namespace,
+    update: &Update,
+) -> Option<TableId> {
+    let lookups = update.assignments.iter();
+    let lookups = Vec::from_iter(lookups.filter_map(|one| with_subquery(&one.value)));
+    if lookups.is_empty() {
+        return None;
+    }
+    let sources = WriteSources {
+        with: update.sources.with.clone(),
+        from: Vec::new(),
+    };
+    let mut read = AccessedTables::new(catalog, namespace);
+    read.add_sources(&sources, lookups.into_iter());
+    read.ids.into_iter().find(|id| {
+        catalog
+            .table(id)
+            .is_some_and(|table| table.def.policies.is_some())
+    })
+}
+
 /// Like [`check`], for an UPDATE or DELETE by key of a per-user table. It fails if the caller lacks one of the rows, because
 /// the key then probably comes from another account's row.
 pub(crate) async fn check_keys(
@@ -191,23 +257,30 @@ pub(super) fn per_user_tables(
     namespace: &Namespace,
     statement: &Statement,
 ) -> BTreeSet<TableId> {
-    let mut accessed = AccessedTables {
-        catalog,
-        namespace,
-        ids: BTreeSet::new(),
-    };
-    accessed.add(statement);
-    let mut ids = accessed.ids;
-    ids.retain(|id| {
-        catalog
-            .table(id)
-            .is_some_and(|table| !table.def.has_one_scope())
-    });
+    let mut ids = accessed_tables(catalog, namespace, statement);
+    ids.retain(|id| is_per_user(catalog, id));
     ids
 }
 
+/// Like [`per_user_tables`], for all tables and views.
+pub(crate) fn accessed_tables(
+    catalog: &Catalog,
+    namespace: &Namespace,
+    statement: &Statement,
+) -> BTreeSet<TableId> {
+    let mut accessed = AccessedTables::new(catalog, namespace);
+    accessed.add(statement);
+    accessed.ids
+}
+
+fn is_per_user(catalog: &Catalog, id: &TableId) -> bool {
+    catalog
+        .table(id)
+        .is_some_and(|table| !table.def.has_one_scope())
+}
+
 /// Returns whether an account other than the caller's, for which `counts` is true, has rows in a per-user table.
-pub(super) fn has_other_owner(
+pub(crate) fn has_other_owner(
     env: &StatementEnv<'_>,
     id: &TableId,
     counts: impl Fn(&UserRecord) -> bool,
@@ -248,12 +321,20 @@ fn has_scope(env: &StatementEnv<'_>) -> bool {
     env.caller.actor.is_some()
         || env.caller.agent.is_some()
         || env.routines.is_in_trigger
-        || env.meta.settings.uses_own_rows
+        || env.meta.settings.user_rows == Some(UserRowsSetting::Own)
 }
 
 fn account_has_chosen(env: &StatementEnv<'_>) -> Result<bool, Error> {
+    Ok(setting(env)? == Some(UserRowsSetting::Own))
+}
+
+/// Returns `kalam.user_rows`. The request's value takes precedence over the account's.
+fn setting(env: &StatementEnv<'_>) -> Result<Option<UserRowsSetting>, Error> {
+    if let Some(rows) = env.meta.settings.user_rows {
+        return Ok(Some(rows));
+    }
     let account = env.state.engine.users().get(&env.caller.user)?;
-    Ok(account.is_some_and(|own| own.uses_own_rows))
+    Ok(account.and_then(|own| own.user_rows()))
 }
 
 /// The tables in which a statement may be meant to reach the rows of all users.
@@ -263,7 +344,15 @@ struct AccessedTables<'a> {
     ids: BTreeSet<TableId>,
 }
 
-impl AccessedTables<'_> {
+impl<'a> AccessedTables<'a> {
+    const fn new(catalog: &'a Catalog, namespace: &'a Namespace) -> Self {
+        Self {
+            catalog,
+            namespace,
+            ids: BTreeSet::new(),
+        }
+    }
+
     #[deny(clippy::wildcard_enum_match_arm)]
     fn add(&mut self, statement: &Statement) {
         if let Statement::Select(query) = statement {
@@ -274,7 +363,13 @@ impl AccessedTables<'_> {
         }
         match statement.as_write() {
             Some(Write::Insert(insert)) => match &insert.source {
-                InsertSource::Query(query) => self.add_reads(query),
+                InsertSource::Query(query) => {
+                    self.add_reads(query);
+                    // A copy from a SHARED table would reach only the caller too.
+                    if self.ids.iter().any(|id| self.catalog.table(id).is_some()) {
+                        (self.ids).extend(table_lookup::table_id(self.namespace, &insert.table));
+                    }
+                }
                 InsertSource::Values(rows) => {
                     let values = Vec::from_iter(rows.iter().flatten().filter_map(with_subquery));
                     if !values.is_empty() {

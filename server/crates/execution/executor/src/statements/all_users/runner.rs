@@ -3,6 +3,7 @@
 //! The runner keeps no state of its own, so it can be stopped at any moment. `apply` ignores a write for a user that the
 //! job has already changed, so a page of accounts can be repeated after any error, even while a former leader still runs.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use super::stored_statement::StoredStatement;
 use super::{own_rows, propose};
 use crate::statements::commit::{self, CommitUnit};
 use crate::statements::dml::Step;
+use crate::statements::routines::describe::plain_write;
 
 /// The number of accounts between two updates of a job's position.
 const PAGE_ACCOUNTS: usize = 256;
@@ -33,7 +35,7 @@ const CONCURRENT_USERS: usize = 32;
 /// The pause after an error that concerns the whole server.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// The interval at which a job checks whether the rewrite of its table has ended.
+/// The interval at which a job checks whether the lock of its table has been released.
 const REWRITE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs jobs until the future is dropped. It uses no CPU while there are none.
@@ -90,7 +92,7 @@ async fn run_queued(state: &ExecutorState) -> Result<(), Error> {
 }
 
 /// Runs the job's statement for the next page of accounts, and returns the command that records the outcome.
-/// Returns `None` if the page must be repeated, because a rewrite of the table has interfered with it.
+/// Returns `None` if the page must be repeated, because a schema transaction has interfered with it.
 async fn run_page(
     state: &ExecutorState,
     job: &AllUsersJob,
@@ -114,11 +116,7 @@ async fn run_page(
             return Ok(Some(AllUsersCommand::Finish { at, error }));
         }
     };
-    if state
-        .engine
-        .catalog()
-        .is_being_rewritten(page.table.def.number)
-    {
+    if state.engine.catalog().is_locked(page.table.def.number) {
         return Ok(None);
     }
     let outcome = page.run(&accounts).await;
@@ -148,6 +146,8 @@ struct Page<'a> {
     stored: &'a StoredStatement,
     prepared: &'a Prepared,
     write: &'a Statement,
+    /// `write` without its calls of stored functions.
+    plain: Statement,
     table: Arc<Table>,
     admin: Caller,
 }
@@ -179,14 +179,29 @@ impl<'a> Page<'a> {
                 message: format!("`{}` was dropped or renamed", job.table),
             });
         };
+        let admin = Caller::new(admin.id.clone(), admin.role.min(stored.role));
+        let step = Step {
+            env: StatementEnv::new(
+                state,
+                &admin,
+                stored.namespace.clone(),
+                RequestMeta::default(),
+            ),
+            prepared,
+            statement: write,
+        };
+        let plain = plain_write(&step).map_err(|error| job_error(&error))?;
+        let plain = plain.map_or_else(|| Statement::clone(write), Cow::into_owned);
+        drop(step);
         Ok(Self {
             state,
             job: &job.id,
             stored,
             prepared,
             write,
+            plain,
             table,
-            admin: Caller::new(admin.id.clone(), admin.role.min(stored.role)),
+            admin,
         })
     }
 
@@ -215,13 +230,13 @@ impl<'a> Page<'a> {
         Ok(failures)
     }
 
-    /// Returns whether a rewrite may have begun since the page was created. It rejects the page's writes, and afterwards the
-    /// replaced table has no rows, so the page can have skipped users without an error.
+    /// Returns whether the table may have been locked since the page was created. That rejects the page's writes, and a
+    /// rewritten table has no rows, so the page can have skipped users without an error.
     async fn may_have_met_rewrite(&self) -> Result<bool, Error> {
         let (engine, def) = (&self.state.engine, &self.table.def);
         engine.catch_up_with(UserRows::None, Duration::ZERO).await?;
         let catalog = engine.catalog();
-        Ok(catalog.is_being_rewritten(def.number)
+        Ok(catalog.is_locked(def.number)
             || (catalog.table_by_number(def.number))
                 .is_none_or(|now| now.def.schema_version != def.schema_version))
     }
@@ -245,7 +260,7 @@ impl<'a> Page<'a> {
                     let error = job_error(&Error::permission_denied(action));
                     failures.push((owner.user, error));
                 }
-            } else if matches!(self.write, Statement::Insert(_))
+            } else if matches!(self.plain, Statement::Insert(_))
                 || self.has_rows(&view, &owner, &self.table).await?
             {
                 owners.push(owner);
@@ -256,7 +271,7 @@ impl<'a> Page<'a> {
 
     /// Returns whether an account has rows in a table that the statement reads or writes.
     async fn would_use_rows(&self, view: &ReadView, owner: &Caller) -> Result<bool, Error> {
-        let mut ids = own_rows::per_user_tables(&view.catalog, &self.stored.namespace, self.write);
+        let mut ids = own_rows::per_user_tables(&view.catalog, &self.stored.namespace, &self.plain);
         ids.insert(self.table.def.id.clone());
         for id in &ids {
             if let Some(table) = view.catalog.table(id)
@@ -322,13 +337,14 @@ fn may_succeed_alone(error: &Error) -> bool {
 }
 
 fn concerns_server(error: &Error) -> bool {
-    matches!(
-        error.code(),
-        ErrorCode::DiskFull
-            | ErrorCode::ShuttingDown
-            | ErrorCode::LeaderNotAvailable
-            | ErrorCode::ClusterUnavailable
-    )
+    matches!(error, Error::Engine(kalam_engine::Error::Locked { .. }))
+        || matches!(
+            error.code(),
+            ErrorCode::DiskFull
+                | ErrorCode::ShuttingDown
+                | ErrorCode::LeaderNotAvailable
+                | ErrorCode::ClusterUnavailable
+        )
 }
 
 fn job_error(error: &Error) -> JobError {

@@ -1,11 +1,7 @@
 //! `CREATE TABLE … AS` and `CREATE TABLE … (LIKE …)`.
 //!
-//! CREATE TABLE … AS takes two commands: one creates the table, and an INSERT … SELECT fills it. If the INSERT fails,
-//! the table is dropped again. A crash between the commands leaves the table empty.
+//! CREATE TABLE … AS runs in a schema transaction: it creates the table, and an INSERT … SELECT fills it.
 
-use std::sync::Arc;
-
-use kalam_engine::{Engine, Table};
 use kalam_link_core::quote;
 use kalam_model::object_name::{check_identifier, check_new_identifier};
 use kalam_model::{
@@ -15,6 +11,7 @@ use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::read::{self, Planning};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
+use kalam_query_runtime::error::transaction::TransactionError;
 use kalam_query_runtime::names::{table_lookup, visibility};
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::ast::{Expr, Query, SelectItem, SetExpr};
@@ -23,7 +20,6 @@ use kalam_sql::from_items::{self, NamedItem};
 use kalam_sql::statement::{ColumnSource, CreateTable, CreateTableFrom, NewColumn, TableRef};
 use kalam_sql::{ColumnScope, fold};
 
-use super::rollback::Rollback;
 use super::{require_permission, tables};
 use crate::statements::dml;
 
@@ -60,7 +56,7 @@ pub(crate) async fn run(
     let Some(table) = tables::create_unless_taken(env, &id, &create).await? else {
         return tables::exists(env, &id, create.if_exists);
     };
-    let row_count = fill(env, table, query).await?;
+    let row_count = fill(env, &table.def, query).await?;
     let mut result = env.message(format!("Table '{id}' created with {row_count} row(s)"));
     result.row_count = row_count;
     tables::add_notices(&mut result, &create);
@@ -240,9 +236,9 @@ fn result_name(
     (compiled.column() == Some(index)).then_some(name)
 }
 
-/// Inserts the rows of the query into the new table, and returns their number. Drops the table if that fails.
-async fn fill(env: &StatementEnv<'_>, table: Arc<Table>, query: &Query) -> Result<u64, Error> {
-    let (id, columns) = (&table.def.id, table.def.visible_columns());
+/// Inserts the rows of the query into the new table, and returns their number.
+async fn fill(env: &StatementEnv<'_>, table: &TableDef, query: &Query) -> Result<u64, Error> {
+    let (id, columns) = (&table.id, table.visible_columns());
     let columns = Vec::from_iter(columns.iter().map(|column| quote::identifier(&column.name)));
     let sql = format!(
         "INSERT INTO {} ({}) {}",
@@ -250,22 +246,18 @@ async fn fill(env: &StatementEnv<'_>, table: Arc<Table>, query: &Query) -> Resul
         columns.join(", "),
         kalam_sql::canonical_query(query)
     );
-    let mut rollback = Rollback::default();
-    rollback.set(discard(Arc::clone(&env.state.engine), table));
-    let inserted = insert(env, &sql).await;
-    rollback.finish(inserted.is_err()).await;
-    inserted
-}
-
-async fn insert(env: &StatementEnv<'_>, sql: &str) -> Result<u64, Error> {
-    let insert = Prepared::of(sql)?;
-    let env = StatementEnv { sql, ..env.clone() };
-    let inserting = dml::run_one(&env, &insert, &insert.parsed.statement, None);
-    Ok(Box::pin(inserting).await?.row_count)
-}
-
-async fn discard(engine: Arc<Engine>, table: Arc<Table>) {
-    if let Err(error) = engine.drop_table(&table).await {
-        tracing::warn!(%error, table = %table.def.id, "the table of a failed CREATE TABLE … AS was not dropped");
-    }
+    let insert = Prepared::of(&sql)?;
+    let mut env = StatementEnv {
+        sql: &sql,
+        ..env.clone()
+    };
+    env.routines.is_top_level = true;
+    let inserted = Box::pin(dml::run_one(&env, &insert, &insert.parsed.statement, None)).await;
+    let result = match inserted {
+        Err(Error::Transaction(TransactionError::NeedsSchemaTransaction)) => {
+            Box::pin(dml::run_exclusively(dml::Step::new(env, &insert), None)).await?
+        }
+        other => other?,
+    };
+    Ok(result.row_count)
 }

@@ -33,6 +33,12 @@ use kalam_sql::generated_query::{numbered, select_from};
 /// The maximum number of VALUES expressions that one planner query evaluates.
 const PLANNED_VALUES_MAX: usize = 256;
 
+/// The remaining rows of the query of an INSERT … SELECT.
+pub(crate) struct QueryCursor {
+    found: SourceRows,
+    batch: std::vec::IntoIter<Vec<Value>>,
+}
+
 #[inline]
 pub(crate) async fn evaluate(
     env: &StatementEnv<'_>,
@@ -41,6 +47,7 @@ pub(crate) async fn evaluate(
     plan: &Insert,
     write_set: &mut WriteSet,
     id: SliceId,
+    cursor: Option<&mut Option<QueryCursor>>,
 ) -> Result<PendingResult, Error> {
     if table.def.options.deletes_on_disconnect && env.meta.presence.is_none() {
         return Err(Error::Unsupported {
@@ -91,7 +98,8 @@ pub(crate) async fn evaluate(
             .await?
         }
         (InsertSource::Query(query), None) => {
-            let reading = from_query(env, statement, table, plan, query, write_set.budget());
+            let budget = write_set.budget();
+            let reading = from_query(env, statement, table, plan, query, budget, cursor);
             let (rows, selected) = Box::pin(reading).await?;
             width = selected;
             rows
@@ -169,6 +177,11 @@ pub(crate) async fn evaluate(
         }
     }
     Ok(pending)
+}
+
+/// Returns the size of the rows in one part of a large INSERT. Defaults, triggers and generated columns can still enlarge them.
+pub(super) fn part_bytes(env: &StatementEnv<'_>) -> usize {
+    (env.state.limits.command_bytes_max / 16).min(256 << 10)
 }
 
 /// The triggers of an INSERT, and those of its ON CONFLICT DO UPDATE.
@@ -497,7 +510,8 @@ async fn evaluate_deferred(
     Ok(())
 }
 
-/// Returns the rows, and the number of columns that the query has.
+/// Returns the rows, and the number of columns that the query has. With `remaining`, it continues the query in there, and
+/// puts it back unless it has ended.
 async fn from_query(
     env: &StatementEnv<'_>,
     statement: &statement::Insert,
@@ -505,8 +519,19 @@ async fn from_query(
     plan: &Insert,
     query: &ast::Query,
     mut budget: WriteBudget,
+    mut remaining: Option<&mut Option<QueryCursor>>,
 ) -> Result<(Vec<Row>, usize), Error> {
-    let mut found = SourceRows::open(env, query).await?;
+    let started = remaining.as_deref_mut().and_then(Option::take);
+    let QueryCursor {
+        mut found,
+        mut batch,
+    } = match started {
+        Some(cursor) => cursor,
+        None => QueryCursor {
+            found: SourceRows::open(env, query).await?,
+            batch: Vec::new().into_iter(),
+        },
+    };
     let width = found.fields().len();
     // Without a column list, the query may omit trailing columns, which get their defaults.
     if width > plan.targets.len() || width < statement.columns.len() {
@@ -516,43 +541,55 @@ async fn from_query(
             expected: plan.targets.len(),
         });
     }
-    let rounded = rounded_numbers(env);
-    let mut rows = Vec::new();
-    while let Some(batch) = found.next_batch(env).await? {
-        for mut source in batch {
-            let mut row = Row::default();
-            fill_row(
-                env,
-                (table, plan),
-                rows.len(),
-                width,
-                &mut row,
-                |position, column| {
-                    let value = std::mem::replace(&mut source[position], Value::Null);
-                    let declared = found.fields()[position].declared.as_ref();
-                    let value = with_text_form(value, declared, column)?;
-                    let value = assign_in_zone(env.time_zone(), value, column)?;
-                    check_rounded(&value, column, &rounded)?;
-                    match value {
-                        Value::Decimal(_) | Value::Double(_)
-                            if selects_literal(query, position)
-                                && !kalam_sql::rounds_literals(column.data_type) =>
-                        {
-                            kalam_sql::coerce_literal(value, column)
-                        }
-                        _ => coerce_computed(value, column),
+    let (rounded, mut rows) = (rounded_numbers(env), Vec::new());
+    loop {
+        let Some(mut source) = batch.next() else {
+            let Some(next) = found.next_batch(env).await? else {
+                return Ok((rows, width));
+            };
+            batch = next.into_iter();
+            continue;
+        };
+        if remaining.is_some() {
+            found.discard(&source);
+        }
+        let mut row = Row::default();
+        fill_row(
+            env,
+            (table, plan),
+            rows.len(),
+            width,
+            &mut row,
+            |position, column| {
+                let value = std::mem::replace(&mut source[position], Value::Null);
+                let declared = found.fields()[position].declared.as_ref();
+                let value = with_text_form(value, declared, column)?;
+                let value = assign_in_zone(env.time_zone(), value, column)?;
+                check_rounded(&value, column, &rounded)?;
+                match value {
+                    Value::Decimal(_) | Value::Double(_)
+                        if selects_literal(query, position)
+                            && !kalam_sql::rounds_literals(column.data_type) =>
+                    {
+                        kalam_sql::coerce_literal(value, column)
                     }
-                },
-            )?;
-            // ON CONFLICT may skip the row.
-            if plan.conflict.is_none() {
-                budget.add_overhead(Mutation::INSERT_BYTES)?;
-            }
-            budget.add(row.encoded_bytes())?;
-            rows.push(row);
+                    _ => coerce_computed(value, column),
+                }
+            },
+        )?;
+        // ON CONFLICT may skip the row.
+        if plan.conflict.is_none() {
+            budget.add_overhead(Mutation::INSERT_BYTES)?;
+        }
+        budget.add(row.encoded_bytes())?;
+        rows.push(row);
+        if let Some(place) = remaining.as_deref_mut()
+            && budget.row_bytes() >= part_bytes(env)
+        {
+            *place = Some(QueryCursor { found, batch });
+            return Ok((rows, width));
         }
     }
-    Ok((rows, width))
 }
 
 fn from_input(

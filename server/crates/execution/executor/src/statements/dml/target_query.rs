@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kalam_engine::Table;
 use kalam_link_core::quote;
 use kalam_link_core::{SeqId, Value};
-use kalam_model::{ColumnDef, Row, TableKind};
+use kalam_model::{ColumnDef, Row, SeqRange, TableKind};
 use kalam_query::prepared::row_projection::{RowProjection, SEQ};
 use kalam_query::prepared::target_cache::{TargetCache, TargetKey};
 use kalam_query::read::source_rows::SourceRows;
@@ -58,6 +58,8 @@ pub(super) struct TargetQuery<'a> {
     pub alias: Option<&'a str>,
     pub sources: &'a WriteSources,
     pub filter: Option<&'a ast::Expr>,
+    /// The range to which a part of a large write is restricted.
+    pub seqs: Option<SeqRange>,
     pub limit: Option<RowLimit<'a>>,
     /// The policies that a row must satisfy. Other rows are skipped, and do not count towards the limit.
     pub required: &'a RequiredPolicies,
@@ -209,6 +211,26 @@ fn seq_of(values: &[Value]) -> Result<SeqId, Error> {
     }
 }
 
+/// Builds `table._seq >= first AND table._seq <= last AND (filter)`.
+fn within(filter: Option<&ast::Expr>, table: &str, seqs: SeqRange) -> ast::Expr {
+    use ast::BinaryOperator::{And, GtEq, LtEq};
+    let binary = |left: ast::Expr, op, right: ast::Expr| ast::Expr::BinaryOp {
+        left: Box::new(left),
+        op,
+        right: Box::new(right),
+    };
+    let number = |seq: SeqId| ast::Expr::value(ast::Value::Number(seq.0.to_string(), false));
+    let range = binary(
+        binary(column(table, SEQ), GtEq, number(seqs.first)),
+        And,
+        binary(column(table, SEQ), LtEq, number(seqs.last)),
+    );
+    match filter {
+        Some(filter) => binary(range, And, ast::Expr::Nested(Box::new(filter.clone()))),
+        None => range,
+    }
+}
+
 impl<'a> TargetQuery<'a> {
     /// Starts the query.
     pub async fn open(self, env: &StatementEnv<'_>) -> Result<TargetRows<'a>, Error> {
@@ -230,8 +252,8 @@ impl<'a> TargetQuery<'a> {
         columns: &[usize],
         limit: Option<u64>,
     ) -> Result<SourceRows, Error> {
-        // The joined columns depend on the other tables.
-        if self.returning.is_some() {
+        // The joined columns depend on the other tables, and a range is used once.
+        if self.returning.is_some() || self.seqs.is_some() {
             return SourceRows::open(env, &self.select(columns, limit)?).await;
         }
         let (read_view, key) = (
@@ -289,7 +311,10 @@ impl<'a> TargetQuery<'a> {
             .chain(numbered(extra))
             .collect();
         select.from.extend_from_slice(&self.sources.from);
-        select.selection = self.filter.cloned();
+        select.selection = match self.seqs {
+            Some(seqs) => Some(within(self.filter, name, seqs)),
+            None => self.filter.cloned(),
+        };
         let ordered = self.limit.filter(|limit| !limit.order_by.is_empty());
         query.order_by = ordered.map(|limit| ast::OrderBy {
             kind: ast::OrderByKind::Expressions(limit.order_by.to_vec()),

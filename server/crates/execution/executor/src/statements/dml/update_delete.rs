@@ -230,6 +230,7 @@ async fn changes_by_scan(
         alias,
         sources,
         filter: statement.filter.as_ref(),
+        seqs: write_set.target_seqs,
         limit: RowLimit::bind(env, statement.limit.as_ref())?,
         required,
         needed: NeededColumns::Rows,
@@ -333,6 +334,7 @@ pub(crate) async fn delete(
         alias,
         sources,
         filter: statement.filter.as_ref(),
+        seqs: write_set.target_seqs,
         limit,
         required,
         needed: if needs_rows || owner.is_some() {
@@ -416,9 +418,10 @@ async fn by_key<T>(
     id: SliceId,
     mut each: impl FnMut(RowKey, FoundRow) -> Result<T, Error>,
 ) -> Result<Option<Vec<T>>, Error> {
-    let is_ordered = limit.is_some_and(|limit| !limit.order_by.is_empty());
+    let needs_query =
+        limit.is_some_and(|limit| !limit.order_by.is_empty()) || write_set.target_seqs.is_some();
     // Only a scan finds the calls of all rows before it fires a trigger or checks a constraint.
-    let Some(filter) = filter.filter(|_| !is_ordered && env.routine_results.is_none()) else {
+    let Some(filter) = filter.filter(|_| !needs_query && env.routine_results.is_none()) else {
         return Ok(None);
     };
     let Some(keys) = filter.keys(env)? else {

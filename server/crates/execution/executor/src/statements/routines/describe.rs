@@ -1,5 +1,7 @@
 //! Finds the parameter types and the result columns of a call without running it, and the statements of a body that cannot run.
 
+use std::borrow::Cow;
+
 use kalam_model::routine::RoutineDef;
 use kalam_model::routine::ValueType;
 use kalam_model::{DataType, DeclaredType, Field};
@@ -13,13 +15,14 @@ use kalam_routines::program::{Instruction, NEW, OLD, Program};
 use kalam_routines::values::{Column, Columns, Datum, Rows};
 use kalam_sql::ParameterType;
 use kalam_sql::parse::call::{Call, CallForm};
-use kalam_sql::statement::Statement;
+use kalam_sql::statement::{Statement, Write};
 
 use super::calls::body_env;
 use super::calls::{find, match_arguments, result_columns};
 use super::host::{Host, Writes};
 use super::interpreter::Interpreter;
 use crate::statements::describe::{self, ParameterTypes};
+use crate::statements::dml::Step;
 
 /// The errors for which `validate` rejects a routine. Others can be caused by the NULLs that stand for its variables.
 const DEFECTS: [&str; 6] = [
@@ -95,6 +98,26 @@ pub(crate) async fn check_values(env: &StatementEnv<'_>, call: &Call) -> Result<
         return Ok(());
     };
     describe::check_values(env, &without_calls(env, Frame::new(program), write)?.0)
+}
+
+/// Returns the step's INSERT, UPDATE, DELETE or TRUNCATE without its calls of stored functions, or `None` for any other statement.
+/// The result shows the statement's form, and must not be run.
+pub(crate) fn plain_write<'a>(step: &Step<'a>) -> Result<Option<Cow<'a, Statement>>, Error> {
+    let (env, mut write) = (&step.env, Cow::Borrowed(step.statement));
+    if let Statement::Call(call) = step.statement
+        && call.form == CallForm::Write
+    {
+        let compiled =
+            (step.prepared).call(&env.state.routines, &env.catalog(), &env.namespace, call)?;
+        if let Some(fragment) = compiled.program.client_statement() {
+            write = Cow::Owned(without_calls(env, Frame::new(&compiled.program), fragment)?.0);
+        }
+    }
+    let is_plain = matches!(
+        write.as_write(),
+        Some(Write::Insert(_) | Write::Update(_) | Write::Delete(_) | Write::Truncate(_))
+    );
+    Ok(is_plain.then_some(write))
 }
 
 /// Fails if a statement of a routine's body has one of the [`DEFECTS`]. NEW and OLD have the columns of each table whose trigger runs the

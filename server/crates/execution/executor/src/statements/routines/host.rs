@@ -16,7 +16,7 @@ use kalam_sql::statement::Statement;
 use kalam_store::Reader as _;
 
 use crate::statements::all_users;
-use crate::statements::dml::{PendingResult, Step};
+use crate::statements::dml::{PendingResult, Step, WritePart};
 use crate::statements::transaction::Transaction;
 
 /// The number of notices that a statement returns, and the length of each.
@@ -60,6 +60,8 @@ pub(super) struct Host<'t> {
     pub may_write: bool,
     /// Set if the program is a client's write, whose result is returned as it is.
     pub client_write: Option<ClientWrite>,
+    /// Set if that write is a part of a large write. Its routines cannot write.
+    pub part: Option<&'t mut WritePart>,
     last_yield: Instant,
 }
 
@@ -78,6 +80,7 @@ impl<'t> Host<'t> {
             reports_missed_rows: false,
             may_write: false,
             client_write: None,
+            part: None,
             last_yield: Instant::now(),
         }
     }
@@ -129,6 +132,7 @@ impl<'t> Host<'t> {
         prepared: &Prepared,
         wanted: Wanted,
     ) -> Result<Rows, Error> {
+        env.routines.is_top_level = false;
         if let Writes::Transaction(transaction) = &self.writes {
             transaction.pin_view(&mut env);
         }
@@ -159,9 +163,12 @@ impl<'t> Host<'t> {
                     .for_each(|notice| add_notice(&mut self.notices, notice));
                 PendingResult::from_result(result)
             }
-            (_, Writes::Forbidden) => {
-                return Err(super::definition_checks::write_in_before_trigger());
-            }
+            (_, Writes::Forbidden) => match &mut self.part {
+                Some(part) if client_write.is_some() => {
+                    part.evaluate(&Step::new(env, prepared), None).await?
+                }
+                _ => return Err(super::definition_checks::write_in_before_trigger()),
+            },
         };
         std::mem::take(&mut result.notices)
             .into_iter()

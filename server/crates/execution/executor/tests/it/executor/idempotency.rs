@@ -25,6 +25,24 @@ async fn table() -> Db {
 }
 
 #[tokio::test]
+async fn a_repeated_large_write_is_applied_once() {
+    let db = Db::with_limits(kalam_executor::Limits {
+        command_bytes_max: 2_000,
+        ..kalam_executor::Limits::default()
+    });
+    let setup = "CREATE SHARED TABLE large (id INT PRIMARY KEY, n INT);
+        INSERT INTO large SELECT value, 0 FROM generate_series(1, 500)";
+    db.run(&root(), setup).await;
+    let sql = "UPDATE large SET n = n + 1";
+    let first = send_with_id(&db, &root(), "once", sql).await.unwrap();
+    assert_eq!(
+        send_with_id(&db, &root(), "once", sql).await.unwrap(),
+        first
+    );
+    assert_eq!(db.rows(&root(), "SELECT max(n) FROM large").await, "[[1]]");
+}
+
+#[tokio::test]
 async fn a_retried_write_returns_the_same_bytes() {
     let db = table().await;
     let root = root();

@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 
 use crate::executor::live_queries::TestConnection;
 use crate::support::database::Db;
-use crate::support::requests::{code, outcome_of, root};
+use crate::support::requests::{code, outcome_of, root, service};
 
 async fn limited(limits: Limits) -> Db {
     let db = Db::with_limits(limits);
@@ -91,29 +91,32 @@ async fn i13_returning_has_the_same_limit() {
 #[tokio::test]
 async fn i13_a_command_has_a_limit() {
     let db = limited(Limits::default()).await;
-    let root = root();
+    let service = service();
     let sql = "INSERT INTO t SELECT value, repeat('x', 1000000) FROM generate_series(1, 17)";
-    assert_eq!(code(&db, &root, sql).await, ErrorCode::StatementTooLarge);
+    assert_eq!(code(&db, &service, sql).await, ErrorCode::StatementTooLarge);
     let many: Vec<String> = (0..17)
         .map(|id| format!("INSERT INTO t SELECT {id}, repeat('x', 1000000)"))
         .collect();
     let transaction = format!("BEGIN; {}; COMMIT", many.join("; "));
     assert_eq!(
-        code(&db, &root, &transaction).await,
-        ErrorCode::StatementTooLarge
-    );
-    assert_eq!(db.rows(&root, "SELECT count(*) FROM t").await, r#"[["0"]]"#);
-    db.run(&root, &many.join("; ")).await;
-    assert_eq!(
-        code(&db, &root, "UPDATE t SET x = x || 'y'").await,
+        code(&db, &service, &transaction).await,
         ErrorCode::StatementTooLarge
     );
     assert_eq!(
-        db.rows(&root, "SELECT count(*), max(length(x)) FROM t")
+        db.rows(&service, "SELECT count(*) FROM t").await,
+        r#"[["0"]]"#
+    );
+    db.run(&service, &many.join("; ")).await;
+    assert_eq!(
+        code(&db, &service, "UPDATE t SET x = x || 'y'").await,
+        ErrorCode::StatementTooLarge
+    );
+    assert_eq!(
+        db.rows(&service, "SELECT count(*), max(length(x)) FROM t")
             .await,
         r#"[["17",1000000]]"#
     );
-    db.run(&root, "DELETE FROM t WHERE id >= 0").await;
+    db.run(&service, "DELETE FROM t WHERE id >= 0").await;
 }
 
 #[tokio::test]
@@ -218,9 +221,9 @@ async fn i13_the_results_of_a_request_share_one_limit() {
 #[tokio::test]
 async fn i13_a_write_stops_at_the_first_row_over_the_limit() {
     let db = limited(Limits::default()).await;
-    let root = root();
+    let service = service();
     db.run(
-        &root,
+        &service,
         "INSERT INTO t SELECT value, 'x' FROM generate_series(1, 40)",
     )
     .await;
@@ -239,7 +242,7 @@ async fn i13_a_write_stops_at_the_first_row_over_the_limit() {
         "INSERT INTO t SELECT CASE value WHEN 140 THEN 5000000000 ELSE value END, $1 FROM generate_series(101, 140)"
             .to_owned(),
     ] {
-        let error = db.try_run(&root, &sql, &text).await.unwrap_err();
+        let error = db.try_run(&service, &sql, &text).await.unwrap_err();
         assert_eq!(error.code, ErrorCode::StatementTooLarge, "{sql:.80}: {error:?}");
     }
 }

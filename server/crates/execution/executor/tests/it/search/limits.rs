@@ -4,7 +4,7 @@ use kalam_link_core::ErrorCode;
 use kalam_store::system_records::SWEEPS;
 
 use crate::support::database::Db;
-use crate::support::requests::{code, root};
+use crate::support::requests::{code, root, service};
 
 const TABLE: &str = "CREATE TABLE t (id INT PRIMARY KEY, body TEXT)";
 const INDEX: &str = "CREATE INDEX ON t USING fulltext (body)";
@@ -69,7 +69,7 @@ async fn i15_an_outdated_index_rejects_a_large_insert() {
     db.run(&root(), &format!("{TABLE}; {INDEX}")).await;
     db.outdate_index().await;
     assert_eq!(
-        code(&db, &root(), &insert("1, 251")).await,
+        code(&db, &service(), &insert("1, 251")).await,
         ErrorCode::StatementTooLarge
     );
 }

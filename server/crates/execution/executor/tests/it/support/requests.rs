@@ -11,6 +11,11 @@ pub fn root() -> Caller {
     caller("root", Role::System)
 }
 
+/// Returns a caller who may write every table, but whose writes never become rewrites.
+pub fn service() -> Caller {
+    caller("service", Role::Service)
+}
+
 pub fn alice() -> Caller {
     caller("alice", Role::User)
 }
