@@ -25,6 +25,7 @@ mod statements;
 mod templates;
 mod text_search;
 mod time_zones;
+mod transactional_ddl;
 mod transactions;
 
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Implicit transactions, failed transactions, savepoints and DDL.
+//! Implicit transactions, failed transactions and savepoints.
 
 use postgres_protocol::message::frontend;
 use serde_json::json;
@@ -47,12 +47,7 @@ async fn a_failed_transaction_accepts_only_a_rollback() {
             .await,
         json!([[""]])
     );
-    for rejected in [
-        "SELEC 1",
-        "CREATE TABEL u",
-        "VACUUM",
-        "EXECUTE FOR ALL USERS (DELETE FROM t)",
-    ] {
+    for rejected in ["SELEC 1", "CREATE TABEL u", "VACUUM", "CHECK DATABASE"] {
         client
             .ok("BEGIN; INSERT INTO t VALUES (3); SHOW TABLES")
             .await;
@@ -64,29 +59,16 @@ async fn a_failed_transaction_accepts_only_a_rollback() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ddl_commits_the_earlier_writes_and_keeps_local_settings() {
+async fn ddl_keeps_the_savepoints_and_local_settings() {
     let (node, mut client) = start(TABLE).await;
     node.create_user("admin", "dba").await;
-    let response = client.sql("BEGIN; INSERT INTO t VALUES (1); SET LOCAL ROLE admin; SAVEPOINT a; CREATE INDEX ON t (body)").await;
-    assert!(
-        response["notices"]
-            .to_string()
-            .contains("not transactional"),
-        "{response}"
-    );
+    client.ok("BEGIN; INSERT INTO t VALUES (1); SET LOCAL ROLE admin; SAVEPOINT a; CREATE INDEX ON t (body)").await;
     assert_eq!(client.ok("SELECT current_user").await, json!([["admin"]]));
-    assert_eq!(
-        client
-            .code("RESET ROLE; INSERT INTO t VALUES (2); ROLLBACK TO a")
-            .await,
-        "0A000"
-    );
-    assert!(
-        client.sql("ROLLBACK").await["notices"]
-            .to_string()
-            .contains("not rolled back")
-    );
+    client
+        .ok("RESET ROLE; INSERT INTO t VALUES (2); ROLLBACK TO a; COMMIT")
+        .await;
     assert_eq!(ids(&node).await, json!([[1]]));
+    assert_eq!(client.ok("SHOW INDEXES ON t").await, json!([]));
     node.stop().await;
 }
 

@@ -18,7 +18,7 @@ async fn a_failed_transaction_accepts_only_a_rollback() {
         ("SELEC", "INVALID_SQL"),
         ("BEGIN", "INVALID_SQL"),
         ("RELEASE missing", "INVALID_SQL"),
-        ("CREATE NAMESPACE inside", "UNSUPPORTED"),
+        ("CHECK DATABASE", "UNSUPPORTED"),
         ("SUBSCRIBE TO t", "UNSUPPORTED"),
         ("SELECT _seq FROM t", "UNSUPPORTED"),
         ("DELETE FROM t WHERE id = 2 RETURNING _seq", "UNSUPPORTED"),

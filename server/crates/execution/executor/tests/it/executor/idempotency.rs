@@ -224,3 +224,11 @@ async fn malformed_ids_are_rejected() {
     }
     assert_eq!(db.rows(&root(), "SELECT * FROM notes").await, "[]");
 }
+
+#[tokio::test]
+async fn a_repeated_schema_transaction_returns_its_first_response() {
+    let (db, root) = (table().await, root());
+    let sql = "BEGIN; ALTER TABLE t ADD x INT; INSERT INTO t (x) VALUES (1) RETURNING id; COMMIT";
+    let first = send_with_id(&db, &root, "once", sql).await.unwrap();
+    assert_eq!(send_with_id(&db, &root, "once", sql).await.unwrap(), first);
+}

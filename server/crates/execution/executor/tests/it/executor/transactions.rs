@@ -60,7 +60,7 @@ async fn i3_a_transaction_is_atomic() {
             ErrorCode::InvalidSql,
         ),
         (
-            "BEGIN; INSERT INTO t VALUES (4, 4); CREATE NAMESPACE x; COMMIT",
+            "BEGIN; INSERT INTO t VALUES (4, 4); CHECK DATABASE; COMMIT",
             ErrorCode::Unsupported,
         ),
         ("BEGIN; INSERT INTO t VALUES (4, 4)", ErrorCode::InvalidSql),
