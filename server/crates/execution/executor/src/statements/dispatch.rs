@@ -61,7 +61,8 @@ async fn run_as(
     key: Option<&RequestKey>,
 ) -> Result<StatementResult, Error> {
     let (impersonated, pending_audit) = users::impersonate(env, user, statement).await?;
-    if statement.as_write().is_none() {
+    // A schema transaction could roll back a record that is stored with the write.
+    if statement.as_write().is_none() || env.state.engine.is_private() {
         pending_audit.write(env.state).await?;
     }
     let env = StatementEnv {
