@@ -171,11 +171,6 @@ const LIMITATIONS: &[(&str, &str, &str)] = &[
         "UNSUPPORTED",
     ),
     (
-        "Schema changes cannot be rolled back",
-        "BEGIN; ALTER TABLE t ADD COLUMN z INT; ROLLBACK",
-        "UNSUPPORTED",
-    ),
-    (
         "A foreign key connects two",
         "CREATE SHARED TABLE child (id INT PRIMARY KEY REFERENCES t)",
         "UNSUPPORTED",
