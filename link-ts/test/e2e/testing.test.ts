@@ -36,7 +36,9 @@ test("clients sign in to new and existing accounts, and stop removes everything"
   setVariable("KALAMDB_WEBSOCKET_SUBSCRIPTIONS_MAX", "another one");
   setVariable("KALAM_TOKEN", "a token that the server rejects");
   const migrations = temporaryDirectory({
-    "0001_users.sql": `CREATE USER mailer WITH INTERNAL ROLE service;
+    "0001_users.sql": `-- kalam:no-transaction
+      CREATE USER mailer WITH INTERNAL ROLE service;
+      -- kalam:no-transaction
       CREATE USER ann WITH PASSWORD 'Secret-123!';`,
   });
   const server = await startServer({ binaryDirectory, migrations });
