@@ -182,14 +182,27 @@ impl<'a> Transaction<'a> {
         let write = async {
             match has_writer {
                 true => write_concurrently(model).await,
-                false => Ok(()),
+                false => Ok(None),
             }
         };
         let (outcome, written) = tokio::join!(self.kalam.run(&sql.kalam), write);
         model.note(format!("{}; -- {}", sql.kalam, describe(&outcome)));
-        written?;
         self.has_failed = outcome.is_err();
         self.holds_locks |= sql.is_ddl() && !self.has_failed;
+        if let Some((user, write, count)) = written? {
+            // An error without a savepoint releases the locks, so the write may have run before or after it.
+            let is_aborted = self.has_failed && self.savepoints.is_empty();
+            if is_aborted {
+                let restart = model.postgres[ROOT].batch_execute("ROLLBACK; BEGIN");
+                restart.await.unwrap();
+            }
+            model.count("writes beside a statement");
+            let expected = run(&model.postgres[user], &write.postgres).await;
+            compare(&write.kalam, &count, &expected)?;
+            if is_aborted {
+                return Ok(());
+            }
+        }
         if self.is_rejection(&outcome) {
             return Ok(());
         }
@@ -219,9 +232,9 @@ impl<'a> Transaction<'a> {
     }
 }
 
-/// Sends a user's write while the transaction runs a statement. The write can only succeed before the transaction locks its table,
-/// so PostgreSQL runs it before that statement.
-async fn write_concurrently(model: &Model) -> Checked {
+/// Sends a user's write while the transaction runs a statement, and returns the write if it has changed rows. That is only possible
+/// before the transaction locks the table, so PostgreSQL must run the write before that statement.
+async fn write_concurrently(model: &Model) -> Checked<Option<(&'static str, Sql, Outcome)>> {
     let (user, sql) = (
         model.pick(&USERS),
         model.draw_any(&model.templates.concurrent_writes),
@@ -239,12 +252,7 @@ async fn write_concurrently(model: &Model) -> Checked {
         Err(failure) if failure.is_outage() || failure.code.starts_with("XX") => {
             Err(format!("a concurrent write failed: {failure}"))
         }
-        Ok(count) if *count != ["0"] => {
-            model.count("writes beside a statement");
-            let expected = run(&model.postgres[user], &sql.postgres).await;
-            compare(&sql.kalam, &outcome, &expected)
-        }
-        // The write has changed nothing. PostgreSQL might wait for a lock instead.
-        _ => Ok(()),
+        Ok(count) if *count != ["0"] => Ok(Some((user, sql, outcome))),
+        _ => Ok(None),
     }
 }
