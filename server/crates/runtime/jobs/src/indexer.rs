@@ -303,7 +303,7 @@ fn record_outcome(job: &Job, outcome: &Result<(), Error>) {
     match outcome {
         Ok(()) => drop(job.finish(JobStatus::Completed, None)),
         Err(Error::IndexNotFound(_) | Error::Locked { .. }) => {
-            drop(job.finish(JobStatus::Cancelled, None))
+            job.finish(JobStatus::Cancelled, None);
         }
         Err(error) => job.fail(error),
     }
