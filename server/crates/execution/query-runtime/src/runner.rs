@@ -258,7 +258,7 @@ impl QueryRunner {
         self.resources.usage()
     }
 
-    pub const fn has_spill_directory(&self) -> bool {
+    pub fn has_spill_directory(&self) -> bool {
         self.resources.has_spill_directory()
     }
 
