@@ -62,6 +62,7 @@ fn row(user: UserRecord, engine: &Engine, now: Timestamp) -> Vec<Value> {
         }
     });
     let link = user.authentication.link();
+    let user_rows = user.user_rows().map(kalam_model::UserRowsSetting::as_str);
     vec![
         text(user.id.as_str()),
         text(user.id.as_str()),
@@ -82,7 +83,7 @@ fn row(user: UserRecord, engine: &Engine, now: Timestamp) -> Vec<Value> {
         Value::Boolean(user.is_email_verified),
         optional_text(user.default_table_type),
         optional_time(user.purged_at),
-        optional_text(user.user_rows().map(kalam_model::UserRowsSetting::as_str)),
+        optional_text(user_rows),
         Value::Boolean(user.role >= Role::Service && !user.is_isolated),
     ]
 }
