@@ -54,7 +54,7 @@ pub(super) async fn evaluate(
         part.env.cte_results = &returned;
         part.env.result_budget = budget;
         part.env.meta.settings.bytes = BytesEncoding::default();
-        let result = evaluate_write(&part, write_set).await?;
+        let result = evaluate_write(&part, write_set, None).await?;
         result.charge(&mut budget);
         returned.push(returned_rows(env, &result, &memory).await?);
     }
@@ -64,7 +64,7 @@ pub(super) async fn evaluate(
         Statement::Select(_) => {
             PendingResult::from_result(read::run(&main.env, main.prepared, main.statement).await?)
         }
-        _ => evaluate_write(&main, write_set).await?,
+        _ => evaluate_write(&main, write_set, None).await?,
     };
     write_set.check_inserted_keys()?;
     for written in &tables {
