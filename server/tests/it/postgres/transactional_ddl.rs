@@ -82,23 +82,23 @@ async fn i26_a_failed_statement_has_no_effect() {
 async fn a_savepoint_restores_definitions_and_pending_writes() {
     let (node, mut client) = start(SETUP).await;
     client
-        .ok("CREATE SHARED TABLE child (id INT PRIMARY KEY, parent INT REFERENCES t DEFERRABLE INITIALLY DEFERRED)")
+        .ok("CREATE SHARED TABLE child (id INT PRIMARY KEY, parent INT REFERENCES t DEFERRABLE INITIALLY DEFERRED, m INT DEFAULT 1)")
         .await;
     for sql in [
-        "BEGIN; INSERT INTO child VALUES (1, 7); SAVEPOINT a",
+        "BEGIN; INSERT INTO child (id, parent) VALUES (1, 7); SAVEPOINT a",
         "INSERT INTO t VALUES (7, 7, 'lost'); ALTER TABLE t DROP COLUMN body; SAVEPOINT b",
         "INSERT INTO t VALUES (8, 8); DROP TABLE child; ROLLBACK TO b",
-        "UPDATE child SET id = 2; ROLLBACK TO a",
+        "UPDATE child SET m = 2; ROLLBACK TO a",
     ] {
         client.ok(sql).await;
     }
     // The child's parent is missing again, and DDL checks deferred foreign keys.
     assert_eq!(client.code("CREATE INDEX ON t (n)").await, "23503");
     client
-        .ok("ROLLBACK TO a; INSERT INTO t VALUES (7, 7, 'kept'); UPDATE child SET id = id + 10; COMMIT")
+        .ok("ROLLBACK TO a; INSERT INTO t VALUES (7, 7, 'kept'); UPDATE child SET m = m + 10; COMMIT")
         .await;
     assert_eq!(ids(&node).await, json!([[1], [2], [7]]));
-    let joined = "SELECT child.id, body FROM child JOIN t ON t.id = parent";
+    let joined = "SELECT m, body FROM child JOIN t ON t.id = parent";
     assert_eq!(client.ok(joined).await, json!([[11, "kept"]]));
     node.stop().await;
 }
@@ -118,7 +118,7 @@ async fn only_its_own_transaction_sees_a_new_table() {
     let listed = "SELECT count(*) FROM pg_class WHERE relname = 'fresh'";
     let row = client.query_one(listed, &[]).await.unwrap();
     assert_eq!(row.get::<_, i64>(0), 1);
-    assert_eq!(other.ok(listed).await, json!([[0]]));
+    assert_eq!(other.ok(listed).await, json!([["0"]]));
     client.batch_execute("COMMIT").await.unwrap();
     assert_eq!(other.ok("SELECT n FROM app.fresh").await, json!([[2]]));
     node.stop().await;
