@@ -17,7 +17,7 @@ fn rows(response: &Value) -> Value {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i13_an_oversized_write_fails_without_reading_the_remaining_rows() {
     let node = TestNode::start_with(&[("KALAMDB_LIMITS_COMMAND_BYTES_MAX", "50000")]).await;
-    let setup = "CREATE TABLE t (id BIGINT PRIMARY KEY, n INT)";
+    let setup = "CREATE SHARED TABLE t (id BIGINT PRIMARY KEY, n INT)";
     node.sql_ok("root", setup).await;
     for first in (1..30_000).step_by(2_000) {
         let series = format!("generate_series({first}, {})", first + 1_999);

@@ -95,9 +95,8 @@ async fn a_large_copy_is_atomic() {
     assert_eq!(client.code("DELETE FROM tree WHERE id = 1").await, "23503");
     let response = client.copy_in(COPY, &tree_rows(), 8_192).await;
     assert_eq!(response["error"]["sqlstate"], "23505", "{response}");
-    client
-        .ok("BEGIN; DELETE FROM leaves; DELETE FROM tree")
-        .await;
+    client.ok("BEGIN; DROP TABLE leaves, tree").await;
+    client.ok(TREE).await;
     let response = client.copy_in(COPY, &tree_rows(), 8_192).await;
     assert_eq!(response["results"][0]["tag"], "COPY 6000", "{response}");
     client.ok("ROLLBACK").await;

@@ -53,7 +53,9 @@ impl SchemaBlock {
         let private = PrivateExecutor::begin(&env, ExistingTables::Rejected).await?;
         let start = private.transaction.savepoint();
         let pending = loop {
-            let env = enter(&env, &private.state);
+            let mut env = enter(&env, &private.state);
+            // An earlier write cannot start again as a rewrite.
+            env.routines.is_top_level = false;
             let replayed = Box::pin(replay::replay(&env, earlier, cache)).await;
             if !private.must_repeat(&start).await? {
                 break replayed?;
