@@ -64,5 +64,5 @@ fn bodies_are_single_steps_and_blocks_test_the_catalog() {
         "DO $$ BEGIN DROP POLICY p ON t; RAISE 'late'; END $$",
     );
     project.check("up", 1, "was rolled back");
-    assert_eq!(project.sql("SELECT policyname FROM pg_policies"), "p");
+    project.sql("DROP POLICY p ON t");
 }

@@ -17,7 +17,7 @@ use super::slow_query_log::StatementTimer;
 use super::{Executor, Outcome};
 use crate::session::Session;
 use crate::statements::transaction::one_request;
-use crate::statements::{agent, all_users, ddl, dispatch, read_barrier};
+use crate::statements::{agent, all_users, ddl, dispatch, read_barrier, schema_transaction};
 
 impl Executor {
     #[inline]
@@ -185,7 +185,11 @@ async fn run_unit(
             return long_polls::write(request.0.sql.len(), Box::pin(running)).await;
         }
         Statement::UseNamespace { name } => {
-            let (namespace, result) = ddl::namespaces::switch(env, name)?;
+            // The session's schema transaction may have created the namespace.
+            let private = session.and_then(Session::private_state);
+            let state = private.as_deref().unwrap_or(env.state);
+            let (namespace, result) =
+                ddl::namespaces::switch(&schema_transaction::enter(env, state), name)?;
             env.namespace = namespace;
             results.push(result);
         }
