@@ -1,4 +1,5 @@
-//! An ALTER TABLE with several changes. They run one at a time, unless one needs a rewrite, which then also makes the others.
+//! An ALTER TABLE with several changes. Changes that only edit the definition share one schema version. If one change needs a
+//! rewrite, that rewrite also makes the others. Otherwise they run one at a time.
 
 use kalam_engine::Table;
 use kalam_query::request::statement_env::StatementEnv;
@@ -6,8 +7,10 @@ use kalam_query_runtime::Error;
 use kalam_sql::parse::constraint::ConstraintChange;
 use kalam_sql::statement::{AlterTable, TableRef};
 
-use super::{Outcome, one_rewrite};
-use crate::statements::ddl::{constraints, tables};
+use super::{
+    Outcome, PlannedChange, default_per_row, next_version, one_rewrite, plan_change, redefined,
+};
+use crate::statements::ddl::{constraints, definition_change, tables};
 
 pub(super) async fn alter(
     env: &StatementEnv<'_>,
@@ -18,6 +21,10 @@ pub(super) async fn alter(
     if needs_rewrite(env, &before, changes) {
         return Box::pin(with_rewrite(env, reference, changes)).await;
     }
+    if let Some(copy) = edited_copy(env, &before, changes)?.filter(|copy| copy.def != before.def) {
+        let altered = definition_change::alter_table(env, next_version(env, &copy)).await?;
+        return Ok(Outcome::Altered(altered));
+    }
     let mut outcome = Outcome::Unchanged("The table is unchanged".to_owned());
     for change in changes {
         let table = tables::target_table(env, reference)?;
@@ -27,6 +34,39 @@ pub(super) async fn alter(
         }
     }
     Ok(outcome)
+}
+
+/// Makes the changes to a copy that keeps the table's schema version. Returns `None` if a change concerns rows or indexes.
+fn edited_copy(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    changes: &[AlterTable],
+) -> Result<Option<Table>, Error> {
+    let mut copy = table.clone();
+    for change in changes {
+        let has_further_steps = match change {
+            AlterTable::Constraint(_) => true,
+            AlterTable::AddColumn { column, .. } => !column.constraints.is_empty(),
+            AlterTable::DropColumn { name, cascades, .. } => {
+                *cascades || constraints::is_indexed(&copy, name)
+            }
+            AlterTable::SetOptions(options) => options.owner_column.is_some(),
+            _ => false,
+        };
+        if has_further_steps || super::rewrites(env, &copy, change)? {
+            return Ok(None);
+        }
+        let PlannedChange::Changed { mut def, check } = plan_change(env, &copy, change)? else {
+            continue;
+        };
+        let added = def.column(copy.def.next_column);
+        if check.is_some() || added.map(default_per_row::is_needed).transpose()? == Some(true) {
+            return Ok(None);
+        }
+        def.schema_version = table.def.schema_version;
+        copy = redefined(copy, *def);
+    }
+    Ok(Some(copy))
 }
 
 /// A change that is invalid for the stored table may be valid after an earlier change, so its error is left to the later steps.
