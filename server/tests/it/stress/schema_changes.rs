@@ -197,7 +197,7 @@ async fn migrate_without_commit(stress: &Stress) -> Checked {
     let (prices, database) = (stress.prices.lock().await, &stress.database);
     let endings = [
         ("ROLLBACK", Value::Null),
-        ("DROP TABLE missing; COMMIT", json!("NOT_FOUND")),
+        ("DROP TABLE missing; COMMIT", json!("TABLE_NOT_FOUND")),
     ];
     for (ending, code) in endings {
         let table = stress.pick(&TABLES);
