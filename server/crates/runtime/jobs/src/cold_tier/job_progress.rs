@@ -360,7 +360,10 @@ impl RunningJob {
         if !self.has_only_postponed() {
             self.job.update(|info| info.progress = self.progress());
         } else if !self.postponed.is_empty() {
-            self.job.update(|info| info.status = JobStatus::Retrying);
+            // A job that waits only for a locked table has no error. It stays running, so that its statement waits too.
+            if self.job.read(|info| info.error.is_some()) {
+                self.job.update(|info| info.status = JobStatus::Retrying);
+            }
         } else if let Some((peers, work)) = peers.zip(self.cluster_work.take()) {
             self.is_waiting_for_nodes = true;
             let (job, task_peers) = (self.job.clone(), Arc::clone(peers));
