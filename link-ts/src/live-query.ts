@@ -225,6 +225,14 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
     }
   }
 
+  /** @internal A caller that has only awaited `ready()` gets the first error as a rejection, and may never close the query. */
+  get waitsForSchema(): boolean {
+    return (
+      this.#reader !== undefined ||
+      this.#listeners.size + this.#editListeners.size > 0
+    );
+  }
+
   /** @internal Applies an event from the core. */
   handleEvent(parsed: SubscriptionCoreEvent, json: string): void {
     const event = exactEvent(parsed, json, this.#reader);

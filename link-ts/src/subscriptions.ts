@@ -70,6 +70,8 @@ interface Entry {
   setStopped(error: KalamError): void;
   /** Returns whether the initial snapshot is still pending. */
   isLoading(): boolean;
+  /** Returns whether the subscription stays open if it does not fit the schema. */
+  waitsForSchema(): boolean;
   /** Notifies the reader that no more events will arrive. */
   close(): void;
   /** Removes the abort listener. */
@@ -112,6 +114,7 @@ export class Subscriptions {
       // The subscription is only paused, which the `offline` event has already reported.
       setStopped: () => {},
       isLoading: () => false,
+      waitsForSchema: () => false,
       close,
     });
     this.#begin(entry, (host) =>
@@ -148,6 +151,7 @@ export class Subscriptions {
       setFailure: (error) => query.setFailure(error),
       setStopped: (error) => query.setFailure(error),
       isLoading: () => query.status === "loading",
+      waitsForSchema: () => query.waitsForSchema,
       close: () => {
         if (query.isClosed) return;
         query.close();
@@ -222,9 +226,13 @@ export class Subscriptions {
   }
 
   /** Routes an event from the core to its subscription. */
-  handleEvent(event: SubscriptionCoreEvent, json: string): void {
-    const entry = this.#entries.get(event.id);
+  handleEvent(received: SubscriptionCoreEvent, json: string): void {
+    const entry = this.#entries.get(received.id);
     if (!entry) return;
+    const event: SubscriptionCoreEvent =
+      received.type === "suspended" && !entry.waitsForSchema()
+        ? { ...received, type: "ended" }
+        : received;
     entry.handleEvent(event, json);
     if (event.type !== "ended" || !this.#unregister(event.id)) return;
     // When the server closes a subscription, the core keeps its rows until it is unsubscribed.

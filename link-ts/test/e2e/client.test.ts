@@ -367,6 +367,14 @@ describe("live queries", () => {
     expect(live.status).toBe("failed");
   });
 
+  test("a live query with a listener waits for its missing table", async () => {
+    await using live = client.live("SELECT * FROM chat.later");
+    live.onRows(() => {});
+    await expect(live.ready()).rejects.toMatchObject({ code: "NOT_FOUND" });
+    await client.query("CREATE TABLE chat.later (id INT PRIMARY KEY)");
+    await until(() => live.status === "live", "the new table");
+  });
+
   test("events match the protocol", async () => {
     for (let id = 500n; id < 505n; id += 1n)
       await client.insert("chat.messages", { id, room: "events", body: "" });
