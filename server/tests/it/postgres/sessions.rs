@@ -36,7 +36,8 @@ async fn set_role_has_exactly_the_permissions_of_the_user() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn set_role_impersonates_with_policies_and_an_audit_record() {
-    let (node, mut root) = start("CREATE SHARED TABLE t (id INT PRIMARY KEY, owner TEXT DEFAULT CURRENT_USER()); CREATE POLICY own ON t USING (owner = CURRENT_USER()); INSERT INTO t (id) VALUES (1); STORAGE FLUSH TABLE t").await;
+    let (node, mut root) = start("CREATE SHARED TABLE t (id INT PRIMARY KEY, owner TEXT DEFAULT CURRENT_USER()); CREATE POLICY own ON t USING (owner = CURRENT_USER()); INSERT INTO t (id) VALUES (1)").await;
+    root.ok("STORAGE FLUSH TABLE t").await;
     for (user, role) in [("service", "service"), ("alice", "user"), ("none", "user")] {
         node.create_user(user, role).await;
     }
