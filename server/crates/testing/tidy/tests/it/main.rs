@@ -101,7 +101,7 @@ fn every_invariant_has_a_test_named_after_it() {
         .collect();
     assert_eq!(
         stated,
-        (1..=25).collect(),
+        (1..=26).collect(),
         "docs/internals/invariants.md states each invariant as `- **In** …`"
     );
 
