@@ -107,8 +107,9 @@ async fn an_import_is_limited_like_one_statement() {
         ("KALAMDB_LIMITS_TRANSACTION_MEMORY_PER_USER_BYTES", "100000"),
     ])
     .await;
-    let mut client = PgClient::open(&node, "root").await;
-    client.ok(TABLE).await;
+    node.sql_ok("root", TABLE).await;
+    node.create_user("importer", "service").await;
+    let mut client = PgClient::open(&node, "importer").await;
     let rows = |count| String::from_iter((0..count).map(|id| format!("{id}\ttext\n")));
     for count in [10_000, 20_000] {
         let response = client

@@ -72,7 +72,8 @@ async fn memory_is_limited_per_user_and_per_server() {
 async fn the_write_limit_counts_all_statements_that_were_not_rolled_back() {
     let node = TestNode::start_with(&[("KALAMDB_LIMITS_COMMAND_BYTES_MAX", "100000")]).await;
     node.sql_ok("root", SETUP).await;
-    let mut a = begin(&node, "root").await;
+    node.create_user("alice", "user").await;
+    let mut a = begin(&node, "alice").await;
     a.ok("SAVEPOINT empty").await;
     a.ok(&insert(1, 60_000)).await;
     assert_eq!(a.code(&insert(2, 60_000)).await, "STATEMENT_TOO_LARGE");
