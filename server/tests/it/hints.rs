@@ -5,7 +5,7 @@ use crate::harness::TestNode;
 #[tokio::test]
 async fn errors_name_the_next_step() {
     let node = TestNode::start().await;
-    node.sql_ok("root", "CREATE NAMESPACE shop; CREATE SHARED TABLE shop.orders (id INT PRIMARY KEY); CREATE TABLE t (id INT PRIMARY KEY, a TEXT, at TIMESTAMP); CREATE TABLE files (id INT PRIMARY KEY, f FILE); INSERT INTO t (id) VALUES (7)").await;
+    node.sql_ok("root", "CREATE NAMESPACE shop; CREATE SHARED TABLE shop.orders (id INT PRIMARY KEY); CREATE TABLE t (id INT PRIMARY KEY, a TEXT, at TIMESTAMP); CREATE STREAM TABLE events (id INT PRIMARY KEY) WITH (TTL_SECONDS = 60); INSERT INTO t (id) VALUES (7)").await;
     let add_column = r#"ALTER TABLE shop.orders ADD COLUMN "dueDate" DATE"#;
     node.sql_ok("root", add_column).await;
     for (sql, advice) in [
@@ -60,11 +60,11 @@ async fn errors_name_the_next_step() {
             "ALTER COLUMN id TYPE BIGINT",
         ),
         (
-            "ALTER TABLE files ALTER id TYPE BIGINT",
+            "ALTER TABLE events ALTER id TYPE BIGINT",
             "EXECUTE FOR ALL USERS",
         ),
         (
-            "ALTER TABLE files DROP CONSTRAINT files_pkey",
+            "ALTER TABLE events DROP CONSTRAINT events_pkey",
             "EXECUTE FOR ALL USERS",
         ),
         ("ALTER TABLE t SET SCHEMA shop", "EXECUTE FOR ALL USERS"),

@@ -99,10 +99,14 @@ impl Shape {
         let id_at = |at: &usize| def.columns[*at].id;
         let (kept, added): (Vec<_>, Vec<_>) =
             (0..def.columns.len()).partition(|at| former.iter().any(|own| own.id == id_at(at)));
-        let is_newly_protected = |at: &usize| {
-            then.is_some_and(|then| user.may_update(then, id_at(at)))
-                && !user.may_update(def, id_at(at))
+        // The permissions before a rewrite are unknown. Only a trigger can have changed a column that was protected then.
+        let first = history.iter().find(|own| own.options.replaces.is_none())?;
+        let was_updatable = |id| match then {
+            Some(then) => user.may_update(then, id),
+            None => is_rewritten && (first.triggers.is_empty() || user.may_update(first, id)),
         };
+        let is_newly_protected =
+            |at: &usize| was_updatable(id_at(at)) && !user.may_update(def, id_at(at));
         let position = |own: &ColumnDef| (own.clone(), def.position_of(own.id));
         Some(Self {
             table: Arc::clone(table),

@@ -49,10 +49,11 @@ fn rename_in_definitions(
     (from, to): (&str, &str),
 ) -> Result<(), Error> {
     let (catalog, mut new) = (Arc::clone(&builder.catalog), old.clone());
+    let position = find_label(old, from)?;
     if old.labels.iter().any(|label| label == to) {
         return Err(Error::already_exists("enum label", to));
     }
-    to.clone_into(&mut new.labels[find_label(old, from)?]);
+    to.clone_into(&mut new.labels[position]);
     store(builder, &old.id, new)?;
     for table in &mut builder.change.tables {
         for column in &mut table.columns {
