@@ -154,6 +154,17 @@ async fn writers_and_ddl_wait_for_a_schema_transaction_and_readers_do_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_serializable_schema_transaction_locks_the_table_of_all_users() {
+    let (node, mut holder) = start("CREATE USER TABLE notes (id INT PRIMARY KEY)").await;
+    let count = "BEGIN ISOLATION LEVEL SERIALIZABLE; CREATE SCHEMA app; SELECT count(*) FROM all_users('notes')";
+    assert_eq!(holder.ok(count).await, json!([["0"]]));
+    let mut other = PgClient::open(&node, "root").await;
+    let insert = "SET lock_timeout = 50; INSERT INTO notes VALUES (1)";
+    assert_eq!(other.code(insert).await, "55P03");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ddl_fails_if_an_earlier_result_of_its_transaction_has_changed() {
     let (node, mut client) = start(SETUP).await;
     client

@@ -65,9 +65,10 @@ impl CallReplacer<'_> {
         }
         let table =
             table_lookup::per_user_table(&scope.catalog, scope.caller, self.namespace, reference)?;
-        // The commit would have to carry one read for each account, and could not detect a new account.
+        // The commit would have to carry one read for each account, and could not detect a new account. A schema
+        // transaction locks the table instead.
         let log = scope.snapshot.read_log();
-        if log.is_some_and(|log| log.tracks_everything()) {
+        if log.is_some_and(|log| log.tracks_everything()) && !scope.snapshot.is_private() {
             return Err(Error::Unsupported {
                 what: "`all_users` in a transaction that is SERIALIZABLE or has used FOR UPDATE"
                     .to_owned(),
