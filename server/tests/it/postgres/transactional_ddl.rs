@@ -165,6 +165,19 @@ async fn a_serializable_schema_transaction_locks_the_table_of_all_users() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_foreign_key_locks_the_table_that_it_references() {
+    let (node, mut holder) = start(SETUP).await;
+    let child = "CREATE SHARED TABLE u (id INT PRIMARY KEY); INSERT INTO u VALUES (1)";
+    holder.ok(child).await;
+    let add = "BEGIN; ALTER TABLE u ADD FOREIGN KEY (id) REFERENCES t";
+    holder.ok(add).await;
+    let mut other = PgClient::open(&node, "root").await;
+    let delete = "SET lock_timeout = 50; DELETE FROM t WHERE id = 1";
+    assert_eq!(other.code(delete).await, "55P03");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ddl_fails_if_an_earlier_result_of_its_transaction_has_changed() {
     let (node, mut client) = start(SETUP).await;
     client

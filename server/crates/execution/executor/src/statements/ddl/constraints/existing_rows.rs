@@ -29,6 +29,10 @@ pub(crate) async fn check(
     let mut columns = Vec::from_iter(ids.filter_map(|id| def.position_of(*id)));
     columns.sort_unstable();
     let (test, deadline) = (RowTest::of(&constraint.rule, def, &catalog)?, env.deadline);
+    if let RowTest::HasParent(parent, _) = &test {
+        // A key lookup does not note its table. Without the lock, a parent could be deleted before the commit.
+        snapshot.note_use_of(*parent);
+    }
     let search = AllSlicesSearch {
         snapshot,
         layouts: Arc::clone(&table.layouts),
