@@ -203,6 +203,25 @@ async fn a_cluster_drops_the_staging_table_of_a_dead_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_open_transaction_keeps_its_serial_number_through_a_rewrite() {
+    let node = TestNode::start().await;
+    let mut client = PgClient::open(&node, "root").await;
+    client
+        .ok("CREATE SHARED TABLE t (id SERIAL PRIMARY KEY, n INT)")
+        .await;
+    client.ok("BEGIN").await;
+    let id = client.ok("INSERT INTO t (n) VALUES (1) RETURNING id").await;
+    node.sql_ok("root", "ALTER TABLE t ALTER n TYPE SMALLINT")
+        .await;
+    client.ok("COMMIT").await;
+    client.ok("INSERT INTO t (n) VALUES (2)").await;
+    assert_eq!(client.ok("SELECT id FROM t WHERE n = 1").await, id);
+    let unique = "BEGIN; UPDATE t SET n = 3; CREATE UNIQUE INDEX ON t (n)";
+    assert_eq!(client.code(unique).await, "23505");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rewrite_keeps_cold_rows_cold_and_its_writes_small() {
     let node = TestNode::start().await;
     node.create_user("ann", "user").await;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kalam_model::{ColumnDef, ColumnId, TableDef, TableNumber, Timestamp};
+use kalam_model::{ColumnDef, ColumnId, TableDef, TableNumber, TableReplacement, Timestamp};
 use kalam_sql::IdSource;
 use kalam_state::{Error, FreshIds};
 use parking_lot::Mutex;
@@ -88,6 +88,9 @@ impl IdGenerator {
         count: usize,
     ) -> Result<Vec<i64>, Error> {
         let kind = IdKind::Serial(table.number, column.id);
+        if table.options.rewrites.is_some() {
+            self.follow_rewrite(table, column.id);
+        }
         let missing = count.saturating_sub(self.recorded_left(kind));
         let mut new = self
             .engine
@@ -99,6 +102,26 @@ impl IdGenerator {
             i64::try_from(self.draw(kind, generate)).expect("a serial number fits its column")
         };
         Ok((0..count).map(draw).collect())
+    }
+
+    /// Lets a replay repeat the numbers that it drew from the table's predecessor, if the rewrite has continued after them.
+    fn follow_rewrite(&self, table: &TableDef, column: ColumnId) -> Option<()> {
+        let (recording, start) = (self.recording.as_ref()?, table.serial_start(column));
+        let catalog = self.engine.catalog();
+        let staging = catalog.table_by_number(table.number)?.history.first()?;
+        let old = IdKind::Serial(staging.options.replaces?, column);
+        let mut recording = recording.lock();
+        let numbers = recording.ids.0.get(&old)?;
+        // A statement that has drawn from both tables must not get a number twice.
+        let is_unused = !recording.drawn.contains_key(&old)
+            && start.restart_version == TableReplacement::FILLED_VERSION + 1
+            && numbers
+                .iter()
+                .all(|number| *number < u128::from(start.next));
+        let numbers = is_unused.then(|| numbers.clone())?;
+        let new = IdKind::Serial(table.number, column);
+        recording.ids.0.entry(new).or_insert(numbers);
+        Some(())
     }
 
     /// Returns the number of recorded ids of this kind that this run has not drawn yet.

@@ -13,6 +13,7 @@ use kalam_model::{
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
+use kalam_query_runtime::error::constraint::ConstraintError;
 use kalam_query_runtime::names::table_lookup;
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_query_runtime::system::indexes;
@@ -223,9 +224,16 @@ pub(super) async fn wait_until_ready(
     if index.state == IndexState::Ready {
         Ok(())
     } else if engine.is_private() {
-        Ok(env
-            .with_deadline(Box::pin(engine.build_index(index)))
-            .await??)
+        let building = Box::pin(engine.build_index(index));
+        env.with_deadline(building)
+            .await?
+            .map_err(|error| match error {
+                kalam_engine::Error::NotUnique { .. } => {
+                    let (name, cause) = (index.name.clone(), error.to_string());
+                    ConstraintError::NotUnique { name, cause }.into()
+                }
+                other => other.into(),
+            })
     } else if engine.cluster().is_some() {
         forwarding::wait_for_index(env, table, index).await
     } else {

@@ -4,11 +4,9 @@ use std::sync::Arc;
 
 use kalam_engine::Error::Conflict;
 use kalam_engine::{Catalog, Table};
-use kalam_link_core::ErrorCode;
 use kalam_model::{Constraint, ConstraintRule, ConstraintState, ForeignKey, IndexDef, IndexOrigin};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
-use kalam_query_runtime::error::constraint::ConstraintError;
 use kalam_sql::parse::constraint::{NewConstraint, NewRule};
 use kalam_sql::statement::TableRef;
 
@@ -69,13 +67,7 @@ pub(super) async fn add_unique(
     let mut index = definition::unique_index(env, table, columns)?;
     index.name = names_for(&env.state.engine.catalog(), table, new)?.of_unique(new, columns);
     let index = create_index(env, table, index).await?;
-    match indexes::wait_until_ready(env, &table.def.id, &index).await {
-        Err(error) if error.code() == ErrorCode::ConstraintViolation => {
-            let (name, cause) = (index.name, error.to_string());
-            Err(ConstraintError::NotUnique { name, cause }.into())
-        }
-        built => built,
-    }
+    indexes::wait_until_ready(env, &table.def.id, &index).await
 }
 
 /// Adds a CHECK constraint or a foreign key.
