@@ -160,7 +160,7 @@ async fn export_once(args: &Args, client: &Client, started: Instant) -> Result<R
     Ok(report(&location, rows, started, Completion::Complete))
 }
 
-/// Converts the error of the query. The server's hint about other users' rows starts with advice for writes.
+/// Converts the error of the query. The server's hint about other users' rows is mostly advice for writes.
 fn rejection(error: LinkError) -> Error {
     let table = error.hint().and_then(|hint| {
         let (_, rest) = hint.split_once("read all rows from all_users('")?;

@@ -135,6 +135,8 @@ async fn a_connection_chooses_its_own_rows() {
                 socket.ok("ROLLBACK").await;
             }
             assert_eq!(socket.code("COPY t TO STDOUT").await, "INVALID_SQL");
+            let setval = "SELECT setval('t_id_seq', (SELECT max(id) FROM t))";
+            assert_eq!(socket.code(setval).await, "INVALID_SQL");
             socket.ok("SELECT id FROM t").await;
             socket.ok("SET kalam.user_rows = own").await;
             socket.ok("BEGIN").await;
@@ -144,6 +146,10 @@ async fn a_connection_chooses_its_own_rows() {
             socket.ok("RESET kalam.user_rows").await;
         }
         assert_eq!(socket.code("DELETE FROM t").await, "INVALID_SQL");
+        socket.ok("BEGIN MIGRATION").await;
+        let guard = "DO $$ BEGIN IF EXISTS (SELECT 1 FROM t) THEN RAISE EXCEPTION 'not empty'; END IF; END $$";
+        assert_eq!(socket.code(guard).await, "INVALID_SQL");
+        socket.ok("ROLLBACK").await;
     }
     let total = "SELECT count(*)::INT FROM all_users('t')";
     assert_eq!(root_rows(&node, total).await, json!([[2]]));

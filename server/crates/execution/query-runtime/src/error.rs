@@ -644,7 +644,7 @@ impl Error {
             Self::Conflict => Some("try again".to_owned()),
             Self::ResultChanged => Some("run the whole transaction again".to_owned()),
             Self::OtherUsersRows { table } => Some(format!(
-                "write for everyone with EXECUTE FOR ALL USERS (…), or outside routines and WITH with kalam.user_rows = 'all', and read all rows from all_users('{table}'); for your own rows, \
+                "read all rows from all_users('{table}'); to change a per-user table for everyone, use EXECUTE FOR ALL USERS (…), or a statement of its own with kalam.user_rows = 'all'; for your own rows, \
                  use EXECUTE AS USER, or ALTER USER … SET kalam.user_rows = 'own'"
             )),
             Self::ScanConflict { table } => Some(format!(
@@ -671,7 +671,7 @@ impl Error {
                 kalam_engine::Error::StatementTooLarge { .. }
                 | kalam_engine::Error::Topic(TopicRejection::MessagesTooLarge),
             ) => Some(
-                "write fewer rows per statement: repeat DELETE … LIMIT or UPDATE … LIMIT, or delete all rows with TRUNCATE"
+                "write fewer rows per statement: repeat DELETE … LIMIT or UPDATE … LIMIT, or delete all rows with TRUNCATE; an administrator's write can have any size as a statement of its own, outside routines, DO and WITH"
                     .to_owned(),
             ),
             Self::NotRewritable { hint, .. } => Some((*hint).to_owned()),

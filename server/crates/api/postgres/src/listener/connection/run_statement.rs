@@ -252,9 +252,13 @@ impl Connection {
 
     async fn run_setval(&mut self, setval: &SetvalQuery) -> Result<Rows, Error> {
         let (query, mut calls) = (Statement::new(&setval.arguments, None)?, Vec::new());
-        let mut rows = self
+        // A counter serves all users, so the maximum of the caller's rows would be too low.
+        self.transaction.is_exporting = true;
+        let rows = self
             .run(&query, &[], Position::BeforeOthers, Fetch::InParts)
-            .await?;
+            .await;
+        self.transaction.is_exporting = false;
+        let mut rows = rows?;
         let literal = |value: Option<&str>| value.map_or_else(|| "NULL".to_owned(), quote::literal);
         rows.send(&mut self.client, 2, |_, row| {
             calls.push(setval.call(&literal(row[0].as_deref()), &literal(row[1].as_deref())));

@@ -22,7 +22,7 @@ use crate::protocol::{Error, Severity};
 #[derive(Default)]
 pub(super) struct Transaction {
     pub is_explicit: bool,
-    /// Whether the query of a COPY TO is starting.
+    /// Whether the query of a COPY TO, or of the arguments of `setval`, is starting.
     pub is_exporting: bool,
     pub has_failed: bool,
     pub has_run_query: bool,

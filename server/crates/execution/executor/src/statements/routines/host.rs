@@ -111,7 +111,12 @@ impl<'t> Host<'t> {
         prepared: &Prepared,
         wanted: Wanted,
     ) -> Result<Rows, Error> {
-        if let (true, query @ Statement::Select(_)) = (self.may_write, &prepared.parsed.statement) {
+        // In a migration, even a routine that only reads can be the guard of a later statement.
+        if let query @ Statement::Select(_) = &prepared.parsed.statement
+            && (self.may_write
+                || env.state.engine.is_private()
+                || all_users::own_rows::means_all_users(&env)?)
+        {
             all_users::own_rows::check(&env, prepared, query)?;
         }
         let notice_env = self.reports_missed_rows.then(|| Box::new(env.clone()));
