@@ -47,7 +47,12 @@ pub async fn apply(
     for migration in migrations {
         let mut next = records.of(migration).next_step();
         if let Some(start) = next {
-            announce(migration, start, notices);
+            let name = &migration.name;
+            match start {
+                0 => print(&format!("Applying {name}")),
+                _ => print(&format!("Resuming {name} after statement {start}")),
+            }
+            print_warnings(migration, start, notices);
         }
         while let Some(start) = next {
             let part = Part::new(history, migration, start)?;
@@ -108,7 +113,8 @@ pub async fn dry_run(
         let Some(start) = records.of(migration).next_step() else {
             continue;
         };
-        announce(migration, start, Notices::Show);
+        print(&format!("Trying {}", migration.name));
+        print_warnings(migration, start, Notices::Show);
         files += 1;
         for step in migration.steps.iter().skip(start) {
             if step.runs_alone {
@@ -228,13 +234,8 @@ async fn read_checked(history: &History<'_>, migrations: &[Migration]) -> Result
     Ok(records)
 }
 
-/// Prints the name of a file that runs from the step at the index `start`, and the warnings about its steps.
-fn announce(migration: &Migration, start: usize, notices: Notices) {
-    let name = &migration.name;
-    match start {
-        0 => print(&format!("Applying {name}")),
-        _ => print(&format!("Resuming {name} after statement {start}")),
-    }
+/// Prints the warnings about a file that runs from the step at the index `start`.
+fn print_warnings(migration: &Migration, start: usize, notices: Notices) {
     if migration.steps_with_down.len() > migration.steps.len() {
         print("Skipping the file's down section.");
     }

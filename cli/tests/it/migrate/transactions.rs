@@ -60,6 +60,7 @@ fn a_dry_run_reports_each_statement_and_changes_nothing() {
         "DELETE FROM notes WHERE stars = 2;\n-- kalam:no-transaction\nCREATE USER 'bob' WITH INTERNAL",
     );
     for part in [
+        "Trying 1.sql",
         "migrations/1.sql:2: Updated 2 row(s)",
         "migrations/2.sql:1: Deleted 1 row(s)",
         "Skipping migrations/2.sql:3",
