@@ -178,6 +178,29 @@ async fn a_new_foreign_key_locks_the_table_that_it_references() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_writes_of_triggers_and_those_before_ddl_lock_their_parents() {
+    let (node, mut other) = start(SETUP).await;
+    other
+        .ok("CREATE SHARED TABLE child (id INT PRIMARY KEY, parent INT REFERENCES t);
+            CREATE SHARED TABLE source (id INT PRIMARY KEY);
+            CREATE FUNCTION copy_row() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO child VALUES (NEW.id, 1); RETURN NEW; END $$;
+            CREATE TRIGGER copies AFTER INSERT ON source FOR EACH ROW EXECUTE FUNCTION copy_row();
+            SET lock_timeout = 50")
+        .await;
+    let mut holder = PgClient::open(&node, "root").await;
+    for sql in [
+        "BEGIN; CREATE SCHEMA app; INSERT INTO source VALUES (1)",
+        "BEGIN; INSERT INTO child VALUES (1, 1); CREATE SCHEMA app",
+    ] {
+        holder.ok(sql).await;
+        let code = other.code("DELETE FROM t WHERE id = 1").await;
+        assert_eq!(code, "55P03", "{sql}");
+        holder.ok("ROLLBACK").await;
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ddl_fails_if_an_earlier_result_of_its_transaction_has_changed() {
     let (node, mut client) = start(SETUP).await;
     client

@@ -1,6 +1,6 @@
 //! Runs statements on the private engine of a schema transaction, and locks the tables that they use (I26).
 //!
-//! A statement first locks the tables that it names. If it has used another table, for example through a trigger or a policy,
+//! A statement first locks the tables that it names. If it has used another table, for example through a subquery or a policy,
 //! it is rolled back, locks that table too, and runs again. `transaction::schema_block` adds the state of a transaction block.
 
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use kalam_engine::cluster::BoxFuture;
-use kalam_engine::{SchemaSavepoint, SchemaTransaction};
+use kalam_engine::{Catalog, SchemaSavepoint, SchemaTransaction};
 use kalam_model::{LockHolder, TableNumber};
 use kalam_query::prepared::statement_cache::Prepared;
 use kalam_query::request::idempotency::RequestKey;
@@ -26,6 +26,7 @@ use kalam_sql::parse::routine::RoutineStatement;
 use kalam_sql::statement::{AlterTable, ColumnSource, Statement};
 
 use super::dml::{self, Step};
+use super::routines::Reach;
 use super::{ddl, dispatch};
 
 /// A schema transaction, with the executor state that sees its definitions and rows. Dropping it is the rollback.
@@ -76,7 +77,7 @@ impl PrivateExecutor {
         key: Option<&RequestKey>,
     ) -> Result<StatementResult, Error> {
         let (env, statement) = (&step.env, step.statement);
-        self.lock_named_tables(env, statement).await?;
+        self.lock_tables_of(step).await?;
         let savepoint = self.transaction.savepoint();
         loop {
             let running: BoxFuture<'_, _> = if statement.as_write().is_some() {
@@ -95,16 +96,15 @@ impl PrivateExecutor {
         }
     }
 
-    /// Returns whether the snapshot has moved.
-    pub async fn lock_named_tables(
-        &self,
-        env: &StatementEnv<'_>,
-        statement: &Statement,
-    ) -> Result<bool, Error> {
+    /// Locks the tables that a step names, or reaches through routines. Returns whether the snapshot has moved.
+    pub async fn lock_tables_of(&self, step: &Step<'_>) -> Result<bool, Error> {
         if self.existing_tables != ExistingTables::Locked {
             return Ok(false);
         }
-        let tables = named_tables(env, statement);
+        let (catalog, mut tables) = (step.env.catalog(), named_tables(&step.env, step.statement));
+        for access in Reach::of(&step.env, step.prepared).accesses() {
+            tables.extend((access.tables()).filter_map(|id| Some(catalog.table(id)?.def.number)));
+        }
         Ok(self.transaction.lock_tables(tables).await?)
     }
 
@@ -228,18 +228,22 @@ pub(crate) fn named_tables(env: &StatementEnv<'_>, statement: &Statement) -> BTr
         other => (Vec::from_iter(other.written_table()), None),
     };
     let (catalog, mut tables) = (env.catalog(), BTreeSet::new());
-    let keys = catalog.foreign_keys();
     for name in changed {
         let id = table_lookup::table_id(&env.namespace, name);
         if let Some(table) = id.and_then(|id| catalog.table(&id)) {
-            let number = table.def.number;
-            tables.insert(number);
-            tables.extend(keys.of(number).iter().map(|link| link.parent_number()));
-            tables.extend((keys.referencing(number).iter()).map(|link| link.child_number()));
+            tables.extend(with_linked_tables(&catalog, table.def.number));
         }
     }
     let read = query.and_then(|query| visibility::sources(&catalog, query, &env.namespace));
     let read = read.iter().flatten().filter_map(|id| catalog.table(id));
     tables.extend(read.map(|table| table.def.number));
+    tables
+}
+
+/// Returns a table with its parents and children, which the checks of its foreign keys read.
+pub(crate) fn with_linked_tables(catalog: &Catalog, table: TableNumber) -> Vec<TableNumber> {
+    let (keys, mut tables) = (catalog.foreign_keys(), vec![table]);
+    tables.extend(keys.of(table).iter().map(|link| link.parent_number()));
+    tables.extend((keys.referencing(table).iter()).map(|link| link.child_number()));
     tables
 }

@@ -34,7 +34,7 @@ use kalam_store::read_log::LockKey;
 use super::commit::{self, Attempt};
 use super::dml::{self, PendingResult, Step};
 use super::routines::{self, triggers};
-use super::{all_users, ddl};
+use super::{all_users, ddl, schema_transaction};
 use kept_view::KeptView;
 
 /// The memory that a savepoint can pin in the overlay.
@@ -420,6 +420,15 @@ impl Transaction {
             let encoded: usize = sealed.writes.iter().map(TableWrite::encoded_bytes).sum();
             budget = earlier;
             budget.add(WriteCommand::default().encoded_bytes() + encoded)?;
+        }
+        // The overlay checks keys without a reader that would report these tables to a schema transaction.
+        let snapshot = view.overlay.snapshot();
+        if snapshot.is_private() {
+            for write in &sealed.writes {
+                for table in schema_transaction::with_linked_tables(&view.catalog, write.table) {
+                    snapshot.note_use_of(table);
+                }
+            }
         }
         view.record_truncations(&sealed.writes, &mut self.truncations)?;
         let checks = match self.checks {

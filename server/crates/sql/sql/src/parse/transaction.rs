@@ -70,7 +70,7 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<Statement>
         return Err(Error::unsupported_with_hint(words, hint));
     }
     if input.is("LOCK") {
-        let hint = "transactions take no locks: use BEGIN ISOLATION LEVEL SERIALIZABLE";
+        let hint = "remove it: a transaction with DDL locks its tables by itself, and any other can use BEGIN ISOLATION LEVEL SERIALIZABLE";
         return Err(Error::unsupported_with_hint("LOCK", hint));
     }
     let control = Statement::TransactionControl;

@@ -126,7 +126,7 @@ impl SchemaBlock {
         let state = Arc::clone(&self.private.state);
         let env = enter(&step.env, &state);
         self.prepare_exclusive(&env).await?;
-        self.private.lock_named_tables(&env, step.statement).await?;
+        self.private.lock_tables_of(&Step { env, ..*step }).await?;
         Ok(())
     }
 
@@ -149,8 +149,7 @@ impl SchemaBlock {
 
     /// Runs a query, or a write that stays pending.
     async fn run_pending(&mut self, step: &Step<'_>) -> Result<StatementResult, Error> {
-        let locking = self.private.lock_named_tables(&step.env, step.statement);
-        if locking.await? {
+        if self.private.lock_tables_of(step).await? {
             self.refresh_view()?;
         }
         loop {
