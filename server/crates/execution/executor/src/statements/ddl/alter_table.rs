@@ -122,6 +122,8 @@ async fn alter(
             check_new_identifier(&new.name)?;
             let column = column_definition::define(env, table.def.next_column, new)?;
             if default_per_row::is_needed(&column)? && finds_null(env, table, column.id).await? {
+                // An invalid column, such as one whose default calls an unknown function, is reported first.
+                plan_change(env, table, change)?;
                 default_per_row::check_possible(table, &column)?;
                 return Box::pin(one_rewrite::alter(env, table, &[change])).await;
             }

@@ -50,7 +50,13 @@ pub(crate) fn create_sequence(input: &mut TokenReader<'_>) -> Result<Statement, 
 
 /// Parses the rest of `ALTER SEQUENCE`.
 pub(crate) fn alter_sequence(input: &mut TokenReader<'_>) -> Result<Statement, Error> {
+    input.if_exists();
     let sequence = input.table(NAME)?;
+    if TYPES.into_iter().any(|(words, ..)| input.eat(words)) {
+        let notice = "AS has no effect, because a sequence always has the type of its column";
+        input.notices.push(notice.to_owned());
+        return Ok(Statement::NoEffect(Vec::new()));
+    }
     owned_by(input, sequence)
 }
 
