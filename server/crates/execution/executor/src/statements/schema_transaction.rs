@@ -234,6 +234,16 @@ pub(crate) fn named_tables(env: &StatementEnv<'_>, statement: &Statement) -> BTr
             tables.extend(with_linked_tables(&catalog, table.def.number));
         }
     }
+    // A lost group's rows cannot be locked. DDL then fails only if it turns out to read them.
+    let may_read_no_rows = matches!(
+        statement,
+        Statement::AlterTable { .. } | Statement::DropTable { .. }
+    );
+    if may_read_no_rows && !env.state.engine.lost_groups().is_empty() {
+        tables.retain(|number| {
+            (catalog.table_by_number(*number)).is_some_and(|table| table.def.has_one_scope())
+        });
+    }
     let read = query.and_then(|query| visibility::sources(&catalog, query, &env.namespace));
     let read = read.iter().flatten().filter_map(|id| catalog.table(id));
     tables.extend(read.map(|table| table.def.number));
