@@ -51,6 +51,22 @@ async fn every_part_reads_the_rows_from_before_the_statement() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backfill_of_any_size_leaves_room_for_ddl_and_a_history_row() {
+    let node = TestNode::start_with(&[("KALAMDB_LIMITS_COMMAND_BYTES_MAX", "8000")]).await;
+    let setup = "CREATE SHARED TABLE t (id INT PRIMARY KEY, name TEXT); CREATE SHARED TABLE history (id INT PRIMARY KEY);
+        INSERT INTO t SELECT value, 'x' FROM generate_series(1, 120)";
+    node.sql_ok("root", setup).await;
+    for count in (50..=110).step_by(2) {
+        let migration = format!(
+            "BEGIN; UPDATE t SET name = repeat('y', 70) WHERE id <= {count}; ALTER TABLE t ALTER name SET NOT NULL;
+            INSERT INTO history VALUES ({count}) RETURNING id; COMMIT"
+        );
+        node.sql_ok("root", &migration).await;
+    }
+    stop(node).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejected_write_changes_nothing() {
     let node = start("SHARED").await;
     let setup = "CREATE SHARED TABLE kept (id INT PRIMARY KEY REFERENCES t); INSERT INTO kept VALUES (3000);

@@ -86,6 +86,8 @@ struct StatementWrites {
     budget: WriteBudget,
     /// The number of mutations up to and including this statement.
     mutations: usize,
+    /// The encoded size of the pending writes up to and including this statement. It counts only in a schema transaction, or for an administrator.
+    encoded_bytes: usize,
 }
 
 /// The state to which ROLLBACK TO returns.
@@ -294,6 +296,7 @@ impl Transaction {
             arbiters: Vec::new(),
             budget: WriteBudget::new(env.state.limits.command_bytes_max),
             mutations: 0,
+            encoded_bytes: 0,
         });
         let checks = std::mem::replace(&mut self.checks, ConstraintChecks::Deferred);
         (checkpoint, checks)
@@ -360,6 +363,12 @@ impl Transaction {
             _ => self.write(step).await,
         };
         self.routine_memory = None;
+        let result = result.and_then(|result| {
+            if result.row_count > 0 && !self.is_autocommit {
+                dml::check_room(step, self.encoded_bytes())?;
+            }
+            Ok(result)
+        });
         result.map_err(|error| {
             self.roll_back_to(checkpoint);
             dml::request_staging(step, error)
@@ -391,7 +400,11 @@ impl Transaction {
         }
         let schema_transaction = env.state.schema_transaction.as_ref();
         let recorded = schema_transaction.map_or(0, |own| own.recorded_bytes());
-        WriteBudget::new(env.state.limits.command_bytes_max.saturating_sub(recorded))
+        WriteBudget::new(env.state.limits.command_bytes_max).after(recorded)
+    }
+
+    fn encoded_bytes(&self) -> usize {
+        self.writes.last().map_or(0, |last| last.encoded_bytes)
     }
 
     /// Adds the write set of a statement to the overlay.
@@ -401,7 +414,7 @@ impl Transaction {
         mut write_set: WriteSet,
         result: &mut PendingResult,
     ) -> Result<(), Error> {
-        let earlier = self.budget(env);
+        let (earlier, mut encoded_bytes) = (self.budget(env), self.encoded_bytes());
         let view = self
             .view
             .as_mut()
@@ -416,18 +429,14 @@ impl Transaction {
             return Ok(());
         }
         // A private engine limits the encoded size. Only now can the statement still start again as a rewrite.
-        if env.state.engine.is_private() {
-            let encoded: usize = sealed.writes.iter().map(TableWrite::encoded_bytes).sum();
-            budget = earlier;
-            budget.add(WriteCommand::default().encoded_bytes() + encoded)?;
-        }
-        // The overlay checks keys without a reader that would report these tables to a schema transaction.
-        let snapshot = view.overlay.snapshot();
-        if snapshot.is_private() {
-            for write in &sealed.writes {
-                for table in schema_transaction::with_linked_tables(&view.catalog, write.table) {
-                    snapshot.note_use_of(table);
-                }
+        let is_private = env.state.engine.is_private();
+        if is_private || env.caller.role.is_admin() {
+            let writes = sealed.writes.iter().map(TableWrite::encoded_bytes);
+            let own = WriteCommand::default().encoded_bytes() + writes.sum::<usize>();
+            encoded_bytes += own;
+            if is_private {
+                budget = earlier;
+                budget.add(own)?;
             }
         }
         view.record_truncations(&sealed.writes, &mut self.truncations)?;
@@ -459,6 +468,7 @@ impl Transaction {
             arbiters,
             budget,
             mutations,
+            encoded_bytes,
         });
         Ok(())
     }

@@ -26,6 +26,13 @@ impl WriteBudget {
         }
     }
 
+    /// Returns the budget after earlier writes of this size.
+    #[must_use]
+    pub const fn after(mut self, bytes: usize) -> Self {
+        self.bytes += bytes;
+        self
+    }
+
     pub const fn row_bytes(&self) -> usize {
         self.bytes
     }

@@ -4,11 +4,11 @@
 
 use std::sync::Arc;
 
-use kalam_engine::{SchemaTransaction, Table};
+use kalam_engine::{COMMAND_BYTES_MAX, SchemaTransaction, Table};
 use kalam_link_core::SeqId;
 use kalam_link_core::diagnostics::Notice;
 use kalam_model::topic::TopicRejection;
-use kalam_model::{Caller, Scope, Timestamp, WriteCommand};
+use kalam_model::{Caller, Scope, Timestamp, TriggerTiming, WriteCommand};
 use kalam_query::request::idempotency::{RequestKey, RequestSlots, WriteResult};
 use kalam_query::request::statement_env::StatementEnv;
 use kalam_query::write_set::SealedWrites;
@@ -67,6 +67,19 @@ impl Totals {
 #[inline]
 pub(crate) fn check_widened(step: &Step<'_>) -> Result<(), Error> {
     if may_restart(step) && is_widened(step)? {
+        return Err(TransactionError::NeedsSchemaTransaction.into());
+    }
+    Ok(())
+}
+
+/// Asks for a rewrite if a statement has left its transaction too little room. `pending_bytes` includes the statement's writes.
+#[inline]
+pub(crate) fn check_room(step: &Step<'_>, pending_bytes: usize) -> Result<(), Error> {
+    if may_restart(step)
+        && is_nearly_full(&step.env, pending_bytes)
+        && let Some(write) = plain_write(step)?
+        && can_always_stage(&step.env, &write, &written_table(step, &write)?.0)
+    {
         return Err(TransactionError::NeedsSchemaTransaction.into());
     }
     Ok(())
@@ -184,6 +197,22 @@ fn may_restart(step: &Step<'_>) -> bool {
     step.env.caller.role.is_admin() && step.env.routines.is_top_level
 }
 
+/// The last eighth of a command is kept for the writes that cannot be staged, such as the history row of a migration.
+fn is_nearly_full(env: &StatementEnv<'_>, pending_bytes: usize) -> bool {
+    let bytes_max = env.state.limits.command_bytes_max.min(COMMAND_BYTES_MAX);
+    let transaction = env.state.schema_transaction.as_ref();
+    pending_bytes + transaction.map_or(0, |own| own.recorded_bytes()) > bytes_max - bytes_max / 8
+}
+
+/// Returns whether a rewrite can do all that the write does, whichever rows it changes.
+fn can_always_stage(env: &StatementEnv<'_>, write: &Statement, table: &Table) -> bool {
+    let mut triggers = table.def.triggers.iter();
+    !inserts_values(write)
+        && triggers.all(|one| one.is_disabled || one.timing == TriggerTiming::Before)
+        && !env.catalog().foreign_keys().has_cascades(table.def.number)
+        && large_write::check(env, write, table).is_ok()
+}
+
 fn is_widened(step: &Step<'_>) -> Result<bool, Error> {
     let env = &step.env;
     if inserts_values(step.statement) || !own_rows::means_all_users(env)? {
@@ -276,6 +305,10 @@ async fn record_if_small(
                 Err(error) => return Err(error),
             }
         }
+    }
+    if totals.rows > 0 && is_nearly_full(env, 0) && can_always_stage(env, write, table) {
+        transaction.rollback_to(&savepoint).await?;
+        return Ok(None);
     }
     Ok(Some(totals))
 }
