@@ -439,6 +439,15 @@ impl Transaction {
                 budget.add(own)?;
             }
         }
+        // The overlay checks keys without a reader that would report these tables to a schema transaction.
+        let snapshot = view.overlay.snapshot();
+        if snapshot.is_private() {
+            for write in &sealed.writes {
+                for table in schema_transaction::with_linked_tables(&view.catalog, write.table) {
+                    snapshot.note_use_of(table);
+                }
+            }
+        }
         view.record_truncations(&sealed.writes, &mut self.truncations)?;
         let checks = match self.checks {
             ConstraintChecks::Deferred | ConstraintChecks::AsDeclared
