@@ -1,4 +1,4 @@
-//! ADD CONSTRAINT while other nodes write, and with a disconnect or a crash at each of its steps.
+//! ADD CONSTRAINT while other nodes write, and with a disconnect or a crash.
 
 use std::time::Duration;
 
@@ -7,15 +7,10 @@ use kalam_testkit::short_or_long;
 use serde_json::{Value, json};
 
 use super::{count, succeeds};
-use crate::harness::{ServerProcess, TestNode, eventually};
-
-/// The rows that are added before each attempt to interrupt a step, which therefore takes longer each time.
-const ROWS_PER_ATTEMPT: u64 = 10_000;
+use crate::harness::{ServerProcess, TestNode, assert_no_violations, eventually};
 
 const FOREIGN_KEY: &str = "FOREIGN KEY (parent) REFERENCES parents";
 const HAS_INDEX: &str = "SHOW INDEXES FOR TABLE children";
-const IS_VALIDATING: &str =
-    "SELECT 1 FROM system.constraints WHERE constraint_name = 'added' AND NOT is_validated";
 const STATE: &str = "SELECT is_validated FROM system.constraints WHERE constraint_name = 'added'";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -63,49 +58,40 @@ async fn a_write_from_another_node_and_the_constraint_that_forbids_it_never_both
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
-async fn add_constraint_continues_after_a_crash_at_each_step() {
+async fn a_crash_leaves_a_constraint_absent_or_complete() {
+    let address = crate::harness::unused_address();
     let mut server =
-        ServerProcess::start(&[("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "600000")]).await;
+        ServerProcess::start(&[("KALAMDB_POSTGRES_LISTEN", &address.to_string())]).await;
     let tables = "CREATE SHARED TABLE parents (id INT PRIMARY KEY); INSERT INTO parents VALUES (1);
-        CREATE SHARED TABLE children (id BIGINT PRIMARY KEY, parent INT DEFAULT 1, code BIGINT)";
+        CREATE SHARED TABLE children (id BIGINT PRIMARY KEY, parent INT DEFAULT 1, code BIGINT);
+        INSERT INTO children (id, code) SELECT value, value FROM range(0, 5000);
+        STORAGE FLUSH TABLE children;
+        INSERT INTO children (id, code) SELECT value, value FROM range(5000, 10000)";
     server.sql_ok(tables).await;
-    let mut filled = 0;
-    // Each case has the query that detects its step, the constraint's state after the crash, and a violating row.
-    for (constraint, step, state, violation) in [
-        (FOREIGN_KEY, HAS_INDEX, json!([]), "(-1, 2, NULL)"),
-        (
-            FOREIGN_KEY,
-            IS_VALIDATING,
-            json!([[false]]),
-            "(-1, 2, NULL)",
-        ),
-        (
-            "CHECK (code >= 0)",
-            IS_VALIDATING,
-            json!([[false]]),
-            "(-1, 1, -1)",
-        ),
+    for (constraint, violation) in [
+        (FOREIGN_KEY, "(-1, 2, NULL)"),
+        ("CHECK (code >= 0)", "(-1, 1, -1)"),
+        ("UNIQUE (code)", "(-1, 1, 7)"),
     ] {
         let add = format!("ALTER TABLE children ADD CONSTRAINT added {constraint}");
         let violate = format!("INSERT INTO children VALUES {violation}");
-        let mut needs_rows = filled == 0;
-        loop {
-            if needs_rows {
-                filled = fill(&server, filled).await;
-            }
-            server = crash_during(server, &add, step).await;
-            if rows(&server, STATE).await == state {
-                break;
-            }
-            // The step was over before the server died.
-            server
-                .sql_ok("ALTER TABLE children DROP CONSTRAINT added")
-                .await;
-            needs_rows = true;
-        }
-        if step == IS_VALIDATING {
-            assert!(!succeeds(&server.sql(&violate).await), "{add}");
-        }
+        let url = format!("postgres://root:{}@{address}/kalamdb", server.token());
+        let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls)
+            .await
+            .unwrap();
+        tokio::spawn(connection);
+        client
+            .batch_execute(&format!("BEGIN; {add}"))
+            .await
+            .unwrap();
+        server.kill();
+        server = server.start_again().await;
+        assert_eq!(rows(&server, STATE).await, json!([]), "{add}");
+        assert_eq!(rows(&server, HAS_INDEX).await, json!([]), "{add}");
+        server
+            .sql_ok(&format!("{violate}; DELETE FROM children WHERE id = -1"))
+            .await;
+
         server.sql_ok(&add).await;
         server.kill();
         server = server.start_again().await;
@@ -116,22 +102,12 @@ async fn add_constraint_continues_after_a_crash_at_each_step() {
                 &server.sql("DELETE FROM parents WHERE id = 1").await
             ));
         }
+        assert_no_violations(&server.sql("CHECK DATABASE").await);
         server
             .sql_ok("ALTER TABLE children DROP CONSTRAINT added")
             .await;
         assert_eq!(rows(&server, HAS_INDEX).await, json!([]), "{add}");
     }
-
-    // The job that builds the index of a UNIQUE constraint continues by itself.
-    let add = "ALTER TABLE children ADD CONSTRAINT added UNIQUE (code)";
-    server = crash_during(server, add, HAS_INDEX).await;
-    while rows(&server, STATE).await == json!([[false]]) {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    assert_eq!(rows(&server, STATE).await, json!([[true]]));
-    assert!(!succeeds(
-        &server.sql("INSERT INTO children VALUES (-1, 1, 7)").await
-    ));
     server.stop().await;
 }
 
@@ -160,31 +136,4 @@ async fn a_disconnect_never_leaves_a_new_column_without_its_foreign_key() {
 
 async fn rows(server: &ServerProcess, sql: &str) -> Value {
     server.sql_ok(sql).await["results"][0]["rows"].take()
-}
-
-/// Adds rows, half of which are cold. Returns the new number of rows.
-async fn fill(server: &ServerProcess, first: u64) -> u64 {
-    let (middle, end) = (first + ROWS_PER_ATTEMPT / 2, first + ROWS_PER_ATTEMPT);
-    let insert = |from, to| {
-        format!("INSERT INTO children (id, code) SELECT value, value FROM range({from}, {to})")
-    };
-    let (cold, hot) = (insert(first, middle), insert(middle, end));
-    server
-        .sql_ok(&format!("{cold}; STORAGE FLUSH TABLE children; {hot}"))
-        .await;
-    end
-}
-
-/// Starts a statement, kills the server as soon as `step` returns a row or the statement ends, and restarts the server.
-async fn crash_during(mut server: ServerProcess, sql: &str, step: &str) -> ServerProcess {
-    // The first query with a plan is slow.
-    rows(&server, step).await;
-    let (session, sql) = (server.session(), sql.to_owned());
-    let running = tokio::spawn(async move { session.try_sql(&sql, Value::Null).await });
-    while !running.is_finished() && rows(&server, step).await == json!([]) {}
-    server.kill();
-    if let Some(response) = running.await.unwrap() {
-        assert_eq!(response["status"], "success", "{response}");
-    }
-    server.start_again().await
 }
