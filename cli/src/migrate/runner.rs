@@ -117,15 +117,20 @@ pub async fn dry_run(
         print_warnings(migration, start, Notices::Show);
         files += 1;
         for step in migration.steps.iter().skip(start) {
-            if step.runs_alone {
+            if !step.runs_alone {
+                script.push_step(migration, step)?;
+            } else if let Some(blocking) = step.as_blocking_index() {
+                script.push_step(migration, &blocking)?;
+            } else {
                 let place = migration.place(step);
                 print(&format!(
                     "Skipping {place}, which could not be rolled back."
                 ));
-            } else {
-                script.push_step(migration, step)?;
             }
         }
+        // Any DDL checks the deferred foreign keys, as the file's COMMIT would.
+        let namespace = &history.namespace;
+        script.push(format!("CREATE NAMESPACE IF NOT EXISTS {namespace}"));
     }
     if files == 0 {
         print("No migrations to apply.");

@@ -1,10 +1,10 @@
 //! Splits a migration file into steps. A step is one statement or one `BEGIN … COMMIT` block, and is recorded as a unit.
 
-use kalam_link::core::statements::{Ending, Open, Statement, split};
+use kalam_link::core::statements::{Ending, Open, Statement, pieces, split};
 use sha2::{Digest as _, Sha256};
 
 use super::MigrateError;
-use crate::script_parser::{chosen_namespace, code_pieces, is_begin, transaction_end};
+use crate::script_parser::{chosen_namespace, code_pieces, is_any_of, is_begin, transaction_end};
 use crate::sql_file::unversioned_dump;
 
 /// The comment line that takes the next step out of its file's transaction.
@@ -21,6 +21,24 @@ pub struct Step {
     pub namespace: Option<String>,
     /// Whether [`NO_TRANSACTION`] precedes the step.
     pub runs_alone: bool,
+}
+
+impl Step {
+    /// Returns the form without CONCURRENTLY, which can run in a transaction, if this is a statement on an index.
+    pub fn as_blocking_index(&self) -> Option<Self> {
+        let mut first_words = tokens(&self.sql).take(3);
+        let is_index = first_words.any(|word| is_any_of(word, &["index"]));
+        let words = pieces(&self.sql).map(|(_, text)| text);
+        is_index.then(|| Self {
+            sql: words
+                .filter(|word| !is_any_of(word, &["concurrently"]))
+                .collect(),
+            line: self.line,
+            checksum: self.checksum.clone(),
+            namespace: self.namespace.clone(),
+            runs_alone: false,
+        })
+    }
 }
 
 /// Splits the text of the file at `path`.

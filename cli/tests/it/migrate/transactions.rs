@@ -77,6 +77,22 @@ fn a_dry_run_reports_each_statement_and_changes_nothing() {
 }
 
 #[test]
+fn a_dry_run_builds_concurrent_indexes_and_checks_deferred_keys() {
+    let project = Project::start();
+    project.write(
+        "1.sql",
+        "CREATE SHARED TABLE t (id INT PRIMARY KEY, parent INT REFERENCES t DEFERRABLE INITIALLY DEFERRED, n INT);
+        -- kalam:no-transaction
+        CREATE UNIQUE INDEX CONCURRENTLY i ON t (n);
+        ALTER TABLE t ADD CONSTRAINT k UNIQUE USING INDEX i",
+    );
+    project.check("up --dry-run", 0, "Ran 1 migration");
+    project.write("2.sql", "INSERT INTO t VALUES (1, 2, 0)");
+    project.write("3.sql", "INSERT INTO t VALUES (2, 1, 1)");
+    project.check("up --dry-run", 1, "[CONSTRAINT_VIOLATION]");
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_file_that_exceeds_one_request_is_one_transaction() {
     let project = Project::start();
