@@ -24,14 +24,16 @@ pub(super) fn needs_rewrite(
     using: Option<&Conversion>,
 ) -> Result<bool, Error> {
     let column = &table.def.columns[dml_plan::column(name, table)?];
-    let new_type = type_without_rewrite(env, column, new_type.clone())?;
+    let new_type = resolved(env, new_type.clone())?;
+    let has_char = |own: Option<&DeclaredType>| own.is_some_and(DeclaredType::has_char);
+    let trims = has_char(new_type.declared.as_ref()) && !has_char(column.declared.as_ref());
     // Another sort order would change the meaning of constraints and policies.
     let keeps_values = new_type.allows_values_of(&column.column_type())
         && (column.enum_type().is_none() || column.declared == new_type.declared)
         && kalam_store::widens(column.data_type, new_type.data_type);
     // Stored keys and index entries contain the key's values, whose encoding depends on the type but not on the length.
     let keeps_keys = !table.def.is_key(column.id) || column.data_type == new_type.data_type;
-    Ok(!keeps_values || !keeps_keys || using.is_some_and(|using| !using.is_plain))
+    Ok(trims || !keeps_values || !keeps_keys || using.is_some_and(|using| !using.is_plain))
 }
 
 /// Changes the type in `def`, or fails if the change [needs a rewrite](needs_rewrite).
@@ -47,11 +49,7 @@ pub(super) fn widen(
     if needs_rewrite(env, table, name, new_type, None)? {
         return Err(not_convertible(column, new_type));
     }
-    set_type(
-        env,
-        column,
-        type_without_rewrite(env, column, new_type.clone())?,
-    )?;
+    set_type(env, column, resolved(env, new_type.clone())?)?;
     comparisons::check(env, table, &table.def.columns[at], column)
 }
 
@@ -105,18 +103,8 @@ pub(super) fn convert(
     Ok((def, conversion))
 }
 
-/// Completes a type for a column whose stored values stay. They must remain equal to the strings that they were written as.
-fn type_without_rewrite(
-    env: &StatementEnv<'_>,
-    column: &ColumnDef,
-    mut new_type: ColumnType,
-) -> Result<ColumnType, Error> {
+fn resolved(env: &StatementEnv<'_>, mut new_type: ColumnType) -> Result<ColumnType, Error> {
     enum_types::resolve(env, &mut new_type.declared)?;
-    if let Some(own) = &mut new_type.declared
-        && !column.declared.as_ref().is_some_and(DeclaredType::has_char)
-    {
-        own.keep_trailing_spaces();
-    }
     Ok(new_type)
 }
 
