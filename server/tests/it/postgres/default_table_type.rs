@@ -50,3 +50,14 @@ async fn only_a_new_table_without_a_chosen_type_has_a_notice() {
     }
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dump_of_postgres_needs_a_table_type() {
+    let (node, mut client) = start(SHOW).await;
+    client.ok("SET row_security = off").await;
+    assert_eq!(client.code(TABLE).await, "0A000");
+    client.ok("CREATE USER TABLE b (id INT PRIMARY KEY)").await;
+    client.ok("SET kalam.table_type = shared").await;
+    client.ok(TABLE).await;
+    node.stop().await;
+}

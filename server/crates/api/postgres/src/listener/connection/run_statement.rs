@@ -129,6 +129,13 @@ impl Connection {
         let lacks_table_type = effect == Effect::Definition
             && self.settings.table_type().is_none()
             && rewrite::shared_by_default(&statement.sql) != statement.sql;
+        // A dump suppresses the notice below, and a table's type cannot be changed later.
+        if lacks_table_type && self.settings.forbids_row_security() {
+            let what = "CREATE TABLE without a table type in a dump of PostgreSQL";
+            return Err(Error::unsupported(what).with_hint(
+                "first run SET kalam.table_type = shared; with 'user', each account sees only its own rows",
+            ));
+        }
         let tables_before = lacks_table_type.then(|| self.table_count());
         let encoder = match fetch {
             Fetch::All(formats, described) => Some(RowEncoder::new(formats, described, style)),
