@@ -187,5 +187,7 @@ async fn import(
     review.append(&openings);
     target.run_stage(plan, Stage::Review, report).await?;
     report.review_file = review.write(args.check)?;
-    progress.remove().await
+    progress.remove().await?;
+    // A resumed import closes the tables again, which the protection would prevent.
+    access::protect_negations(client, plan).await
 }

@@ -78,6 +78,23 @@ pub(super) async fn grant(
     Ok(review)
 }
 
+/// Gives the policies the protection that they would have without options. A policy that would then be rejected, because its negated
+/// subquery already misses rows, keeps PostgreSQL's behaviour.
+pub(super) async fn protect_negations(client: &Client, plan: &Plan) -> Result<(), Error> {
+    for step in plan.steps.iter().filter(|step| step.stage == Stage::Review) {
+        let sql = format!(
+            "ALTER {} WITH (security_invoker = auto, protect_negations = true)",
+            step.object
+        );
+        if let Err(error) = execute(client, &sql).await
+            && !is_rejection(&error)
+        {
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
 impl<'a> Graph<'a> {
     /// Returns every reason, the subject's own first, because accepting a harmless reason must not hide a serious one.
     /// A command does not repeat the reasons that close its whole table.

@@ -219,3 +219,23 @@ async fn users_cannot_update_a_column_that_is_always_an_identity() {
     let denied = outcome(&client, "UPDATE invoices SET number = 7").await;
     assert_eq!(denied.unwrap_err(), "428C9");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn an_imported_list_of_bans_cannot_be_hidden() {
+    let (source, node) = (Source::start(SUPABASE).await, TestNode::start().await);
+    source.run(
+        "CREATE TABLE bans (usr uuid PRIMARY KEY); CREATE TABLE docs (id int PRIMARY KEY);
+         ALTER TABLE bans ENABLE ROW LEVEL SECURITY; ALTER TABLE docs ENABLE ROW LEVEL SECURITY;
+         CREATE POLICY own ON bans USING (usr = auth.uid());
+         CREATE POLICY unbanned ON docs USING (NOT EXISTS (SELECT 1 FROM bans WHERE usr = auth.uid()));
+         GRANT ALL ON bans, docs TO authenticated",
+    ).await;
+    source.import(&node, &[], 0).await;
+    let mut root = crate::harness::PgClient::open(&node, "root").await;
+    let response = root
+        .sql("ALTER POLICY own ON bans USING (false)")
+        .await
+        .to_string();
+    assert!(response.contains("unbanned"), "{response}");
+}
