@@ -48,12 +48,28 @@ pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
     if let Some(section) = args.section {
         statements.retain(|sql| is_post_data(sql) == (section == Section::PostData));
     }
+    enclose_unordered_policies(&mut statements);
     sink.write(script(&statements).as_bytes(), Pager::Off)?;
     sink.finish()?;
     for notice in response.results.into_iter().flat_map(|one| one.notices) {
         let _ = writeln!(io::stderr(), "{}", escape_for_terminal(notice.to_string()));
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Puts the policies into one transaction if a restrictive policy follows a permissive one, as for tables whose policies read
+/// each other. A load that stops between the two could otherwise allow more than the whole dump.
+fn enclose_unordered_policies(statements: &mut Vec<String>) {
+    let is_policy = |sql: &String| sql.starts_with("CREATE POLICY ");
+    let is_permissive = |sql: &String| !sql.contains(" AS RESTRICTIVE FOR ");
+    let policies = statements.iter().filter(|sql| is_policy(sql));
+    if !policies.map(is_permissive).is_sorted()
+        && let Some(first) = statements.iter().position(is_policy)
+        && let Some(last) = statements.iter().rposition(is_policy)
+    {
+        statements.insert(last + 1, "COMMIT;".to_owned());
+        statements.insert(first, "BEGIN;".to_owned());
+    }
 }
 
 /// Returns whether a statement defines a trigger or a schedule, which would act on imported rows.

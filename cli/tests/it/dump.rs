@@ -248,6 +248,20 @@ fn a_list_of_bans_loads_after_the_policy_that_reads_it() {
 }
 
 #[test]
+fn policies_that_read_each_other_load_atomically() {
+    let source = Server::start();
+    source.out(&["-c", "CREATE SHARED TABLE a (k INT PRIMARY KEY, usr TEXT); CREATE SHARED TABLE b (k INT PRIMARY KEY, usr TEXT);
+        CREATE POLICY own ON a USING (usr = CURRENT_USER()); CREATE POLICY own ON b USING (usr = CURRENT_USER());
+        CREATE POLICY r ON a AS RESTRICTIVE FOR INSERT WITH CHECK (NOT EXISTS (SELECT 1 FROM b WHERE b.usr = CURRENT_USER() AND b.k = a.k));
+        CREATE POLICY r ON b AS RESTRICTIVE FOR INSERT WITH CHECK (NOT EXISTS (SELECT 1 FROM a WHERE a.usr = CURRENT_USER() AND a.k = b.k))"]);
+    let (dump, target) = copy_schema(&source);
+    let (_, rest) = dump.split_once("\nBEGIN;\n").unwrap();
+    let (enclosed, _) = rest.split_once("\nCOMMIT;\n").unwrap();
+    assert_eq!(enclosed.matches("CREATE POLICY").count(), 4, "{dump}");
+    assert_eq!(target.out(&["dump", "--schema"]), dump);
+}
+
+#[test]
 fn a_dump_without_a_version_keeps_its_floats_and_closes_changed_policies() {
     let source = Server::start();
     let setup = "CREATE SHARED TABLE t (id INT PRIMARY KEY, f REAL, b BYTES);
