@@ -31,7 +31,7 @@ use super::reader::{Input, ReadMonitor};
 use super::report::{Completion, Direction, Report, print_summary};
 use super::row_source::RowSource;
 use super::state_file::ImportState;
-use super::target_table::{OnConflict, query_rows};
+use super::target_table::OnConflict;
 use crate::error::{FAILED, INTERRUPTED};
 use crate::output::pluralize;
 
@@ -412,18 +412,25 @@ impl ImportRun {
         if !self.is_resumed || is_upsert || table.takes_arrow(client).await? {
             return Ok(());
         }
-        let sql = format!("SELECT count(*) FROM {}", table.name);
-        let count = match query_rows(client, &sql, &[]).await {
+        let count = match table.count_rows(client).await {
             Err(Error::Link(error)) if error.code() == Some("STATEMENT_TIMEOUT") => {
                 Notices::new(self.bar.clone())
                     .warn(format_args!("the table's rows were not counted: {error}"));
                 return Ok(());
             }
-            rows => rows?.concat().pop(),
+            count => count?,
         };
         let written = self.writer.progress().state.rows;
-        match count.and_then(|count| count.as_str()?.parse::<u64>().ok()) {
+        let older = self.writer.progress().state.older_rows.unwrap_or(0);
+        match count {
             Some(found) if found < written => Err(Error::RowsMissing { written, found }),
+            // The deleted rows may be older ones, so this is not an error.
+            Some(found) if found < older + written => {
+                Notices::new(self.bar.clone()).warn(format_args!(
+                    "the table had {older} rows and the import wrote {written}, but you can see only {found}: check whether imported rows were deleted"
+                ));
+                Ok(())
+            }
             _ => Ok(()),
         }
     }

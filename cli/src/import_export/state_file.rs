@@ -75,6 +75,9 @@ pub struct ImportState {
     /// The table's creation time, which distinguishes it from a later table with the same name.
     #[serde(default)]
     pub table_created_at: Option<Json>,
+    /// The number of rows in the table when the import started, if the user could count them.
+    #[serde(default)]
+    pub older_rows: Option<u64>,
     /// The absolute path of the `--rejects` file.
     #[serde(default)]
     pub rejects_path: Option<String>,
@@ -114,6 +117,7 @@ impl ImportState {
             skipped: 0,
             last_line: 0,
             table_created_at: None,
+            older_rows: None,
             rejects_path: None,
             rejects_bytes: 0,
             halved: BTreeSet::new(),

@@ -89,6 +89,13 @@ impl TargetTable {
         Ok(self.listing(client).await?.get(5).cloned())
     }
 
+    /// Counts the rows that the user can see.
+    pub async fn count_rows(&self, client: &Client) -> Result<Option<u64>, Error> {
+        let sql = format!("SELECT count(*) FROM {}", self.name);
+        let count = query_rows(client, &sql, &[]).await?.concat().pop();
+        Ok(count.and_then(|count| count.as_str()?.parse::<u64>().ok()))
+    }
+
     /// Returns the table's row of SHOW TABLES, which unlike `system.tables` needs no administrator.
     async fn listing(&self, client: &Client) -> Result<Vec<Json>, Error> {
         let (namespace, name) = self.names();

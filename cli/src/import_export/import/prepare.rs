@@ -68,6 +68,13 @@ pub async fn prepare(
             state.table_created_at = table.created_at(client).await?;
             state.sends_arrow =
                 args.sending.on_conflict == OnConflict::Error && table.takes_arrow(client).await?;
+            if state_path.is_some()
+                && !state.sends_arrow
+                && args.sending.on_conflict != OnConflict::Update
+            {
+                // The count only serves a warning after a resume, so an import does not depend on it.
+                state.older_rows = table.count_rows(client).await.ok().flatten();
+            }
             if let Some((earlier, path)) = earlier {
                 let source_name = args.file.display().to_string();
                 if !can_start_over(&earlier, &state, &table, client).await? {

@@ -54,6 +54,16 @@ async fn resume_does_not_report_rows_that_the_table_lacks() {
 }
 
 #[tokio::test]
+async fn resume_warns_of_deleted_rows_in_a_table_with_older_rows() {
+    let table = Table::with(GENERATED_KEY);
+    table.sql("INSERT INTO t (n) VALUES (8), (9)");
+    std::fs::write(table.node.path("in.csv"), "n\n1\nx\n2\n").unwrap();
+    repeat(&table, "--max-rejects 0 --in-flight 1").fails_with_rows("1\n8\n9\n");
+    table.sql("DELETE FROM t WHERE n = 1");
+    repeat(&table, "--resume").prints("had 2 rows and the import wrote 2, but you can see only 3");
+}
+
+#[tokio::test]
 async fn resume_names_the_option_that_differs() {
     let table = interrupted("");
     for (options, hint) in [
