@@ -39,8 +39,15 @@ pub(super) async fn grant(
     // A closed table looks empty to a negated subquery, so it is opened before its readers.
     subjects.sort_by_cached_key(|one| graph.reachable(one, |from| &from.reads).len());
     let is_table = |one: &&Subject| one.kind == SubjectKind::Table;
-    let tables = Vec::from_iter(subjects.iter().copied().filter(is_table));
-    close_tables(target.client, &tables).await?;
+    // Tables that read each other have no safe order. They reach the same subjects, and form a group that opens and closes atomically.
+    let mut groups: BTreeMap<_, Vec<&Subject>> = BTreeMap::new();
+    for table in subjects.iter().copied().filter(is_table) {
+        let read = graph.reachable(table, |from| &from.reads);
+        let names = BTreeSet::from_iter(read.into_iter().map(|one| one.name.as_str()));
+        groups.entry((names.len(), names)).or_default().push(table);
+    }
+    let groups = Vec::from_iter(groups.into_values());
+    close_tables(target.client, &groups).await?;
     for stage in [Stage::Access, Stage::Binding] {
         target.run_stage(plan, stage, report).await?;
     }
@@ -56,10 +63,10 @@ pub(super) async fn grant(
                 execute(target.client, &sql).await?;
             }
         }
-        if open_tables(target.client, &graph, &tables, report).await? {
+        if open_tables(target.client, &graph, &groups, report).await? {
             break;
         }
-        close_tables(target.client, &tables).await?;
+        close_tables(target.client, &groups).await?;
     }
     let mut review = Review::default();
     for subject in subjects.into_iter().filter(|one| one.is_granted) {
@@ -128,15 +135,25 @@ impl<'a> Graph<'a> {
     }
 }
 
-async fn close_tables(client: &Client, tables: &[&Subject]) -> Result<(), Error> {
-    for table in tables.iter().rev() {
-        close(client, table).await?;
+async fn close_tables(client: &Client, groups: &[Vec<&Subject>]) -> Result<(), Error> {
+    for group in groups.iter().rev() {
+        let closings = Vec::from_iter(group.iter().copied().map(closing));
+        execute_atomically(client, &closings).await?;
     }
     Ok(())
 }
 
-/// Closes a table or one of its commands.
-async fn close(client: &Client, subject: &Subject) -> Result<(), Error> {
+async fn execute_atomically(client: &Client, statements: &[String]) -> Result<(), Error> {
+    let sql = match statements {
+        [] => return Ok(()),
+        [only] => only.clone(),
+        _ => format!("BEGIN; {}; COMMIT", statements.join("; ")),
+    };
+    execute(client, &sql).await.map(drop)
+}
+
+/// Returns the statement that closes a table or one of its commands.
+fn closing(subject: &Subject) -> String {
     let command = split_command(&subject.name).map_or("ALL", |(command, _)| command);
     let clause = if command == "INSERT" {
         "WITH CHECK"
@@ -144,10 +161,7 @@ async fn close(client: &Client, subject: &Subject) -> Result<(), Error> {
         "USING"
     };
     let policy = closing_policy(subject);
-    let sql = format!(
-        "CREATE POLICY IF NOT EXISTS {policy} AS RESTRICTIVE FOR {command} {clause} (false)"
-    );
-    execute(client, &sql).await.map(drop)
+    format!("CREATE POLICY IF NOT EXISTS {policy} AS RESTRICTIVE FOR {command} {clause} (false)")
 }
 
 /// Returns the name and the table of the policy that closes a table or one of its commands.
@@ -158,28 +172,34 @@ fn closing_policy(subject: &Subject) -> String {
     }
 }
 
-/// Returns false if KalamDB has rejected the opening of a table, on which an opened table may depend.
+/// Returns false if KalamDB has rejected the opening of a group, on which an opened table may depend.
 async fn open_tables(
     client: &Client,
     graph: &Graph<'_>,
-    tables: &[&Subject],
+    groups: &[Vec<&Subject>],
     report: &mut Report,
 ) -> Result<bool, Error> {
-    for table in tables {
-        for command in WRITE_COMMANDS {
-            let command = graph.0[format!("{command} on {}", table.name).as_str()];
-            if command.is_granted && !graph.reasons_to_close(command, report).is_empty() {
-                close(client, command).await?;
+    for group in groups {
+        let mut openings = Vec::new();
+        for table in group {
+            for command in WRITE_COMMANDS {
+                let command = graph.0[format!("{command} on {}", table.name).as_str()];
+                if command.is_granted && !graph.reasons_to_close(command, report).is_empty() {
+                    execute(client, &closing(command)).await?;
+                }
+            }
+            if graph.reasons_to_close(table, report).is_empty() {
+                openings.push(opening(table));
             }
         }
-        if graph.reasons_to_close(table, report).is_empty() {
-            match execute(client, &opening(table)).await {
-                Err(error) if is_rejection(&error) => {
+        match execute_atomically(client, &openings).await {
+            Err(error) if is_rejection(&error) => {
+                for table in group {
                     report.doubt(&table.name, error.to_string());
-                    return Ok(false);
                 }
-                result => drop(result?),
+                return Ok(false);
             }
+            result => result?,
         }
     }
     Ok(true)

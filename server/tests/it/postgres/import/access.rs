@@ -239,3 +239,36 @@ async fn an_imported_list_of_bans_cannot_be_hidden() {
         .to_string();
     assert!(response.contains("unbanned"), "{response}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_ban_holds_while_tables_that_read_each_other_are_opened() {
+    let (source, node) = (Source::start(SUPABASE).await, TestNode::start().await);
+    let name = user(9);
+    source.run(&format!(
+        "CREATE TABLE zbans (usr uuid PRIMARY KEY, doc int); CREATE TABLE docs (id int PRIMARY KEY);
+         INSERT INTO zbans VALUES ('{name}', 1); INSERT INTO docs VALUES (1);
+         ALTER TABLE zbans ENABLE ROW LEVEL SECURITY; ALTER TABLE docs ENABLE ROW LEVEL SECURITY;
+         CREATE POLICY own ON zbans FOR SELECT USING (usr = auth.uid());
+         CREATE POLICY known ON zbans FOR INSERT WITH CHECK (doc IN (SELECT id FROM docs));
+         CREATE POLICY unbanned ON docs FOR SELECT USING (NOT EXISTS (SELECT 1 FROM zbans WHERE usr = auth.uid()));
+         GRANT ALL ON zbans, docs TO authenticated"
+    )).await;
+    node.create_user(&name, "user").await;
+    let banned = connect(&node, &name).await;
+    let reading = async {
+        loop {
+            match outcome(&banned, "SELECT id FROM docs").await {
+                Ok(lines) if lines != ["0"] => break lines,
+                _ => tokio::time::sleep(std::time::Duration::from_millis(1)).await,
+            }
+        }
+    };
+    tokio::select! {
+        _ = source.import(&node, &[], 0) => {}
+        lines = reading => panic!("the banned user has read {lines:?}"),
+    }
+    let other = sign_in(&node, &user(1), "old1").await.unwrap();
+    let found = outcome(&other, "SELECT id FROM docs").await;
+    assert_eq!(found.unwrap(), ["1", "1"]);
+}
