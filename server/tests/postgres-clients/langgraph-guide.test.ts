@@ -35,7 +35,8 @@ test("checkpoints and memories are private, and are erased with their user", {
   const [createUser = "", erase = ""] = blocksOf(GUIDE, "sql");
   const [schema = ""] = blocksOf(WORKER_GUIDE, "sql");
   const root = connect();
-  await root.query(schema);
+  // Accounts cannot be created in the implicit transaction of the DDL.
+  for (const part of schema.split("\n\n")) await root.query(part);
   const key = await root.query("CREATE API KEY 'worker' FOR 'runner'");
   expect(await run(frameworksPython, ["-c", setup])).toMatchObject({
     code: 0,
