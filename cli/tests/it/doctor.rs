@@ -156,7 +156,10 @@ async fn stopped_schedules_missing_workers_and_failing_mail_are_warnings() {
     };
     let waiting = tokio::time::timeout(Duration::from_secs(60), failures);
     waiting.await.unwrap();
-    let ran = node.run(&["doctor"]).ok();
+    // The purge is `running` during each of its retries.
+    let mut runs = std::iter::repeat_with(|| node.run(&["doctor"]).ok()).take(10);
+    let ran = runs.find(|ran| ran.stdout.contains("purges:"));
+    let ran = ran.expect("no run has reported the blocked purge");
     for line in [
         "warn  connectors: schedule `default.broken` is stopped",
         "warn  topics: `default.asked` has messages, but no consumer has started",
