@@ -15,6 +15,7 @@ use crate::ws::test_client::Client;
 const SCHEMA: &str = "CREATE TABLE notes (id INT PRIMARY KEY, body TEXT); CREATE SHARED TABLE rooms (id INT PRIMARY KEY, name TEXT);
     CREATE NAMESPACE old; CREATE TABLE old.a (id INT PRIMARY KEY); CREATE TABLE old.b (id INT PRIMARY KEY);
     CREATE SHARED TABLE posts (id INT PRIMARY KEY, author TEXT, body TEXT) WITH (OWNER_COLUMN = 'author', ON_PURGE = 'DELETE');
+    CREATE TABLE indexed (id INT PRIMARY KEY, a INT, b INT); CREATE INDEX by_a ON indexed (a); CREATE INDEX by_b ON indexed (b);
     CREATE TABLE tags (name TEXT); CREATE TOPIC inserts; ALTER TOPIC inserts ADD SOURCE notes ON INSERT";
 
 async fn get(node: &ClusterProcess, path: &str) -> TestResponse {
@@ -256,6 +257,8 @@ async fn check_other_users_are_served(node: &ClusterProcess, user: &str) {
         &format!("ALTER USER '{user}' SET EMAIL 'user@example.com'"),
         "INSERT INTO rooms VALUES (0, 'lobby'); CREATE INDEX ON rooms (name)",
         "DROP NAMESPACE old CASCADE",
+        "DROP INDEX by_a",
+        "ALTER TABLE indexed DROP COLUMN b",
     ] {
         node.sql_ok(sql).await;
     }

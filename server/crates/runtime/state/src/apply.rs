@@ -55,7 +55,7 @@ use std::sync::Arc;
 
 use kalam_model::{
     ApplyResult, Command, FileTask, GroupLayout, IndexDef, OutboxRecord, PendingSegment, RaftGroup,
-    Rejection, SchemaLock, Scope, SeqId, TableDef, TableKind, TableNumber, UserId, is_provisional,
+    Rejection, SchemaLock, Scope, SeqId, TableDef, TableKind, TableNumber, UserId,
 };
 use kalam_store::all_users_jobs::user_group;
 use kalam_store::system_records::{self as store_meta, EmptyKey, TableFloors};
@@ -525,13 +525,10 @@ impl Applier {
         if !self.schemas.contains_key(&table) {
             return Ok(ApplyResult::Done);
         }
-        if is_provisional(self.last_seq) {
-            // A schema transaction leaves the unreachable data to its commit. Finding it would read every user group.
-            store_meta::INDEX_COPIES.delete_under(batch, &(self.group.data(), table))?;
-        } else {
+        self.store_indexes(batch, table, &[])?;
+        if self.deletes_dropped_data() {
             hot_tier::drop_table(batch, table, &self.slots_of(table))?;
             self.delete_presence_records(batch, table, SeqId(u64::MAX))?;
-            self.store_indexes(batch, table, &[])?;
             self.drop_staged_indexes(batch, table)?;
             raft_groups::delete_truncations(batch, table, self.slots_of(table))?;
         }

@@ -206,7 +206,9 @@ impl Applier {
                 index.number == old.number && index.analyzer_version == old.analyzer_version
             };
             if !indexes.iter().any(keeps_entries) {
-                index::drop_index(batch, old.number, &self.slots_of(table))?;
+                if self.deletes_dropped_data() {
+                    index::drop_index(batch, old.number, &self.slots_of(table))?;
+                }
                 system_records::INDEX_COPIES.delete(batch, &(self.group.data(), table, old.number));
             }
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use kalam_model::{
     ApplyResult, Command, GroupLayout, RaftGroup, RecordedCommand, SeqId, WriteCommand,
+    is_provisional,
 };
 use kalam_store::system_records::{COUNTERS, TABLE_COUNTER};
 use kalam_store::{Batch, Snapshot};
@@ -73,5 +74,11 @@ impl Applier {
             first_seq,
         };
         Ok((applied, Some(recorded)))
+    }
+
+    /// Returns false in a schema transaction, which leaves the keys of a dropped table or index to its commit. Finding those keys
+    /// would read every user group, and fail while one is lost.
+    pub(super) fn deletes_dropped_data(&self) -> bool {
+        !is_provisional(self.last_seq)
     }
 }

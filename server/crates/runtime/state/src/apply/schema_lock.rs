@@ -111,7 +111,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Releases the lock, whoever holds it, in a database whose holder cannot be running.
+    /// Releases the lock without checking its id. Call it only when the transaction that took the lock cannot still be running.
     pub(super) fn release_abandoned_lock(&mut self, batch: &mut Batch) -> Result<(), Error> {
         let Some(id) = self.lock.as_ref().map(|lock| lock.id) else {
             return Ok(());

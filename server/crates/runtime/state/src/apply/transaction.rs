@@ -1,8 +1,8 @@
 //! Applies the commit of a schema transaction: its recorded commands in order, and then the release of its lock (I26).
 //!
 //! The main group decides the outcome. In a split cluster, it passes the follow-up commands and the commands for per-user rows to
-//! the user groups in one outbox record. Those commands cannot fail there, because their tables have not changed since the
-//! transaction applied them to its overlay.
+//! the user groups in one outbox record. Those commands cannot fail there, because the lock has kept the rows and the unattached
+//! uploads of their tables since the transaction applied them to its overlay.
 
 use std::collections::BTreeMap;
 

@@ -49,7 +49,9 @@ impl Applier {
             }
             UploadCommand::Release { places } => {
                 for place in places {
-                    tasks.extend(self.release_unless_attached(batch, place, &mut usage)?);
+                    if !self.may_be_attached_by_commit(batch, &place)? {
+                        tasks.extend(self.release_unless_attached(batch, place, &mut usage)?);
+                    }
                 }
             }
         }
@@ -115,6 +117,21 @@ impl Applier {
             return Err(Rejection::Stale.into());
         }
         Ok(())
+    }
+
+    /// Returns whether a relayed schema commit could still attach the upload. A user group must not reject that commit (I26), so
+    /// it keeps the upload, which the retention job releases later.
+    fn may_be_attached_by_commit(
+        &self,
+        batch: &Batch,
+        place: &UploadPlace,
+    ) -> Result<bool, ApplyError> {
+        if self.group.is_main() || self.check_unlocked(place.directory.table).is_ok() {
+            return Ok(false);
+        }
+        Ok(uploads::get_at(batch, place)?.is_some_and(|upload| {
+            upload.info.is_some() && matches!(upload.state, UploadState::Unattached { .. })
+        }))
     }
 
     fn release_unless_attached(

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use kalam_engine::{Applier, Table};
 use kalam_model::member::PROTOCOL;
 use kalam_model::{
-    ApplyResult, Command, LockCommand, LockHolder, LockId, MetaCommand, Mutation, Namespace,
-    PROVISIONAL_SEQ_MIN, RaftGroup, RecordedCommand, Rejection, SchemaCommit, Scope, SeqId,
-    StageCommand, TableDef, TableKind, TableNumber, TableWrite, Value,
+    ApplyResult, Command, DataType, FileInfo, LockCommand, LockHolder, LockId, MetaCommand,
+    Mutation, Namespace, PROVISIONAL_SEQ_MIN, RaftGroup, RecordedCommand, Rejection, SchemaCommit,
+    Scope, SeqId, SliceDirectory, StageCommand, StorageLocation, TableDef, TableKind, TableNumber,
+    TableWrite, UploadCommand, UploadId, UploadPlace, Value, upload,
 };
 use kalam_store::cluster_records::Identity;
 use kalam_store::system_records::SCHEMAS;
-use kalam_store::{Batch, Snapshot, Sync};
+use kalam_store::{Batch, Snapshot, Sync, uploads};
 
 use super::split::Node;
 use crate::support::{
@@ -35,11 +36,15 @@ struct Migration {
 
 impl Migration {
     fn begin(prepare: fn(&mut Node)) -> Self {
+        Self::begin_with(prepare, table_def("t", TableKind::User))
+    }
+
+    fn begin_with(prepare: fn(&mut Node), table: TableDef) -> Self {
         let mut node = Node::on(Fixture::at_protocol(PROTOCOL).store);
         prepare(&mut node);
         let (name, at) = (Namespace::default_namespace(), at(0));
         node.route(Command::Meta(MetaCommand::CreateNamespace { name, at }));
-        node.route(create("t", TableKind::User));
+        node.route(Command::Meta(MetaCommand::CreateTable { table }));
         node.route(create("s", TableKind::Shared));
         node.route(acquire(LOCK));
         let tables = [TableNumber(1), TableNumber(2)].into();
@@ -251,6 +256,68 @@ fn i26_a_release_drops_a_staging_table_in_every_group_and_never_reuses_its_numbe
     assert_eq!(schemas(&migration.node), before);
     migration.main(create("u", TableKind::User));
     assert_eq!(migration.table("u").def.number, TableNumber(4));
+}
+
+/// Stores an unattached upload of alice for `t`, and returns its place and its value.
+fn finish_upload(node: &mut Node, id: u64) -> (UploadPlace, Value) {
+    let directory = SliceDirectory {
+        table: TableNumber(1),
+        scope: alice(),
+        place: StorageLocation {
+            storage: "local".to_owned(),
+            folder: "user/alice/0".to_owned(),
+        },
+    };
+    let place = UploadPlace {
+        directory,
+        id: UploadId(id),
+    };
+    let info = FileInfo {
+        id: id.to_string(),
+        sub: FileInfo::SUB.to_owned(),
+        name: "a.txt".to_owned(),
+        size: 1,
+        mime: "text/plain".to_owned(),
+        sha256: "00".to_owned(),
+    };
+    let value = upload::value_of(&info);
+    node.route(Command::Upload(UploadCommand::Begin {
+        place: place.clone(),
+        uploader: user("alice"),
+        at: at(0),
+        unattached_max: None,
+    }));
+    node.route(Command::Upload(UploadCommand::Finish {
+        place: place.clone(),
+        info,
+    }));
+    (place, value)
+}
+
+#[test]
+fn i26_an_upload_cannot_expire_before_its_user_group_has_applied_the_commit() {
+    let mut table = table_def("t", TableKind::User);
+    table.columns[1].data_type = DataType::File;
+    let mut migration = Migration::begin_with(Node::split, table);
+    let (used, value) = finish_upload(&mut migration.node, 1);
+    let (unused, _) = finish_upload(&mut migration.node, 2);
+    migration.overlay = migration.node.store.snapshot();
+    let row = kalam_model::Row(vec![Value::BigInt(1), value]);
+    let part = table_write(TableNumber(1), &alice(), vec![Mutation::Insert { row }]);
+    migration.record(write_parts(vec![part]));
+    let places = vec![used.clone(), unused.clone()];
+    let expire = Command::Upload(UploadCommand::Release { places });
+
+    assert_eq!(migration.commit(), ApplyResult::Done);
+    migration.node.route(expire.clone());
+    migration.node.relay();
+    let found = rows(&migration.node.store, &migration.table("t"), &alice());
+    assert_eq!(found.len(), 1);
+
+    migration.node.route(expire);
+    let snapshot = migration.node.store.snapshot();
+    assert!(uploads::get_at(&snapshot, &used).unwrap().is_some());
+    assert!(uploads::get_at(&snapshot, &unused).unwrap().is_none());
 }
 
 /// Opens the database as a restore does, and returns whether the lock is still held.
