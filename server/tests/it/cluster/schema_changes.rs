@@ -1,11 +1,11 @@
-//! ALTER TABLE and index builds, while other nodes write or the leader fails.
+//! Schema transactions and index builds, while other nodes write, a client retries or a node fails.
 
 use std::time::Duration;
 
 use futures::future::join_all;
 use serde_json::{Value, json};
 
-use crate::harness::{TestCluster, TestNode};
+use crate::harness::{Session, SqlSocket, TestCluster, TestNode, TestResponse, eventually};
 
 const NOT_NULL_ROUNDS: u64 = 12;
 const INDEXED_ROWS: u64 = 30_000;
@@ -109,4 +109,53 @@ async fn i15_create_index_succeeds_when_the_leader_changes_during_the_build() {
         .sql("CREATE UNIQUE INDEX one ON t (room)")
         .await;
     assert_eq!(unique["error"]["code"], "CONSTRAINT_VIOLATION", "{unique}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_resent_large_write_is_not_applied_again_when_it_has_become_small() {
+    let cluster = TestCluster::start(3, &[("KALAMDB_LIMITS_COMMAND_BYTES_MAX", "8000")]).await;
+    let setup = "CREATE USER TABLE t (id INT PRIMARY KEY, n INT, name TEXT);
+        INSERT INTO t SELECT value, 0, repeat('x', 100) FROM generate_series(1, 300)";
+    cluster[0].sql_ok(setup).await;
+    let send = async |index: usize| {
+        let Session { client, url, token } = cluster[index].session();
+        let sql = "UPDATE t SET n = n + 1, name = repeat('y', 100)";
+        let request = client.post(format!("{url}/v1/api/sql")).bearer_auth(token);
+        let body = json!({"sql": sql, "request_id": "once"});
+        let response = TestResponse::of(request.json(&body)).await.json();
+        assert_eq!(response["results"][0]["row_count"], 300, "{response}");
+    };
+    send(0).await;
+    cluster[0].sql_ok("DELETE FROM t WHERE id > 1").await;
+    send(1).await;
+    assert_eq!(cluster[2].rows("SELECT n FROM t").await, json!([[1]]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn i26_the_schema_lock_is_released_when_its_node_stops_sending_heartbeats() {
+    let mut cluster = TestCluster::start(3, &[]).await;
+    let create = "CREATE SHARED TABLE t (id INT PRIMARY KEY)";
+    cluster[0].sql_ok(create).await;
+    let holder = cluster.leader().await;
+    let Session { url, token, .. } = cluster[holder].session();
+    let mut socket = SqlSocket::connect(&url, &token).await;
+    let alter = "ALTER TABLE t ADD COLUMN n INT";
+    for sql in ["BEGIN", alter, "INSERT INTO t VALUES (1, 1)"] {
+        socket.ok(sql).await;
+    }
+    cluster[holder].kill();
+
+    let survivor = &cluster[(holder + 1) % 3];
+    let insert = "INSERT INTO t (id) VALUES (2) ON CONFLICT (id) DO NOTHING";
+    eventually("a write to the locked table", async || {
+        let response = survivor.session().try_sql(insert, Value::Null).await?;
+        (response["status"] == "success").then_some(())
+    })
+    .await;
+    survivor.sql_ok(alter).await;
+    assert_eq!(
+        survivor.rows("SELECT id, n FROM t").await,
+        json!([[2, null]])
+    );
 }

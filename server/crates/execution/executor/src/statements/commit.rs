@@ -132,6 +132,11 @@ async fn run_attempts(
             Box::pin(read_barrier::catch_up_now(env)).await?;
             may_be_behind = false;
         };
+        if let Some((first_seq, results)) =
+            request_keys::stored_by_schema_transaction(env, unit, key)?
+        {
+            return Ok(finish(results, first_seq));
+        }
         let mut attempt = match evaluated {
             Ok(attempt) => attempt,
             // Another attempt of the same request may have committed in the meantime, or may be in the preview.

@@ -1,12 +1,14 @@
 //! Chooses the idempotency key of a write, and the slots in which its response is stored.
 
+use kalam_link_core::SeqId;
 use kalam_model::Scope;
-use kalam_query::request::idempotency::{RequestKey, RequestSlots};
+use kalam_query::request::idempotency::{RequestKey, RequestSlots, WriteResult};
+use kalam_query::request::statement_env::StatementEnv;
 use kalam_query_runtime::Error;
 use kalam_sql::statement::Statement;
 
 use super::CommitUnit;
-use crate::statements::dml::{Step, target};
+use crate::statements::dml::{Step, may_need_schema_transaction, target};
 use crate::statements::routines::Reach;
 
 /// Returns the slots for the response to an idempotent request, which depend on the first write.
@@ -24,6 +26,26 @@ pub(super) fn request_slots(unit: CommitUnit<'_>) -> Result<RequestSlots, Error>
         }
     }
     Ok(RequestSlots::new(None))
+}
+
+/// Returns the response of an earlier attempt that has become a schema transaction, which a cluster stores outside the user's slot.
+///
+/// Call it after each evaluation, because that transaction can commit while this attempt runs or waits for its locks.
+#[inline]
+pub(super) fn stored_by_schema_transaction(
+    env: &StatementEnv<'_>,
+    unit: CommitUnit<'_>,
+    key: Option<&RequestKey>,
+) -> Result<Option<(SeqId, Vec<WriteResult>)>, Error> {
+    let engine = &env.state.engine;
+    if let Some(key) = key
+        && matches!(unit, CommitUnit::Statement(_) | CommitUnit::Request { .. })
+        && unit.steps().iter().any(may_need_schema_transaction)
+        && engine.cluster().is_some()
+    {
+        return key.stored(engine, RequestSlots::new(None));
+    }
+    Ok(None)
 }
 
 /// Returns an idempotency key that is valid only on the request's socket, if the steps insert presence rows and write

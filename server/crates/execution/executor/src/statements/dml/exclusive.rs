@@ -85,11 +85,14 @@ pub(crate) fn check_room(step: &Step<'_>, pending_bytes: usize) -> Result<(), Er
     Ok(())
 }
 
+/// Returns whether the statement would become a schema transaction if it were large enough.
+#[inline]
+pub(crate) fn may_need_schema_transaction(step: &Step<'_>) -> bool {
+    step.env.caller.role.is_admin() && !is_one_part(&step.env, step.statement)
+}
+
 /// Asks for a schema transaction if a rewrite can do what has failed with `error`. Otherwise returns the client's error.
 pub(crate) fn request_staging(step: &Step<'_>, error: Error) -> Error {
-    // The rows of COPY can be split, and those of VALUES cannot.
-    let is_one_part =
-        |write: &Statement| inserts_values(write) && step.env.meta.input_rows.is_none();
     if !may_restart(step) || !is_too_large(&error) {
         return error;
     }
@@ -97,7 +100,7 @@ pub(crate) fn request_staging(step: &Step<'_>, error: Error) -> Error {
         return error;
     };
     match written_table(step, &write) {
-        Ok((table, _)) if !is_one_part(&write) => {
+        Ok((table, _)) if !is_one_part(&step.env, &write) => {
             match large_write::check(&step.env, &write, &table) {
                 Ok(()) => TransactionError::NeedsSchemaTransaction.into(),
                 Err(_) if matches!(error, Error::QueryMemory { .. }) => error,
@@ -133,11 +136,14 @@ pub(crate) async fn run_for(
     // The main group of a cluster commits the transaction, and cannot store a record in a user's slot.
     let written = (table.def.number, &scope);
     let slots = RequestSlots::new(engine.node().cluster().is_none().then_some(written));
-    if let Some(key) = key
-        && let Some((first_seq, mut results)) = key.stored(engine, slots)?
-        && let Some(result) = results.pop()
-    {
-        return Ok(result.finish(first_seq));
+    // A duplicate that was small may have committed while this attempt was waiting for the lock.
+    for slots in [slots, RequestSlots::new(Some(written))] {
+        if let Some(key) = key
+            && let Some((first_seq, mut results)) = key.stored(engine, slots)?
+            && let Some(result) = results.pop()
+        {
+            return Ok(result.finish(first_seq));
+        }
     }
     lock_tables(step, &write).await?;
     let result = if owners == Owners::Caller {
@@ -221,6 +227,11 @@ fn is_widened(step: &Step<'_>) -> Result<bool, Error> {
     // A statement that does not compile reports its error when it runs.
     let write = plain_write(step).ok().flatten();
     Ok(write.is_some_and(|write| own_rows::can_widen(&env.catalog(), &env.namespace, &write)))
+}
+
+/// The rows of COPY can be split, and those of VALUES cannot.
+fn is_one_part(env: &StatementEnv<'_>, write: &Statement) -> bool {
+    inserts_values(write) && env.meta.input_rows.is_none()
 }
 
 fn inserts_values(statement: &Statement) -> bool {
