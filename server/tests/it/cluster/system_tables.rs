@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::topics::open_socket;
-use crate::harness::{Session, TestCluster, USER_PASSWORD, eventually, login};
+use crate::harness::{Session, TestCluster, TestResponse, USER_PASSWORD, eventually, login};
 use crate::ws::test_client::Client;
 
 const ENDLESS: &str = "SELECT sum(value % 7) FROM range(9000000000000000000)";
@@ -119,4 +119,28 @@ async fn activity_on_one_node_is_listed_and_killed_from_another() {
         .rows("SELECT node_id FROM system.sessions")
         .await;
     assert_eq!(nodes, json!([["1"]]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_id_finds_its_failure_on_every_node_also_after_a_restart() {
+    let mut cluster = TestCluster::start(3, &[]).await;
+    let Session { client, url, token } = cluster[1].session();
+    let request = client.post(format!("{url}/v1/api/sql")).bearer_auth(token);
+    let body = json!({"sql": "SELECT 1 FROM nowhere"});
+    let response = TestResponse::of(request.json(&body)).await;
+    let id = response.header("x-request-id").unwrap();
+    check_failure_of_second_node(&cluster, id).await;
+    cluster[1].stop().await;
+    cluster[1].start().await;
+    check_failure_of_second_node(&cluster, id).await;
+}
+
+async fn check_failure_of_second_node(cluster: &TestCluster, request_id: &str) {
+    let query = format!(
+        "SELECT node_id || ' ' || user_id || ' ' || error_code FROM system.failed_statements WHERE request_id = '{request_id}'"
+    );
+    for node in &cluster.nodes {
+        let entry = id_from(&node.session(), &query).await;
+        assert_eq!(entry, "2 root TABLE_NOT_FOUND");
+    }
 }
