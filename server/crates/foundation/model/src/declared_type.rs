@@ -155,19 +155,6 @@ impl DeclaredType {
         *element.unwrap_or(self) == Self::Char
     }
 
-    /// Changes CHAR(n) to the form in which trailing spaces count, for a column that may store them.
-    pub fn keep_trailing_spaces(&mut self) {
-        match self {
-            Self::Char => *self = Self::Synonym(TypeSynonym::Char),
-            Self::Array(element) => {
-                if let Some(own) = &mut Arc::make_mut(element).declared {
-                    own.keep_trailing_spaces();
-                }
-            }
-            _ => {}
-        }
-    }
-
     /// Returns the element type of an array.
     #[must_use]
     pub fn element(&self) -> Option<&ColumnType> {
