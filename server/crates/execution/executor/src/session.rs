@@ -208,11 +208,16 @@ impl CurrentTransaction {
         let result = if self.has_failed && !recovers {
             Err(TransactionError::Aborted.into())
         } else {
-            let mut env = env.clone();
+            let mut started;
             // The PostgreSQL listener's transaction can start before this one.
-            let start = &mut env.meta.settings.transaction_start;
-            start.get_or_insert(self.started_at);
-            open.run(&env, prepared, cache).await
+            let env = if env.meta.settings.transaction_start.is_some() {
+                env
+            } else {
+                started = env.clone();
+                started.meta.settings.transaction_start = Some(self.started_at);
+                &started
+            };
+            open.run(env, prepared, cache).await
         };
         self.has_failed = result.is_err();
         self.put_back(open)?;

@@ -292,6 +292,9 @@ fn is_zero(seq: &SeqId) -> bool {
 }
 
 impl WriteCommand {
+    /// The estimated encoded size of an empty command.
+    pub const FRAME_BYTES: usize = 44;
+
     /// Returns the number of sequence numbers that the mutations use.
     #[must_use]
     pub fn row_count(&self) -> u64 {
@@ -301,7 +304,6 @@ impl WriteCommand {
     /// Estimates the encoded size, erring slightly high, without encoding. Used to enforce the limit on command size.
     #[must_use]
     pub fn encoded_bytes(&self) -> usize {
-        const FRAME_BYTES: usize = 44;
         let writes = self.writes.iter().map(TableWrite::encoded_bytes);
         let request = self
             .request
@@ -320,7 +322,7 @@ impl WriteCommand {
             + usize::from(self.detects_appends) * ("detects_appends".len() + 2);
         let writer = self.writer_step.as_deref().map(WriterStep::encoded_bytes);
         let omitted = self.omitted.iter().map(OmittedPrefixes::encoded_bytes);
-        FRAME_BYTES
+        Self::FRAME_BYTES
             + writes
                 .chain(reads)
                 .chain(writer)

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use kalam_engine::DrawnIds;
 use kalam_link_core::{ErrorCode, Role, UserId};
+use kalam_model::Caller;
 use kalam_query::prepared::statement_cache::{Prepared, StatementCache};
 use kalam_query::request::replay_list::{ReplayList, StatementOutcome};
 use kalam_query::request::row_locks::{LockWait, RowLocks};
@@ -101,18 +102,19 @@ impl InteractiveTransaction {
             let user = caller.user.clone();
             self.impersonated.entry(user).or_insert(caller.role);
         }
-        let step_env = StatementEnv {
-            caller: impersonated.as_ref().unwrap_or(env.caller),
-            ..env.clone()
-        };
+        let caller = impersonated.as_ref().unwrap_or(env.caller);
         if !changes_schema {
-            match self.run_replayable(&step_env, prepared, cache).await {
+            match self.run_replayable(env, caller, prepared, cache).await {
                 Err(error) if schema_transaction::is_requested_by(&error) => {}
                 result => return result,
             }
         }
         let block = Box::pin(self.schema_block(env, cache)).await?;
-        Box::pin(block.run(&Step::new(step_env, prepared), cache)).await
+        let env = StatementEnv {
+            caller,
+            ..env.clone()
+        };
+        Box::pin(block.run(&Step::new(env, prepared), cache)).await
     }
 
     fn pending(&self) -> &Transaction {
@@ -124,6 +126,7 @@ impl InteractiveTransaction {
     async fn run_replayable(
         &mut self,
         env: &StatementEnv<'_>,
+        caller: &Caller,
         prepared: &Prepared,
         cache: &StatementCache,
     ) -> Result<StatementResult, Error> {
@@ -131,6 +134,7 @@ impl InteractiveTransaction {
         let is_control = matches!(statement, Statement::TransactionControl(_));
         let ids = env.state.ids.recording(DrawnIds::default());
         let env = StatementEnv {
+            caller,
             ids: &ids,
             ..env.clone()
         };

@@ -44,6 +44,7 @@ use kalam_store::{LastSeqs, Slice};
 use super::{forwarding, read_barrier, schema_transaction};
 use locks::Locks;
 pub(crate) use rejections::check_retryable;
+pub(crate) use request_keys::request_slots;
 use retry::{RejectedAttempt, RetryCause};
 pub(crate) use unit::{Attempt, CommitUnit};
 
@@ -95,7 +96,7 @@ async fn run_attempts(
     let socket_key = request_keys::key_for_socket(unit.steps(), key);
     let key = socket_key.as_ref().or(key);
     let request = match key {
-        Some(key) => Some((key, request_keys::request_slots(unit)?)),
+        Some(key) => Some((key, request_slots(unit)?)),
         None => None,
     };
     let stored = || request.map_or(Ok(None), |(key, slots)| key.stored(engine, slots));

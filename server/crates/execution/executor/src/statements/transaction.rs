@@ -432,7 +432,7 @@ impl Transaction {
         let is_private = env.state.engine.is_private();
         if is_private || env.caller.role.is_admin() {
             let writes = sealed.writes.iter().map(TableWrite::encoded_bytes);
-            let own = WriteCommand::default().encoded_bytes() + writes.sum::<usize>();
+            let own = WriteCommand::FRAME_BYTES + writes.sum::<usize>();
             encoded_bytes += own;
             if is_private {
                 budget = earlier;

@@ -12,7 +12,7 @@ use crate::statements::dml::{Step, may_need_schema_transaction, target};
 use crate::statements::routines::Reach;
 
 /// Returns the slots for the response to an idempotent request, which depend on the first write.
-pub(super) fn request_slots(unit: CommitUnit<'_>) -> Result<RequestSlots, Error> {
+pub(crate) fn request_slots(unit: CommitUnit<'_>) -> Result<RequestSlots, Error> {
     for (index, step) in unit.steps().iter().enumerate() {
         if let Some(reference) = step.statement.written_table() {
             let (table, scope) =

@@ -92,9 +92,11 @@ pub(crate) async fn run(
         steps.push(step);
     }
     let key = key.as_ref().filter(|_| kind == TransactionEnd::Commit);
-    // An administrator's earlier attempt may have become a schema transaction, even if this one would not.
-    let is_admin = env.caller.role.is_admin();
-    let stored = stored_by_schema_block(env, key.filter(|_| is_admin))?;
+    // An administrator's earlier attempt may have become a schema transaction, even if this one would not. Its record is in the
+    // usual slot, unless DDL has changed the tables, or the main group of a cluster has committed it.
+    let has_own_slot = changes_schema || env.state.engine.cluster().is_some();
+    let record = key.filter(|_| has_own_slot && env.caller.role.is_admin());
+    let stored = stored_results(env, record.map(|key| (key, RequestSlots::new(None))))?;
     let mut ran = match (stored, kind) {
         (Some(results), _) => Ok(results),
         _ if changes_schema => Err(TransactionError::NeedsSchemaTransaction.into()),
@@ -106,6 +108,7 @@ pub(crate) async fn run(
         (None, TransactionEnd::Rollback) => dry_run(env, &steps, modes).await,
     };
     if ran.as_ref().is_err_and(schema_transaction::is_requested_by) {
+        let key = (key, has_own_slot);
         ran = Box::pin(run_in_schema_block(env, &steps, modes, kind, key, cache)).await;
     }
     if kind == TransactionEnd::Commit && !steps.is_empty() {
@@ -162,12 +165,18 @@ async fn run_in_schema_block(
     steps: &[Step<'_>],
     modes: TransactionModes,
     end: TransactionEnd,
-    key: Option<&RequestKey>,
+    (key, has_own_slot): (Option<&RequestKey>, bool),
     cache: &StatementCache,
 ) -> Result<Vec<StatementResult>, Error> {
+    let unit = CommitUnit::Request { steps, modes };
+    let request = match key {
+        Some(key) if has_own_slot => Some((key, RequestSlots::new(None))),
+        Some(key) => Some((key, commit::request_slots(unit)?)),
+        None => None,
+    };
     let mut block = SchemaBlock::begin(env, &ReplayList::new(modes), cache).await?;
     // An earlier attempt of the request has committed before it released the lock.
-    if let Some(results) = stored_by_schema_block(env, key)? {
+    if let Some(results) = stored_results(env, request)? {
         block.roll_back().await;
         return Ok(results);
     }
@@ -193,22 +202,23 @@ async fn run_in_schema_block(
         block.roll_back().await;
         return Ok(results);
     }
-    let record = key.map(|key| {
-        let request = (key, RequestSlots::new(None));
+    let record = request.map(|request| {
         let stored = Vec::from_iter(results.iter().map(WriteResult::of_finished));
-        stored_response::record(CommitUnit::Request { steps, modes }, request, &stored)
+        stored_response::record(unit, request, &stored)
     });
     block.commit(env, record).await?;
     Ok(results)
 }
 
-/// Returns the results of an earlier attempt. Their slot depends on no table, because a retry finds the tables changed.
-fn stored_by_schema_block(
+/// Returns the results of an earlier attempt.
+fn stored_results(
     env: &StatementEnv<'_>,
-    key: Option<&RequestKey>,
+    request: Option<(&RequestKey, RequestSlots)>,
 ) -> Result<Option<Vec<StatementResult>>, Error> {
-    let Some(key) = key else { return Ok(None) };
-    let stored = key.stored(&env.state.engine, RequestSlots::new(None))?;
+    let Some((key, slots)) = request else {
+        return Ok(None);
+    };
+    let stored = key.stored(&env.state.engine, slots)?;
     Ok(stored.map(|(first_seq, results)| commit::finish(results, first_seq)))
 }
 
