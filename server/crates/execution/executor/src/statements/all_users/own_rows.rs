@@ -1,7 +1,7 @@
 //! Rejects an administrator's statement that would silently skip the other accounts' rows of a per-user table.
 //!
 //! Every statement is scoped to its caller, but an administrator's backfill, cleanup or export is usually meant for everyone.
-//! So is the UPDATE of a service that may impersonate users.
+//! So is the UPDATE, DELETE or TRUNCATE of a service that may impersonate users.
 //! `notice` covers the queries whose results can carry a notice.
 
 use std::collections::BTreeSet;
@@ -39,10 +39,8 @@ pub(crate) fn check(
     prepared: &Prepared,
     statement: &Statement,
 ) -> Result<(), Error> {
-    if env.caller.role == Role::Service
-        && let Statement::Update(update) = statement
-    {
-        return check_service_update(env, update);
+    if env.caller.role == Role::Service {
+        return check_service_write(env, statement);
     }
     for id in unchosen_tables(env, prepared, statement)? {
         if has_other_owner(env, &id, |_| true)? {
@@ -103,20 +101,30 @@ fn has_new_column(table: &Table) -> bool {
             .is_some_and(|earlier| earlier < count)
 }
 
-/// Rejects a service's UPDATE that is not by primary key, if it would skip the rows of accounts that the service may impersonate.
-fn check_service_update(env: &StatementEnv<'_>, update: &Update) -> Result<(), Error> {
-    let (catalog, filter) = (env.catalog(), update.filter.as_ref());
-    let id = table_lookup::table_id(&env.namespace, &update.table);
+/// Rejects a service's UPDATE, DELETE or TRUNCATE that is not by primary key, if it would skip the rows of accounts that the
+/// service may impersonate.
+fn check_service_write(env: &StatementEnv<'_>, statement: &Statement) -> Result<(), Error> {
+    let (table, alias, filter) = match statement.as_write() {
+        Some(Write::Update(own)) => (&own.table, own.alias.as_deref(), own.filter.as_ref()),
+        Some(Write::Delete(own)) => (&own.table, own.alias.as_deref(), own.filter.as_ref()),
+        Some(Write::Truncate(table)) => (table, None, None),
+        Some(Write::Ctes(writes)) => {
+            return (writes.parts.iter()).try_for_each(|part| check_service_write(env, part));
+        }
+        Some(Write::Insert(_) | Write::Call(_)) | None => return Ok(()),
+    };
+    let catalog = env.catalog();
+    let id = table_lookup::table_id(&env.namespace, table);
     let Some(def) = id
         .and_then(|id| catalog.table(&id))
         .map(|table| &*table.def)
     else {
         return Ok(());
     };
-    if def.kind != TableKind::User
+    if def.has_one_scope()
         || has_scope(env)
         || env.caller.is_definer()
-        || filter.is_some_and(|filter| names_rows(filter, def, update.alias.as_deref()))
+        || filter.is_some_and(|filter| names_rows(filter, def, alias))
     {
         return Ok(());
     }
