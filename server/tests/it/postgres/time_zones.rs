@@ -262,10 +262,11 @@ async fn cached_statements_views_and_routines_follow_the_zone() {
 async fn defaults_follow_the_zone_and_stored_conditions_do_not() {
     let (node, mut client) = start("1000").await;
     let statements = [
-        NEW_YORK,
         "CREATE SHARED TABLE d (id INT PRIMARY KEY, created TIMESTAMPTZ DEFAULT now(), wall TIMESTAMP DEFAULT now(),
-           fixed TIMESTAMPTZ DEFAULT '2024-01-01 22:00' CHECK (extract(hour FROM fixed) = 3),
+           fixed TIMESTAMPTZ CHECK (extract(hour FROM fixed) = 3),
            utc_day DATE GENERATED ALWAYS AS (fixed::date) STORED)",
+        NEW_YORK,
+        "ALTER TABLE d ALTER COLUMN fixed SET DEFAULT '2024-01-01 22:00'",
         "SET TIME ZONE 'Asia/Tokyo'",
         "INSERT INTO d (id) VALUES (1)",
         UTC,
@@ -273,6 +274,46 @@ async fn defaults_follow_the_zone_and_stored_conditions_do_not() {
     ];
     let rows = run(&mut client, &statements).await;
     assert_eq!(rows, ["t|t|2024-01-02 03:00:00+00|2024-01-02"]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_definition_that_depends_on_the_zone_needs_a_session_in_utc() {
+    let (node, mut client) = start("1000").await;
+    let setup = [
+        "CREATE SHARED TABLE members (name TEXT PRIMARY KEY, since TIMESTAMPTZ)",
+        "CREATE TOPIC changes",
+    ];
+    run(&mut client, &setup).await;
+    for sql in [
+        "CREATE SHARED TABLE d (id INT PRIMARY KEY, at TIMESTAMPTZ CHECK (extract(hour FROM at) >= 9))",
+        "ALTER TABLE t ADD CHECK (at::date <= DATE '2026-01-01')",
+        "ALTER TABLE t ADD CHECK (at > DATE '2020-01-01')",
+        "ALTER TABLE t ADD COLUMN g DATE GENERATED ALWAYS AS (at::date) STORED",
+        "CREATE POLICY a ON t FOR SELECT USING (date_trunc('day', at) = at)",
+        "CREATE POLICY b ON t FOR INSERT WITH CHECK (day >= current_date)",
+        "CREATE POLICY c ON t FOR DELETE USING (ts > now())",
+        "CREATE POLICY d ON t FOR SELECT USING (EXISTS (SELECT 1 FROM members WHERE name = CURRENT_USER() AND extract(dow FROM since) = 1))",
+        "CREATE UNIQUE INDEX ON t (body) WHERE at = TIMESTAMPTZ '2026-01-01 00:00'",
+        "ALTER TOPIC changes ADD SOURCE t ON INSERT WHERE extract(hour FROM at) = 9",
+        "CREATE SCHEDULE cleanup CRON '0 3 1 1 *' AS DELETE FROM t WHERE day < current_date",
+    ] {
+        run(&mut client, &[NEW_YORK]).await;
+        let error = client.query(sql).await.unwrap_err();
+        assert!(error.contains("time zone"), "{sql}: {error}");
+        run(&mut client, &[UTC, sql]).await;
+    }
+    let in_any_zone = [
+        NEW_YORK,
+        "CREATE SHARED TABLE e (id INT PRIMARY KEY, a TIMESTAMPTZ, b TIMESTAMPTZ, day DATE,
+           CHECK (b > a AND b <= a + INTERVAL '30 days' AND extract(dow FROM day) < 6),
+           CHECK (extract(hour FROM a AT TIME ZONE 'America/New_York') >= 9))",
+        "CREATE POLICY recent ON e FOR DELETE USING (b > now() AND a > now() - INTERVAL '1 day')",
+        // The stored definitions are not checked again.
+        "ALTER TABLE t ADD COLUMN n INT",
+        "ALTER POLICY d ON t RENAME TO on_mondays",
+    ];
+    run(&mut client, &in_any_zone).await;
     node.stop().await;
 }
 

@@ -45,6 +45,7 @@ mod tokenize;
 mod type_names;
 mod vector_distance;
 pub mod walk;
+pub mod zone_dependence;
 
 pub use array_params::{ExpandedSql, code_pieces, expand_array_params};
 pub use check_constraint::{CheckCondition, identifier as column_identifier};

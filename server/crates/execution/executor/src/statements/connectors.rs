@@ -117,6 +117,13 @@ async fn resolve(
             )
         }
         NewConnector::Schedule { timing, topic } => {
+            // Its routines and views can be replaced, so the statement does not show whether the zone matters.
+            if env.time_zone() != kalam_sql::Zone::UTC {
+                return Err(Error::Unsupported {
+                    what: "CREATE SCHEDULE in a time zone other than UTC".to_owned(),
+                    hint: Some("a schedule runs in UTC: run SET TIME ZONE 'UTC' first, and write AT TIME ZONE '…' for local times".to_owned()),
+                });
+            }
             let topic = topic
                 .as_ref()
                 .map(|name| topics::existing(env, name))

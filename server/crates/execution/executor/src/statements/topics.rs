@@ -177,6 +177,9 @@ async fn try_to_alter(
                 next.sources.remove(index);
             }
             check_new_source(&next, table, &source)?;
+            if let Some(sql) = &source.condition {
+                kalam_sql::zone_dependence::check(sql, table, DataType::Boolean, env.time_zone())?;
+            }
             next.sources.push(source);
         }
         AlterTopic::DropSource { table, operation } => {

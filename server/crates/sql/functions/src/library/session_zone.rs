@@ -103,6 +103,12 @@ pub fn for_call(name: &str, types: &[Type], field: Option<&str>) -> Option<CallC
     })
 }
 
+/// Returns whether a function adds an interval to an instant, or subtracts one.
+#[must_use]
+pub fn adds_interval(function: &Function) -> bool {
+    *function == ADD || *function == SUBTRACT
+}
+
 /// Returns the result type of a function that converts one value.
 #[must_use]
 pub const fn converted_type(function: &Function) -> DataType {

@@ -153,6 +153,12 @@ pub(super) fn check_expressions(
                 "an owner column or a FILE column cannot be generated",
             ));
         }
+        let column = &new.columns[position];
+        if let Some(sql) = column.generation()
+            && old.is_none_or(|old| old.def.column(column.id).is_none())
+        {
+            kalam_sql::zone_dependence::check(sql, new, column.data_type, env.time_zone())?;
+        }
     }
     let is_new = |column: &&ColumnDef| {
         old.and_then(|old| old.def.column(column.id))

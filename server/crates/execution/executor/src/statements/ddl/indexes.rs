@@ -54,7 +54,7 @@ async fn create(env: &StatementEnv<'_>, statement: &CreateIndex) -> Result<State
 
     for _ in 0..ATTEMPTS_MAX {
         let table = tables::target_table(env, &statement.table)?;
-        let mut index = definition(&table, &mapped(&table, statement)?, env.now)?;
+        let mut index = definition(&table, &mapped(env, &table, statement)?, env.now)?;
         if index.method.analyzer().is_some() {
             index.analyzer_version = AnalyzerVersion::CURRENT;
         }
@@ -136,13 +136,25 @@ pub(super) async fn create_for_policy(
     create(env, &statement).await.map(|_| name)
 }
 
-fn mapped(table: &Table, statement: &CreateIndex) -> Result<CreateIndex, Error> {
+fn mapped(
+    env: &StatementEnv<'_>,
+    table: &Table,
+    statement: &CreateIndex,
+) -> Result<CreateIndex, Error> {
     let mapped = kalam_sql::map_index(statement, &table.def);
     if let Err(kalam_sql::Error::UnknownColumn { column }) = &mapped {
         // This error names the table and suggests a column.
         dml_plan::column(column, table)?;
     }
-    Ok(mapped?)
+    let mapped = mapped?;
+    // Only a unique index evaluates its predicate.
+    if mapped.is_unique
+        && let Some(declared) = &mapped.declared
+        && let Some(sql) = &declared.predicate
+    {
+        kalam_sql::zone_dependence::check(sql, &table.def, DataType::Boolean, env.time_zone())?;
+    }
+    Ok(mapped)
 }
 
 /// Describes how an index is stored, if that differs from its definition.

@@ -2,8 +2,8 @@
 
 use kalam_engine::{Catalog, Table};
 use kalam_model::{
-    ColumnId, ConstraintRule, ForeignKey, IndexDef, IndexMethod, IndexOrigin, OnDelete, TableDef,
-    TableKind,
+    ColumnId, ConstraintRule, DataType, ForeignKey, IndexDef, IndexMethod, IndexOrigin, OnDelete,
+    TableDef, TableKind,
 };
 use kalam_query::prepared::dml_plan;
 use kalam_query::request::statement_env::StatementEnv;
@@ -14,6 +14,7 @@ use kalam_sql::parse::constraint::{NewAction, NewForeignKey, NewRule};
 use kalam_sql::parse::index::{CreateIndex, IndexedName};
 use kalam_sql::statement::{IfExists, TableRef};
 use kalam_sql::time_literals::condition_with_offsets;
+use kalam_sql::zone_dependence;
 
 use super::names::Names;
 use crate::statements::ddl::indexes;
@@ -28,7 +29,11 @@ pub(super) fn rule(
     match new {
         NewRule::Check(condition) => {
             let condition = condition_with_offsets(condition, &table.def, env.time_zone())?;
-            Ok(CheckCondition::define(&condition, &table.def)?)
+            let rule = CheckCondition::define(&condition, &table.def)?;
+            if let ConstraintRule::Check { sql, .. } = &rule {
+                zone_dependence::check(sql, &table.def, DataType::Boolean, env.time_zone())?;
+            }
+            Ok(rule)
         }
         NewRule::ForeignKey(key) => {
             let id = table_lookup::table_id(&env.namespace, &key.parent);

@@ -5,7 +5,8 @@ use std::ops::ControlFlow;
 use kalam_engine::Catalog;
 use kalam_model::TableId;
 use kalam_model::{
-    ColumnId, Condition, MemberLookup, Policy, PolicyCommand, PolicyExpansion, SqlVersion, TableDef,
+    ColumnId, Condition, Conjunction, DataType, MemberLookup, Policy, PolicyCommand,
+    PolicyExpansion, SqlVersion, TableDef,
 };
 use kalam_policy::{ConditionContext, ConditionUse, Scans, compile_condition, compile_expanded};
 use kalam_query::request::statement_env::StatementEnv;
@@ -219,6 +220,9 @@ fn unexpanded(
             clause.sql_version,
             |context| compile_condition(written, usage, context),
         )?;
+        if is_local(env, clause) {
+            check_zone(env, &env.state.engine.catalog(), table, &condition.root)?;
+        }
         if condition.needs_format_9 {
             condition.sql = with_namespace(&condition.sql, env.namespace.as_str())?;
         }
@@ -279,17 +283,23 @@ fn expanded(
             }
             other => other?,
         };
+        let without_policies = || {
+            let mut unfiltered = expander.clone();
+            unfiltered.ignores_policies = true;
+            let all_rows = unfiltered.expanded(table, written.clone(), usage)?;
+            in_context(env, catalog, table, version, |context| {
+                compile_expanded(&written, &all_rows, usage, scans, context)
+            })
+        };
         if expander.used.is_default
             && expander.closed_table.is_none()
             && condition.member_queries().any(|query| query.is_negated)
         {
-            let mut unfiltered = expander.clone();
-            unfiltered.ignores_policies = true;
-            let all_rows = unfiltered.expanded(table, written.clone(), usage)?;
-            let asked = in_context(env, catalog, table, version, |context| {
-                compile_expanded(&written, &all_rows, usage, scans, context)
-            })?;
-            negated_subqueries::check_complete(catalog, &asked, &condition)?;
+            negated_subqueries::check_complete(catalog, &without_policies()?, &condition)?;
+        }
+        // The stored policies of other tables keep their meaning.
+        if clause.is_some_and(|own| is_local(env, own)) {
+            check_zone(env, catalog, table, &without_policies()?.root)?;
         }
         *stored = Some(Condition {
             closed_table: expander.closed_table.take(),
@@ -298,6 +308,31 @@ fn expanded(
     }
     policy.expansion = expander.used;
     Ok(policy)
+}
+
+/// Returns whether a clause is written in a time zone other than UTC. A clause of an earlier version comes from a dump.
+fn is_local(env: &StatementEnv<'_>, clause: &PolicyClause) -> bool {
+    env.time_zone() != kalam_sql::Zone::UTC && clause.sql_version == SqlVersion::CURRENT
+}
+
+/// Fails if a row filter depends on the session's time zone, also in a subquery.
+fn check_zone(
+    env: &StatementEnv<'_>,
+    catalog: &Catalog,
+    table: &TableDef,
+    conjunction: &Conjunction,
+) -> Result<(), Error> {
+    if let Some(filter) = &conjunction.filter {
+        kalam_sql::zone_dependence::check(&filter.sql, table, DataType::Boolean, env.time_zone())?;
+    }
+    for membership in &conjunction.memberships {
+        let query = &membership.query;
+        let read = (catalog.table_by_number(query.table))
+            .ok_or_else(|| kalam_engine::Error::TableNotFound(query.table_id.clone()))?;
+        check_zone(env, catalog, &read.def, &query.filter)?;
+    }
+    let mut operands = conjunction.alternatives.iter().flatten();
+    operands.try_for_each(|operand| check_zone(env, catalog, table, operand))
 }
 
 fn checked(env: &StatementEnv<'_>, policy: Policy) -> Result<Policy, Error> {
