@@ -4,6 +4,7 @@ mod changes_while_open;
 mod contention;
 mod isolation_levels;
 mod limits;
+mod read_committed;
 mod replay;
 mod savepoints;
 

@@ -47,6 +47,8 @@ pub struct ReadLog(Arc<SharedLog>);
 struct SharedLog {
     tracks_everything: AtomicBool,
     reads: Mutex<LoggedReads>,
+    /// A second log, which receives all reads of the current statement.
+    statement: Mutex<Option<ReadLog>>,
 }
 
 #[derive(Default)]
@@ -61,7 +63,7 @@ struct LoggedReads {
 }
 
 /// A range of primary keys or index entries.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LoggedRange {
     /// The index, or `None` for the primary key.
     pub index: Option<IndexNumber>,
@@ -76,6 +78,7 @@ impl ReadLog {
         Self(Arc::new(SharedLog {
             tracks_everything: AtomicBool::new(tracking == ReadTracking::Everything),
             reads: Mutex::default(),
+            statement: Mutex::default(),
         }))
     }
 
@@ -87,6 +90,26 @@ impl ReadLog {
     #[must_use]
     pub fn tracks_everything(&self) -> bool {
         self.0.tracks_everything.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether this log or the log of the current statement records the reads of rows.
+    pub(crate) fn records_rows(&self) -> bool {
+        self.tracks_everything() || self.statement().is_some()
+    }
+
+    /// Starts to record all reads in a second log too, whichever reads this log tracks.
+    pub fn begin_statement(&self) {
+        *self.statement() = Some(Self::new(ReadTracking::Everything));
+    }
+
+    /// Ends the second log, and returns it unless it has already ended.
+    pub fn end_statement(&self) -> Option<Self> {
+        self.statement().take()
+    }
+
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.memory_bytes() == 0
     }
 
     #[must_use]
@@ -129,6 +152,9 @@ impl ReadLog {
 
     /// Records that a policy looked up the user's rows in a membership table.
     pub fn add_memberships(&self, table: TableNumber, user: &UserId) {
+        if let Some(statement) = &*self.statement() {
+            statement.add_memberships(table, user);
+        }
         let mut reads = self.lock();
         if reads.memberships.insert((table, user.clone())) {
             reads.bytes += ENTRY_BYTES + user.as_str().len();
@@ -137,6 +163,9 @@ impl ReadLog {
 
     /// Records the keys that the nested subqueries of a policy looked up.
     pub fn add_lookups(&self, keys: &[LookupKey]) {
+        if let Some(statement) = &*self.statement() {
+            statement.add_lookups(keys);
+        }
         let mut reads = self.lock();
         for key in keys {
             let has_room = reads.lookups.len() < LOOKUPS_MAX || reads.lookups.contains(key);
@@ -153,6 +182,9 @@ impl ReadLog {
 
     /// Records that a whole slice was read.
     pub fn add_slice(&self, slice: &Slice) {
+        if let Some(statement) = &*self.statement() {
+            statement.add_slice(slice);
+        }
         if self.tracks_everything() {
             let mut reads = self.lock();
             reads.add_lock_key(slice, None, &KeyRange::default());
@@ -162,6 +194,9 @@ impl ReadLog {
 
     /// Like [`add_slice`](Self::add_slice), even if the log tracks no other rows.
     pub fn require_unchanged(&self, slice: &Slice) {
+        if let Some(statement) = &*self.statement() {
+            statement.add_slice(slice);
+        }
         *self.lock().ranges_of(slice) = None;
     }
 
@@ -176,10 +211,21 @@ impl ReadLog {
 
     /// Records a range, which is only built if the log tracks rows.
     pub(crate) fn add_range(&self, slice: &Slice, range: impl FnOnce() -> LoggedRange) {
-        if !self.tracks_everything() {
-            return;
+        let statement = self.statement().clone();
+        match (statement, self.tracks_everything()) {
+            (None, false) => {}
+            (None, true) => self.insert_range(slice, range()),
+            (Some(statement), false) => statement.insert_range(slice, range()),
+            (Some(statement), true) => {
+                let range = range();
+                statement.insert_range(slice, range.clone());
+                self.insert_range(slice, range);
+            }
         }
-        let (range, mut reads) = (range(), self.lock());
+    }
+
+    fn insert_range(&self, slice: &Slice, range: LoggedRange) {
+        let mut reads = self.lock();
         reads.add_lock_key(slice, range.index, &range.keys);
         let is_full = reads.bytes > BYTES_MAX;
         let logged = reads.ranges_of(slice);
@@ -192,6 +238,10 @@ impl ReadLog {
             }
             _ => *logged = None,
         }
+    }
+
+    fn statement(&self) -> MutexGuard<'_, Option<Self>> {
+        (self.0.statement.lock()).unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, LoggedReads> {

@@ -392,7 +392,7 @@ impl SliceReader {
     /// Returns the log that records the rows that are read.
     fn read_log(&self) -> Option<&ReadLog> {
         let log = self.snapshot.read_log();
-        log.filter(|log| log.tracks_everything())
+        log.filter(|log| log.records_rows())
     }
 
     /// Records that the result depends on every row of the slice.

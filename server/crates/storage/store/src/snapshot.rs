@@ -227,6 +227,12 @@ impl Snapshot {
         }
     }
 
+    /// Returns whether this snapshot may show a commit that an earlier snapshot lacks.
+    #[must_use]
+    pub fn may_be_newer_than(&self, earlier: &Self) -> bool {
+        self.sequence() != earlier.sequence() || self.remote.is_some() || earlier.remote.is_some()
+    }
+
     pub(crate) fn sequence(&self) -> u64 {
         self.pinned.sequence
     }

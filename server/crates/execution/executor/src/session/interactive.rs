@@ -16,6 +16,7 @@ use kalam_query_runtime::error::transaction::TransactionError;
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::parse::transaction::{TransactionControl, TransactionModes};
 use kalam_sql::statement::{Statement, StatementKind};
+use kalam_store::ReadLog;
 
 use super::open_transactions::Registration;
 use crate::statements::commit::{self, CommitUnit};
@@ -226,8 +227,8 @@ impl InteractiveTransaction {
         Ok(&mut **self.schema_block.insert(block))
     }
 
-    /// Runs a statement, and then locks the keys that it has found. If their previous owner may have committed after the
-    /// snapshot, READ COMMITTED moves to a new snapshot through a replay, and runs the statement again.
+    /// Runs a statement, and then locks the keys that it has found. READ COMMITTED runs the statement again on a new snapshot if
+    /// the previous owner of a lock may have committed after the old snapshot, or if a commit has changed what the statement read.
     #[inline]
     async fn run_with_locks<'a>(
         &mut self,
@@ -236,25 +237,45 @@ impl InteractiveTransaction {
         cache: &StatementCache,
     ) -> Result<StatementResult, Error> {
         let (prepared, wait, mut reruns) = (step.prepared, env.meta.lock_wait, 0);
+        let engine = &env.state.engine;
         loop {
             self.transaction.lock_keys = (wait != LockWait::Never).then(Vec::new);
-            let result = replay::run_interactive(&mut self.transaction, step).await?;
-            let Some(keys) = self.transaction.lock_keys.take() else {
-                return Ok(result);
-            };
-            let new_locks = || RowLocks::new(&env.state.row_locks);
-            let locks = self.locks.get_or_insert_with(new_locks);
-            let released_at = locks.acquire(keys, wait, env.deadline).await?;
-            let is_stale = released_at.is_some_and(|time| self.transaction.may_miss_commit(time));
-            if !is_stale || reruns == RERUNS_MAX {
-                return Ok(result);
+            let start = self.transaction.begin_statement();
+            let result = replay::run_interactive(&mut self.transaction, step).await;
+            let (reads, mut is_stale) = (self.transaction.end_statement(), false);
+            if let (Some(keys), true) = (self.transaction.lock_keys.take(), result.is_ok()) {
+                let new_locks = || RowLocks::new(&env.state.row_locks);
+                let locks = self.locks.get_or_insert_with(new_locks);
+                let released_at = locks.acquire(keys, wait, env.deadline).await?;
+                is_stale = released_at.is_some_and(|time| self.transaction.may_miss_commit(time));
             }
-            Box::pin(read_barrier::catch_up_now(env)).await?;
-            self.transaction = match Box::pin(replay::replay(env, &self.replay_list, cache)).await {
-                // The client has seen results of the old snapshot, so the transaction keeps it, and COMMIT decides.
-                Err(error) if error.code() == ErrorCode::Conflict => return Ok(result),
-                replayed => replayed?,
-            };
+            let depends_on_rows = (result.is_ok() || StatementOutcome::of(&result).is_some())
+                && !reads.as_ref().is_some_and(ReadLog::is_empty);
+            // The snapshot of a rerun was taken after the statement began.
+            if !is_stale
+                && reruns == 0
+                && depends_on_rows
+                && let Some(start) = &start
+            {
+                read_barrier::before_snapshot(env).await?;
+                is_stale = start.has_missed_commit(engine, reads.as_ref())?;
+            } else if is_stale {
+                Box::pin(read_barrier::catch_up_now(env)).await?;
+            }
+            if !is_stale || reruns == RERUNS_MAX {
+                return result;
+            }
+            if !self.transaction.advance(engine, start.as_ref())? {
+                let is_serializable = self.transaction.validates_all_reads();
+                self.transaction =
+                    match Box::pin(replay::replay(env, &self.replay_list, cache)).await {
+                        // The client has seen results of the old snapshot, so the transaction keeps it, and COMMIT decides.
+                        Err(error) if is_serializable && error.code() == ErrorCode::Conflict => {
+                            return result;
+                        }
+                        replayed => replayed?,
+                    };
+            }
             env.ids.rewind();
             (step, reruns) = (Step::new(env.clone(), prepared), reruns + 1);
         }

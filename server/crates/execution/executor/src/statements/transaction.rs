@@ -6,6 +6,7 @@
 mod kept_view;
 pub(crate) mod merged;
 pub(crate) mod one_request;
+mod read_committed;
 pub(crate) mod replay;
 pub(crate) mod schema_block;
 pub(crate) mod schema_changes;
@@ -48,7 +49,7 @@ pub(crate) struct Transaction {
     isolation: IsolationLevel,
     access: AccessMode,
     checks: ConstraintChecks,
-    /// The view of all further statements. READ COMMITTED keeps none before its first write or FOR UPDATE.
+    /// The view of the next statement. READ COMMITTED keeps none before its first write or FOR UPDATE, and can then advance it.
     view: Option<KeptView>,
     /// The writes that have not been rolled back, in order.
     writes: Vec<StatementWrites>,
@@ -80,6 +81,7 @@ struct StatementWrites {
     /// The provisional sequence number of the first mutation.
     first_seq: SeqId,
     writes: Vec<TableWrite>,
+    checks: ConstraintChecks,
     /// The unique indexes that the statement's ON CONFLICT has checked.
     arbiters: Vec<String>,
     /// The size of the transaction's writes up to and including this statement.
@@ -88,6 +90,15 @@ struct StatementWrites {
     mutations: usize,
     /// The encoded size of the pending writes up to and including this statement. It counts only in a schema transaction, or for an administrator.
     encoded_bytes: usize,
+}
+
+impl StatementWrites {
+    /// Applies the writes to the overlay of another view. Returns false if its rows or definitions reject them.
+    fn apply_again(&self, view: &mut KeptView, checks: ConstraintChecks) -> Result<bool, Error> {
+        let applied = view.overlay.apply(&view.catalog, &self.writes, checks)?;
+        // Later writes refer to these rows by their provisional seqs.
+        Ok(applied.is_ok_and(|outcome| outcome.first_seq == self.first_seq))
+    }
 }
 
 /// The state to which ROLLBACK TO returns.
@@ -293,6 +304,7 @@ impl Transaction {
             step: self.steps,
             first_seq: SeqId::ZERO,
             writes: Vec::new(),
+            checks: ConstraintChecks::Deferred,
             arbiters: Vec::new(),
             budget: WriteBudget::new(env.state.limits.command_bytes_max),
             mutations: 0,
@@ -474,6 +486,7 @@ impl Transaction {
             step: self.steps - 1,
             first_seq: outcome.first_seq,
             writes: sealed.writes,
+            checks,
             arbiters,
             budget,
             mutations,

@@ -75,6 +75,10 @@ impl CallReplacer<'_> {
                 hint: Some("use REPEATABLE READ, or run the query on its own".to_owned()),
             });
         }
+        // Likewise, its reads cannot prove that a READ COMMITTED statement has missed no commit.
+        if let Some(log) = log {
+            log.end_statement();
+        }
         let id = table.def.id.clone();
         // The plan is not cached, so that every run is checked and audited.
         scope.sources.borrow_mut().has_rows = true;

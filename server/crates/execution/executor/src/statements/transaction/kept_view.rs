@@ -29,8 +29,16 @@ impl KeptView {
         Self::new(ReadView::now(engine), taken_at)
     }
 
-    pub fn new(ReadView { snapshot, catalog }: ReadView, taken_at: Instant) -> Self {
-        let log = ReadLog::new(ReadTracking::Memberships);
+    pub fn new(view: ReadView, taken_at: Instant) -> Self {
+        Self::with_log(view, taken_at, ReadLog::new(ReadTracking::Memberships))
+    }
+
+    /// Creates a view whose commit also validates the reads that are already in `log`.
+    pub fn with_log(
+        ReadView { snapshot, catalog }: ReadView,
+        taken_at: Instant,
+        log: ReadLog,
+    ) -> Self {
         Self {
             catalog,
             taken_at,

@@ -227,11 +227,8 @@ impl SchemaBlock {
         }
         let mut view = KeptView::now(&self.private.state.engine);
         for one in &self.pending.writes {
-            let checks = ConstraintChecks::Deferred;
-            // Later writes refer to these rows by their provisional seqs.
-            match view.overlay.apply(&view.catalog, &one.writes, checks)? {
-                Ok(outcome) if outcome.first_seq == one.first_seq => {}
-                _ => return Err(Error::Conflict),
+            if !one.apply_again(&mut view, ConstraintChecks::Deferred)? {
+                return Err(Error::Conflict);
             }
         }
         self.pending.view = Some(view);
