@@ -34,7 +34,12 @@ enum State {
 #[ignore = "slow"]
 async fn i26_a_large_migration_is_atomic_and_blocks_no_read() {
     let rows = setting("KALAMDB_MIGRATION_ROWS").unwrap_or(short_or_long(2_000, 1_000_000));
+    let start = Instant::now();
     let mut app = App::start(rows).await;
+    eprintln!("{rows} rows per table were loaded in {:?}", start.elapsed());
+    app.assert_topic_loses_no_message().await;
+    // The memory of the load and of the rejected write must not hide the migration's.
+    app.server = app.server.stop_and_start_again().await;
     let duration = app.migrate_beside_reads("ROLLBACK").await;
     assert_eq!(app.state().await, State::Old, "after ROLLBACK");
 
@@ -73,6 +78,8 @@ impl App {
         let server = ServerProcess::start(&[
             ("KALAMDB_LIMITS_COMMAND_BYTES_MAX", &limit.to_string()),
             ("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "3600000"),
+            // The default caches would take more than the migration's whole allowance as they fill.
+            ("KALAMDB_STORAGE_CACHE_BYTES", "67108864"),
             ("KALAMDB_JWT_ACCESS_SECONDS", "86400"),
         ])
         .await;
@@ -169,7 +176,7 @@ impl App {
         };
         let (duration, (slowest, growth_kib)) = tokio::join!(migrate, read);
         let summary = format!(
-            "{} rows per table with {ending}: {duration:?}, slowest reads {slowest:?}, memory +{growth_kib} KiB",
+            "{} rows per table with {ending}: {duration:?}, slowest reads {slowest:?}, memory {memory_kib} + {growth_kib} KiB",
             self.rows
         );
         eprintln!("{summary}");
@@ -276,6 +283,16 @@ impl App {
         self.read_as_user().await;
         assert_no_violations(&self.server.sql("CHECK DATABASE").await);
         state
+    }
+
+    /// A rewrite publishes nothing, so the migration must fail unless it drops the topic's source.
+    async fn assert_topic_loses_no_message(&self) {
+        let sql = "BEGIN MIGRATION; UPDATE app.notes SET project = project + 1; COMMIT";
+        let error = self.server.sql(sql).await["error"].to_string();
+        assert!(
+            error.contains("cannot publish its rows to a topic"),
+            "{error}"
+        );
     }
 
     async fn assert_topic_captures_updates(&self) {

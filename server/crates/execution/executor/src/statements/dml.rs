@@ -37,8 +37,8 @@ use kalam_sql::statement::{Statement, TableRef, Write};
 use super::all_users::own_rows::{self, KeyCheck, check_keys};
 use super::commit::{self, CommitUnit};
 pub(crate) use exclusive::{
-    check_room, check_widened, may_need_schema_transaction, request_staging, run_exclusively,
-    run_for,
+    check_room, check_widened, is_too_large_without_calls, may_need_schema_transaction,
+    request_staging, run_exclusively, run_for,
 };
 use insert::QueryCursor;
 pub(crate) use large_write::LargeWrite;

@@ -16,7 +16,9 @@ use kalam_query_runtime::Error;
 use kalam_query_runtime::error::transaction::TransactionError;
 use kalam_query_runtime::names::table_lookup;
 use kalam_query_runtime::output::result::StatementResult;
+use kalam_sql::routine_results::LOOKUP;
 use kalam_sql::statement::{InsertSource, Statement};
+use kalam_sql::{ast, walk};
 
 use super::large_write::{self, LargeWrite};
 use super::{PendingResult, Step, run_one, target};
@@ -109,6 +111,23 @@ pub(crate) fn request_staging(step: &Step<'_>, error: Error) -> Error {
         }
         _ => error,
     }
+}
+
+/// Returns whether a client's UPDATE has outgrown one command before all its calls of stored functions have run, and can become a
+/// rewrite. The remaining calls would only cost time and memory, because they do not choose its rows.
+pub(crate) fn is_too_large_without_calls(step: &Step<'_>, error: &Error) -> bool {
+    let (env, write) = (&step.env, step.statement);
+    let Statement::Update(update) = write else {
+        return false;
+    };
+    let is_lookup = |expr: &ast::Expr| matches!(expr, ast::Expr::Function(call) if call.name.to_string() == LOOKUP);
+    is_too_large(error)
+        && env.caller.role.is_admin()
+        && (env.routines.is_top_level || env.state.engine.is_private())
+        && !walk::any_expression(&update.filter, is_lookup)
+        && !walk::any_expression(&update.sources.from, is_lookup)
+        && !walk::any_expression(&update.sources.with, is_lookup)
+        && written_table(step, write).is_ok_and(|(table, _)| can_always_stage(env, write, &table))
 }
 
 /// Runs a statement that has asked for a schema transaction. The engine is private, and has no pending writes.

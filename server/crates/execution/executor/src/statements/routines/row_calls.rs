@@ -22,6 +22,7 @@ use serde_json::Value as Json;
 
 use super::host::{Wanted, reserve};
 use super::interpreter::Interpreter;
+use crate::statements::dml::{Step, is_too_large_without_calls};
 
 /// The estimated size of an error.
 const FAILURE_BYTES: usize = 1 << 10;
@@ -49,7 +50,12 @@ impl Interpreter<'_, '_> {
         loop {
             let outcome = unless_fatal(&env, self.host.run(env.clone(), prepared, wanted).await)?;
             let round = results.finish_round();
-            if round.missing.is_empty() {
+            let is_client_write = self.host.client_write.is_some() && env.caller.routine.is_none();
+            let needs_rewrite = |error: &Error| {
+                is_client_write
+                    && is_too_large_without_calls(&Step::new(env.clone(), prepared), error)
+            };
+            if round.missing.is_empty() || outcome.as_ref().is_err_and(needs_rewrite) {
                 return outcome.map_err(|error| {
                     round
                         .failure
