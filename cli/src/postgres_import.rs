@@ -186,8 +186,7 @@ async fn import(
     let mut review = triggers::drop_broken(client, plan, report).await?;
     review.append(&openings);
     target.run_stage(plan, Stage::Review, report).await?;
+    access::protect_negations(client, plan, &mut review).await?;
     report.review_file = review.write(args.check)?;
-    progress.remove().await?;
-    // A resumed import closes the tables again, which the protection would prevent.
-    access::protect_negations(client, plan).await
+    progress.remove().await
 }

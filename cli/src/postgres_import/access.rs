@@ -47,6 +47,13 @@ pub(super) async fn grant(
         groups.entry((names.len(), names)).or_default().push(table);
     }
     let groups = Vec::from_iter(groups.into_values());
+    if target.is_resumed {
+        // These statements remove an earlier run's protection of negated subqueries, which would keep their tables from closing.
+        let steps = plan.steps.iter().filter(|step| step.stage == Stage::Review);
+        for sql in steps.filter_map(|step| step.sql.as_deref()) {
+            is_accepted(target.client, sql).await?;
+        }
+    }
     close_tables(target.client, &groups).await?;
     for stage in [Stage::Access, Stage::Binding] {
         target.run_stage(plan, stage, report).await?;
@@ -77,6 +84,9 @@ pub(super) async fn grant(
                 let object = format!("access to {}", subject.name);
                 report.lose(&object, format!("{state}, because {reason}"));
                 review.add(&subject.name, &reasons, &opening);
+                if subject.kind == SubjectKind::Table {
+                    review.table_openings += &format!("{opening}; ");
+                }
             }
             (None, Some(grant)) => drop(execute(target.client, grant).await?),
             (None, None) => {}
@@ -85,21 +95,37 @@ pub(super) async fn grant(
     Ok(review)
 }
 
-/// Gives the policies the protection that they would have without options. A policy that would then be rejected, because its negated
-/// subquery already misses rows, keeps PostgreSQL's behaviour.
-pub(super) async fn protect_negations(client: &Client, plan: &Plan) -> Result<(), Error> {
+/// Gives the policies the protection that they would have without options. If a closed table prevents that, the review script
+/// adds the protection, and so fails if it opens the reader alone. A policy whose negated subquery misses rows even in open tables
+/// keeps PostgreSQL's behaviour.
+pub(super) async fn protect_negations(
+    client: &Client,
+    plan: &Plan,
+    review: &mut Review,
+) -> Result<(), Error> {
+    let openings = review.table_openings.clone();
     for step in plan.steps.iter().filter(|step| step.stage == Stage::Review) {
         let sql = format!(
             "ALTER {} WITH (security_invoker = auto, protect_negations = true)",
             step.object
         );
-        if let Err(error) = execute(client, &sql).await
-            && !is_rejection(&error)
+        if !is_accepted(client, &sql).await?
+            && !openings.is_empty()
+            && is_accepted(client, &format!("BEGIN; {openings}{sql}; ROLLBACK")).await?
         {
-            return Err(error);
+            let reason = "its negated subquery reads a closed table; keep this statement if you open the policy's table";
+            review.add(&step.object, &[reason.to_owned()], &sql);
         }
     }
     Ok(())
+}
+
+/// Runs a statement, and returns false if KalamDB rejects it.
+async fn is_accepted(client: &Client, sql: &str) -> Result<bool, Error> {
+    match execute(client, sql).await {
+        Err(error) if is_rejection(&error) => Ok(false),
+        result => result.map(|_| true),
+    }
 }
 
 impl<'a> Graph<'a> {

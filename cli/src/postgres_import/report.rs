@@ -48,8 +48,10 @@ impl Report {
     }
 
     pub fn differ(&mut self, object: &str, difference: &str) {
-        self.differences
-            .push((object.to_owned(), difference.to_owned()));
+        let entry = (object.to_owned(), difference.to_owned());
+        if !self.differences.contains(&entry) {
+            self.differences.push(entry);
+        }
     }
 
     pub fn lose(&mut self, object: &str, reason: String) {

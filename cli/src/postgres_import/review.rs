@@ -9,12 +9,14 @@ use crate::error::Error;
 const HEADER: &str = "\
 -- Each statement opens or creates an object that kalam import has left closed or left out. Users may then be able to do more than in the source.
 -- Correct or accept each reason, delete the other statements, and run this file with kalam -f.
--- A closed table looks empty to the objects that read it, so do not open those without the table.
+-- Open an object together with the objects that it depends on. The file is one transaction, so users see all changes or none.
 ";
 
 #[derive(Default)]
 pub(super) struct Review {
     script: String,
+    /// The statements of the script that open tables, each with its semicolon.
+    pub table_openings: String,
 }
 
 impl Review {
@@ -29,6 +31,7 @@ impl Review {
 
     pub fn append(&mut self, other: &Self) {
         self.script += &other.script;
+        self.table_openings += &other.table_openings;
     }
 
     /// Writes the script to a new file in the current directory, because an earlier file may have been edited.
@@ -43,7 +46,7 @@ impl Review {
         let path = paths.find(|path| !path.exists()).unwrap_or_default();
         if !is_check {
             File::create_new(&path)
-                .and_then(|mut file| write!(file, "{HEADER}{}", self.script))
+                .and_then(|mut file| write!(file, "{HEADER}\nBEGIN;\n{}\nCOMMIT;\n", self.script))
                 .map_err(Error::writing(&path))?;
         }
         Ok(Some(path))

@@ -54,6 +54,10 @@ impl Target<'_> {
                 };
                 match result {
                     Ok(_) if stage == Stage::Access => {}
+                    // Such a notice names its policy, which can be any policy that reads the step's table.
+                    Ok(notices) if stage == Stage::Review => notices
+                        .iter()
+                        .for_each(|notice| report.differ("policies", notice)),
                     Ok(notices) => notices
                         .iter()
                         .for_each(|notice| report.differ(&step.object, notice)),

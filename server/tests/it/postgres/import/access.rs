@@ -272,3 +272,54 @@ async fn a_ban_holds_while_tables_that_read_each_other_are_opened() {
     let found = outcome(&other, "SELECT id FROM docs").await;
     assert_eq!(found.unwrap(), ["1", "1"]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn the_review_script_opens_a_table_only_with_its_list_of_bans() {
+    let (source, node) = (Source::start(SUPABASE).await, TestNode::start().await);
+    source.run(
+        "CREATE TABLE zbans (usr uuid PRIMARY KEY); CREATE TABLE docs (id int PRIMARY KEY); INSERT INTO docs VALUES (1);
+         ALTER TABLE zbans ENABLE ROW LEVEL SECURITY; ALTER TABLE docs ENABLE ROW LEVEL SECURITY;
+         CREATE POLICY own ON zbans USING (usr = auth.uid());
+         CREATE POLICY unknown ON zbans FOR SELECT USING (current_user = 'anon');
+         CREATE POLICY unbanned ON docs USING (NOT EXISTS (SELECT 1 FROM zbans WHERE usr = auth.uid()));
+         GRANT ALL ON zbans, docs TO authenticated",
+    ).await;
+    source.import(&node, &[], 1).await;
+    let script = std::fs::read_to_string(source.directory().join("kalam-import-review.sql"));
+    let script = script.unwrap();
+    let opening = "DROP POLICY IF EXISTS \"Closed by kalam import\" ON public.zbans;";
+    let partial = node.sql(ROOT, &script.replace(opening, "")).await;
+    assert_reports(&partial.to_string(), ["can hide rows"]);
+    let client = sign_in(&node, &user(1), "old1").await.unwrap();
+    let docs = async || outcome(&client, "SELECT id FROM docs").await.unwrap();
+    assert_eq!(docs().await, ["0"]);
+    node.sql_ok(ROOT, &script).await;
+    assert_eq!(docs().await, ["1", "1"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn an_import_resumes_after_protecting_its_policies_and_reports_each_scan_once() {
+    let (source, node) = (Source::start(SUPABASE).await, TestNode::start().await);
+    source.run(
+        "CREATE TABLE bans (usr uuid PRIMARY KEY); CREATE TABLE docs (id int PRIMARY KEY); CREATE TABLE notes (doc int PRIMARY KEY);
+         ALTER TABLE bans ENABLE ROW LEVEL SECURITY; ALTER TABLE docs ENABLE ROW LEVEL SECURITY; ALTER TABLE notes ENABLE ROW LEVEL SECURITY;
+         CREATE POLICY own ON bans USING (usr = auth.uid());
+         CREATE POLICY allow ON docs USING (true);
+         CREATE POLICY unbanned ON docs AS RESTRICTIVE USING (NOT EXISTS (SELECT 1 FROM bans WHERE usr = auth.uid()));
+         CREATE POLICY child ON notes USING (doc IN (SELECT id FROM docs));
+         CREATE VIEW closed AS TABLE docs; GRANT ALL ON bans, docs, notes, closed TO authenticated",
+    ).await;
+    // A dangling link stops the import just before it removes its progress record.
+    let script = source.directory().join("kalam-import-review.sql");
+    std::os::unix::fs::symlink("missing", &script).unwrap();
+    assert_reports(&source.import(&node, &[], 1).await, ["cannot write"]);
+    let hiding = "ALTER POLICY own ON bans USING (false)";
+    assert_reports(&node.sql(ROOT, hiding).await.to_string(), ["unbanned"]);
+    std::fs::remove_file(script).unwrap();
+    let output = source.import(&node, &[], 1).await;
+    assert_reports(&output, ["imported 3 tables", "policy 'child' on"]);
+    assert_eq!(output.matches("scans its table").count(), 1, "{output}");
+    assert_reports(&node.sql(ROOT, hiding).await.to_string(), ["unbanned"]);
+}

@@ -36,9 +36,9 @@ pub(super) fn after_change(
                 policy.expansion.security_invoker.is_some()
             };
             for inner in read.map(|inner| &*inner.def) {
-                let subject = format!("a subquery of policy '{}' on `{}`", policy.name, owner.id);
+                let subject = subquery_of(policy, owner);
                 if policy.expansion.is_invoker() {
-                    notices.extend(scan(catalog, policy));
+                    notices.extend(scan(catalog, policy, owner));
                     notices.extend(no_rows(&subject, policy, inner));
                 } else if !has_mode && !inner.read_policies().any(|own| std::ptr::eq(own, policy)) {
                     notices.extend(bypass(&subject, inner));
@@ -46,7 +46,7 @@ pub(super) fn after_change(
             }
         }
     }
-    notices.extend(changed.and_then(|policy| scan(catalog, policy)));
+    notices.extend(changed.and_then(|policy| scan(catalog, policy, table)));
     notices
 }
 
@@ -69,7 +69,11 @@ fn is_open(policy: &Policy) -> bool {
     policy.conditions().all(|own| own.closed_table.is_none())
 }
 
-fn scan(catalog: &Catalog, policy: &Policy) -> Option<String> {
+fn subquery_of(policy: &Policy, owner: &TableDef) -> String {
+    format!("a subquery of policy '{}' on `{}`", policy.name, owner.id)
+}
+
+fn scan(catalog: &Catalog, policy: &Policy, owner: &TableDef) -> Option<String> {
     let advice = missing_index(catalog, policy, MemberLookup::Nested).map(|(table, column)| {
         format!("neither the primary key of `{table}` nor an index begins with '{column}': CREATE INDEX ON {table} ({column})")
     });
@@ -80,7 +84,8 @@ fn scan(catalog: &Catalog, policy: &Policy) -> Option<String> {
             query.table_id
         ))
     })?;
-    Some(format!("a subquery scans its table, because {reason}"))
+    let subject = subquery_of(policy, owner);
+    Some(format!("{subject} scans its table, because {reason}"))
 }
 
 fn no_rows(subject: &str, policy: &Policy, inner: &TableDef) -> Option<String> {
