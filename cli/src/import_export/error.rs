@@ -169,9 +169,13 @@ pub enum Error {
     )]
     TableReplaced { state: PathBuf },
     #[error(
-        "the import wrote {written} rows, but you can see only {found} in the table: rows were deleted, or row-level security hides them"
+        "all rows were sent, but the table lacks {missing} of the rows written since the import started: they were deleted or changed, have expired, or row-level security hides them"
     )]
-    RowsMissing { written: u64, found: u64 },
+    RowsMissing { missing: u64 },
+    #[error(
+        "all rows were sent, but the import cannot confirm that the interrupted run's rows are still stored: that run did not count them, and they cannot be told from other rows"
+    )]
+    RowsUnconfirmed,
     #[error("there is nothing to resume: {} does not exist", state.display())]
     NothingToResume { state: PathBuf },
     #[error("{} is not a valid import state file", state.display())]
@@ -335,8 +339,8 @@ impl Error {
             Self::BatchMismatch { .. } => {
                 "to start over, delete the imported rows, remove the state file and omit --resume"
             }
-            Self::RowsMissing { .. } => {
-                "if that is intended, remove the state file; otherwise also delete the remaining imported rows, and import again without --resume"
+            Self::RowsMissing { .. } | Self::RowsUnconfirmed => {
+                "remove the state file; to restore missing rows, then import again with --on-conflict nothing if the input has the primary key, or else after deleting the imported rows"
             }
             Self::TableExists { .. } => "omit --create to add the rows to the existing table",
             Self::TwoDelimiters { .. } => "specify it with --delimiter",

@@ -4,6 +4,7 @@
 mod advance_serials;
 mod drop_new_table;
 mod prepare;
+mod verify_rows;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -20,6 +21,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use self::advance_serials::advance_serials;
 use self::drop_new_table::{NewTable, drop_table};
 use self::prepare::{PreparedImport, prepare};
+use self::verify_rows::{count_last_rows, keep_counting, verify_rows};
 use super::error::Error;
 use super::file_format::Format;
 use super::file_options::{CsvOptions, Location};
@@ -217,11 +219,15 @@ async fn send(
     let PreparedImport {
         source,
         table,
-        state,
+        mut state,
         state_path,
+        is_continued,
     } = prepared;
     show_length(bar, &source);
     let has_state_file = state_path.is_some();
+    // The count is incomplete until this run stops, which a killed run never records.
+    let new_rows = state.new_rows.as_mut();
+    let was_counted = new_rows.is_some_and(|new| std::mem::take(&mut new.is_complete));
     let progress = Progress::begin(
         state.clone(),
         state_path,
@@ -240,7 +246,8 @@ async fn send(
         max_rejects: args.max_rejects,
         watch: Arc::clone(&source.input.monitor),
         bar: bar.clone(),
-        is_resumed: args.resume,
+        is_continued,
+        was_counted,
         rows_before: state.rows,
         started: Instant::now(),
     };
@@ -261,7 +268,10 @@ async fn send(
         _ => progress.finish()?,
     }
     let state = &progress.state;
-    let lacks_rows = matches!(drive_result, Err(Error::RowsMissing { .. }));
+    let lacks_rows = matches!(
+        drive_result,
+        Err(Error::RowsMissing { .. } | Error::RowsUnconfirmed)
+    );
     if drive_result.is_err() && !lacks_rows && keeps_rows && state.rows > 0 {
         let (rows, line) = (pluralize(state.rows, "row"), state.last_line);
         Notices::new(bar.clone()).note(format_args!(
@@ -284,9 +294,12 @@ async fn send(
     })
 }
 
-/// Returns the number of concurrent batches. A batch must wait for the previous one if that can contain its parents.
+/// Returns the number of concurrent batches. A batch must wait for the previous one if that can contain its parents, or if
+/// `--on-conflict` chooses between rows with the same key.
 fn in_flight(args: &Args, state: &ImportState) -> usize {
-    match state.self_references.foreign_keys.is_empty() {
+    match state.self_references.foreign_keys.is_empty()
+        && args.sending.on_conflict == OnConflict::Error
+    {
         true => args.sending.in_flight as usize,
         false => 1,
     }
@@ -346,7 +359,9 @@ struct ImportRun {
     max_rejects: Option<u64>,
     watch: Arc<ReadMonitor>,
     bar: ProgressBar,
-    is_resumed: bool,
+    is_continued: bool,
+    /// Whether the earlier runs have counted all their rows.
+    was_counted: bool,
     rows_before: u64,
     started: Instant,
 }
@@ -367,11 +382,13 @@ impl ImportRun {
             .map(|batch| self.writer.write(batch))
             .buffer_unordered(self.in_flight);
         tokio::pin!(writes);
+        let mut counting = Box::pin(keep_counting(&self.writer));
         let mut interrupted = false;
         let mut failure = None;
         loop {
             let next = tokio::select! {
                 next = writes.next() => next,
+                () = &mut counting => continue,
                 _ = interrupts.recv() => {
                     if interrupted {
                         return failure.map_or(Ok(false), Err);
@@ -389,6 +406,14 @@ impl ImportRun {
                 stop.notify_one();
             }
         }
+        drop(counting);
+        // After a server error, a further request could only delay the report.
+        if !matches!(failure, Some(Error::Link(_))) {
+            tokio::select! {
+                () = count_last_rows(&self.writer, self.was_counted) => {}
+                _ = interrupts.recv() => interrupted = true,
+            }
+        }
         if let Some(error) = failure {
             return Err(error);
         }
@@ -402,37 +427,14 @@ impl ImportRun {
         }
     }
 
-    /// Advances the serial columns among `filled`. After a resume, also checks that the table has at least as many rows
-    /// as the import will report, because the earlier run's rows may have been deleted since.
+    /// Advances the serial columns among `filled`. After a resume, also checks that the imported rows are still stored.
     async fn complete(&self, filled: &[String]) -> Result<(), Error> {
         let (client, table) = (&self.writer.client, &self.writer.table);
         advance_serials(client, &table.name, filled, &self.bar).await?;
-        // An upsert can write one row several times, and the rows of a STREAM table expire.
-        let is_upsert = self.writer.on_conflict == OnConflict::Update;
-        if !self.is_resumed || is_upsert || table.takes_arrow(client).await? {
-            return Ok(());
+        if self.is_continued {
+            verify_rows(&self.writer, self.was_counted).await?;
         }
-        let count = match table.count_rows(client).await {
-            Err(Error::Link(error)) if error.code() == Some("STATEMENT_TIMEOUT") => {
-                Notices::new(self.bar.clone())
-                    .warn(format_args!("the table's rows were not counted: {error}"));
-                return Ok(());
-            }
-            count => count?,
-        };
-        let written = self.writer.progress().state.rows;
-        let older = self.writer.progress().state.older_rows.unwrap_or(0);
-        match count {
-            Some(found) if found < written => Err(Error::RowsMissing { written, found }),
-            // The deleted rows may be older ones, so this is not an error.
-            Some(found) if found < older + written => {
-                Notices::new(self.bar.clone()).warn(format_args!(
-                    "the table had {older} rows and the import wrote {written}, but you can see only {found}: check whether imported rows were deleted"
-                ));
-                Ok(())
-            }
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     fn record_batch(

@@ -79,7 +79,7 @@ impl fmt::Display for Report {
             Completion::Interrupted { resumable } => {
                 write!(f, "; every row up to line {} was processed", self.last_line)?;
                 if resumable {
-                    f.write_str(", and --resume continues from there")?;
+                    f.write_str(", and --resume completes the import")?;
                 }
                 Ok(())
             }

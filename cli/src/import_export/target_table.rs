@@ -89,11 +89,27 @@ impl TargetTable {
         Ok(self.listing(client).await?.get(5).cloned())
     }
 
-    /// Counts the rows that the user can see.
-    pub async fn count_rows(&self, client: &Client) -> Result<Option<u64>, Error> {
-        let sql = format!("SELECT count(*) FROM {}", self.name);
-        let count = query_rows(client, &sql, &[]).await?.concat().pop();
-        Ok(count.and_then(|count| count.as_str()?.parse::<u64>().ok()))
+    /// Returns the greatest `_seq` that the user can see, or 0.
+    pub async fn last_seq(&self, client: &Client) -> Result<u64, Error> {
+        let sql = format!("SELECT _seq FROM {} ORDER BY _seq DESC LIMIT 1", self.name);
+        Ok(number_at(&query_rows(client, &sql, &[]).await?.concat(), 0))
+    }
+
+    /// Counts the rows with a `_seq` above `after` and up to `last`. Also returns their greatest `_seq`, or 0.
+    pub async fn count_rows(
+        &self,
+        client: &Client,
+        after: u64,
+        last: Option<u64>,
+    ) -> Result<(u64, u64), Error> {
+        let bound = last.map(|last| format!(" AND _seq <= {last}"));
+        let sql = format!(
+            "SELECT count(*), max(_seq) FROM {} WHERE _seq > {after}{}",
+            self.name,
+            bound.unwrap_or_default()
+        );
+        let row = query_rows(client, &sql, &[]).await?.concat();
+        Ok((number_at(&row, 0), number_at(&row, 1)))
     }
 
     /// Returns the table's row of SHOW TABLES, which unlike `system.tables` needs no administrator.
@@ -240,6 +256,12 @@ impl TargetTable {
         sql.push_str(conflict_clause);
         sql
     }
+}
+
+/// Returns a BIGINT of a row, or 0 if it is NULL or missing.
+fn number_at(row: &[Json], index: usize) -> u64 {
+    let text = row.get(index).and_then(Json::as_str);
+    text.and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
 /// Returns the names of a table's generated columns, which accept no values.

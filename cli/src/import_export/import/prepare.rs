@@ -18,7 +18,9 @@ use crate::import_export::print_warnings::Notices;
 use crate::import_export::reader::{ExpectedColumns, Input};
 use crate::import_export::row_source::RowSource;
 use crate::import_export::schema_inference;
-use crate::import_export::state_file::{self, CreateOptions, ImportPlan, ImportState, now_ms};
+use crate::import_export::state_file::{
+    self, CreateOptions, ImportPlan, ImportState, NewRows, now_ms,
+};
 use crate::import_export::target_table::generated_columns;
 use crate::import_export::target_table::{OnConflict, TargetTable, table_name};
 
@@ -33,6 +35,8 @@ pub struct PreparedImport {
     pub state: ImportState,
     /// The path of the state file, or `None` if the input is a pipe.
     pub state_path: Option<PathBuf>,
+    /// Whether this run relies on the rows of an earlier run.
+    pub is_continued: bool,
 }
 
 pub async fn prepare(
@@ -61,19 +65,22 @@ pub async fn prepare(
         false => into_table(args, name, input, client, notices).await?,
     };
     let plan = plan(args, &source, &table, file.unwrap_or_default());
+    let is_idempotent =
+        plan.on_conflict != OnConflict::Error && detects_duplicates(&table, &plan, client).await?;
     let mut state = match earlier.zip(state_path.as_deref()) {
+        // Sending every row again also restores those that were deleted since the interruption.
+        Some((earlier, path)) if args.resume && is_idempotent => {
+            check_plan(&earlier, path, plan)?;
+            let mut state = new_state(earlier.plan, &table, client).await?;
+            state.rejects_path = earlier.rejects_path;
+            state
+        }
         Some((state, path)) if args.resume => resume(state, path, plan, &table, client).await?,
         earlier => {
-            let mut state = ImportState::new(plan, table.self_references(client).await?)?;
-            state.table_created_at = table.created_at(client).await?;
-            state.sends_arrow =
-                args.sending.on_conflict == OnConflict::Error && table.takes_arrow(client).await?;
-            if state_path.is_some()
-                && !state.sends_arrow
-                && args.sending.on_conflict != OnConflict::Update
-            {
-                // The count only serves a warning after a resume, so an import does not depend on it.
-                state.older_rows = table.count_rows(client).await.ok().flatten();
+            let mut state = new_state(plan, &table, client).await?;
+            if state_path.is_some() && !is_idempotent {
+                // Only a resume needs the count, so a user who cannot read the table can still import.
+                state.new_rows = table.last_seq(client).await.ok().map(NewRows::after);
             }
             if let Some((earlier, path)) = earlier {
                 let source_name = args.file.display().to_string();
@@ -107,7 +114,20 @@ pub async fn prepare(
         table,
         state,
         state_path,
+        is_continued: args.resume && !is_idempotent,
     })
+}
+
+async fn new_state(
+    plan: ImportPlan,
+    table: &TargetTable,
+    client: &Client,
+) -> Result<ImportState, Error> {
+    let mut state = ImportState::new(plan, table.self_references(client).await?)?;
+    state.table_created_at = table.created_at(client).await?;
+    state.sends_arrow =
+        state.plan.on_conflict == OnConflict::Error && table.takes_arrow(client).await?;
+    Ok(state)
 }
 
 /// Returns the state to resume from. Without `--resume`, returns the state of an input that has changed since.
@@ -145,18 +165,22 @@ fn earlier_state(
     }
 }
 
+fn check_plan(state: &ImportState, path: &Path, mut plan: ImportPlan) -> Result<(), Error> {
+    // `earlier_state` has checked these options.
+    plan.reading.clone_from(&state.plan.reading);
+    plan.creating.clone_from(&state.plan.creating);
+    state.check(&plan, path)
+}
+
 /// Checks that continuing from `state` neither loses nor repeats rows, and returns the state for this run.
 async fn resume(
     mut state: ImportState,
     path: &Path,
-    mut plan: ImportPlan,
+    plan: ImportPlan,
     table: &TargetTable,
     client: &Client,
 ) -> Result<ImportState, Error> {
-    // `earlier_state` has checked these options.
-    plan.reading.clone_from(&state.plan.reading);
-    plan.creating.clone_from(&state.plan.creating);
-    state.check(&plan, path)?;
+    check_plan(&state, path, plan)?;
     if state.is_table_replaced(table.created_at(client).await?.as_ref()) {
         let state = path.to_owned();
         return Err(Error::TableReplaced { state });
@@ -167,7 +191,7 @@ async fn resume(
     if let Some(since_ms) = state.unsettled_ms {
         state.ids_forgotten |= have_request_ids_expired(since_ms, client).await;
     }
-    if state.ids_forgotten && !detects_duplicates(table, &plan, client).await? {
+    if state.ids_forgotten && !detects_duplicates(table, &state.plan, client).await? {
         return Err(Error::ResumeTooLate {
             line: state.last_line,
             state: path.to_owned(),

@@ -47,20 +47,52 @@ async fn resume_does_not_report_rows_that_the_table_lacks() {
     table.sql("DELETE FROM t WHERE true");
     let outcome = repeat(&table, "--resume")
         .fails_with_rows("2\n")
-        .prints("wrote 2 rows, but you can see only 1");
+        .prints("lacks 1 of the rows");
     assert!(!outcome.ran.stderr.contains("imported 2"), "{outcome:?}");
     table.change_to(GENERATED_KEY);
     repeat(&table, "--resume").fails("dropped and created again");
 }
 
 #[tokio::test]
-async fn resume_warns_of_deleted_rows_in_a_table_with_older_rows() {
+async fn other_rows_neither_fail_a_resume_nor_hide_a_deleted_row() {
     let table = Table::with(GENERATED_KEY);
-    table.sql("INSERT INTO t (n) VALUES (8), (9)");
     std::fs::write(table.node.path("in.csv"), "n\n1\nx\n2\n").unwrap();
-    repeat(&table, "--max-rejects 0 --in-flight 1").fails_with_rows("1\n8\n9\n");
-    table.sql("DELETE FROM t WHERE n = 1");
-    repeat(&table, "--resume").prints("had 2 rows and the import wrote 2, but you can see only 3");
+    let resume_after = |sql: &str| {
+        table.sql("DELETE FROM t WHERE true; INSERT INTO t (n) VALUES (8)");
+        repeat(&table, "--max-rejects 0 --in-flight 1").fails_with_rows("1\n8\n");
+        table.sql(sql);
+        repeat(&table, "--resume")
+    };
+    resume_after("INSERT INTO t (n) VALUES (9)").prints("imported 2 rows into t");
+    resume_after("INSERT INTO t (n) VALUES (9); DELETE FROM t WHERE n = 1")
+        .fails_with_rows("2\n8\n9\n")
+        .prints("lacks 1 of the rows");
+}
+
+#[tokio::test]
+async fn resume_after_a_crash_does_not_take_other_rows_for_its_own() {
+    let table = interrupted("");
+    let path = table.node.path("in.csv.import-state");
+    let mut state: Json = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    state["new_rows"] = json!({"after_seq": 0, "last_seq": 0, "count": 0, "is_complete": false});
+    std::fs::write(path, state.to_string()).unwrap();
+    table.sql("DELETE FROM t WHERE true; INSERT INTO t (n) VALUES (8), (9)");
+    repeat(&table, "--resume").prints("cannot confirm");
+}
+
+#[tokio::test]
+async fn resume_with_on_conflict_restores_deleted_rows() {
+    let table = Table::with("n INT PRIMARY KEY");
+    for action in ["update", "nothing"] {
+        let arguments = format!("in.csv {ABORT_ON_FIRST_REJECT} --on-conflict {action}");
+        table
+            .import(&arguments, "n\n1\nx\n2\n")
+            .fails_with_rows("1\n");
+        table.sql("DELETE FROM t WHERE true");
+        repeat(&table, &format!("--resume --on-conflict {action}"))
+            .fails_with_rows("1\n2\n")
+            .prints("imported 2 rows into t, 1 rejected");
+    }
 }
 
 #[tokio::test]
