@@ -165,6 +165,30 @@ async fn a_serializable_schema_transaction_locks_the_table_of_all_users() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lock_table_takes_the_write_lock() {
+    let (node, mut holder) = start(SETUP).await;
+    holder
+        .ok("BEGIN MIGRATION; LOCK TABLE t IN ACCESS EXCLUSIVE MODE")
+        .await;
+    let mut other = PgClient::open(&node, "root").await;
+    let delete = "SET lock_timeout = 50; DELETE FROM t WHERE id = 1";
+    assert_eq!(other.code(delete).await, "55P03");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_migration_file_can_set_its_timeouts() {
+    let (node, _client) = start(SETUP).await;
+    let file = "SET lock_timeout = '5s'; SET LOCAL statement_timeout TO 0; ALTER TABLE t ADD x INT";
+    node.sql_ok("root", &format!("BEGIN MIGRATION; {file}; COMMIT"))
+        .await;
+    let endless = "BEGIN MIGRATION; SET statement_timeout = '50ms'; DO $$ BEGIN LOOP NULL; END LOOP; END $$; COMMIT";
+    let response = node.sql("root", endless).await;
+    assert_eq!(response["error"]["code"], "STATEMENT_TIMEOUT", "{response}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_foreign_key_locks_the_table_that_it_references() {
     let (node, mut holder) = start(SETUP).await;
     let child = "CREATE SHARED TABLE u (id INT PRIMARY KEY); INSERT INTO u VALUES (1)";
@@ -245,14 +269,20 @@ async fn only_an_administrator_locks_existing_tables() {
     for sql in [
         &format!("{create}; DELETE FROM t"),
         &format!("{create}; SELECT * FROM t"),
+        &format!("{create}; LOCK TABLE t"),
         "BEGIN MIGRATION; SELECT 1",
     ] {
         assert_eq!(service.code(sql).await, "42501", "{sql}");
         service.ok("ROLLBACK").await;
     }
-    service.ok(create).await;
-    root.ok("CREATE SCHEMA app").await;
-    assert_eq!(service.code("COMMIT").await, "40001");
+    for ddl in [
+        "CREATE SCHEMA app",
+        "CREATE SHARED TABLE u (id INT PRIMARY KEY)",
+    ] {
+        service.ok(create).await;
+        root.ok(ddl).await;
+        assert_eq!(service.code("COMMIT").await, "40001", "{ddl}");
+    }
     service.ok(&format!("{create}; COMMIT")).await;
     node.stop().await;
 }

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kalam_model::{Caller, sqlstate};
+use kalam_sql::parse::session::parse_duration;
 use kalam_sql::parse::transaction::{AccessMode, IsolationLevel, TransactionModes};
 
 use crate::protocol::Severity;
 use crate::protocol::error::Error;
 use crate::protocol::rows::ResultStyle;
 use crate::protocol::time_zone;
-use definitions::{DEFINITIONS, LEVELS, TUNING, find, normalize, on_or_off, parse_duration};
+use definitions::{DEFINITIONS, LEVELS, TUNING, find, normalize, on_or_off};
 
 /// The settings that the server reports at startup and after a change.
 const REPORTED: [&str; 11] = [

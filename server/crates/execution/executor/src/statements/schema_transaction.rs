@@ -117,6 +117,8 @@ impl PrivateExecutor {
         }
         self.transaction.rollback_to(savepoint).await?;
         if self.existing_tables == ExistingTables::Rejected {
+            // After a preemption, another session's new table can have the number of one of this transaction's.
+            self.transaction.check_lock()?;
             return Err(TransactionError::ExistingTable.into());
         }
         self.transaction.lock_tables(tables).await?;

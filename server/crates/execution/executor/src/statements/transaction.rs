@@ -523,6 +523,9 @@ impl Transaction {
                 self.roll_back_to(savepoint.checkpoint.clone());
                 Ok(format!("Rolled back to savepoint '{name}'"))
             }
+            TransactionControl::Schema(_) => Err(TransactionError::NoSchemaTransaction {
+                statement: control.keywords(),
+            }),
         }
     }
 

@@ -38,6 +38,8 @@ pub enum TransactionError {
     NeedsSchemaTransaction,
     #[error("a service's transaction with DDL can only use the tables that it has created")]
     ExistingTable,
+    #[error("{statement} is only supported in a transaction that changes the schema")]
+    NoSchemaTransaction { statement: &'static str },
 }
 
 impl TransactionError {
@@ -47,7 +49,9 @@ impl TransactionError {
             Self::Timeout { .. } | Self::LockTimeout => ErrorCode::StatementTimeout,
             Self::Memory { .. } => ErrorCode::RateLimitExceeded,
             Self::AccountChanged { .. } | Self::ExistingTable => ErrorCode::PermissionDenied,
-            Self::NotTransactional | Self::NeedsSchemaTransaction => ErrorCode::Unsupported,
+            Self::NotTransactional
+            | Self::NeedsSchemaTransaction
+            | Self::NoSchemaTransaction { .. } => ErrorCode::Unsupported,
             Self::NotOpen | Self::ReadOnly | Self::ModesAreFixed | Self::NoSavepoint { .. } => {
                 ErrorCode::InvalidSql
             }
@@ -69,6 +73,9 @@ impl TransactionError {
                 "run it by itself, outside BEGIN … COMMIT and DO blocks".to_owned()
             }
             Self::ExistingTable => "run the DDL in a separate transaction".to_owned(),
+            Self::NoSchemaTransaction { .. } => {
+                "start a migration with BEGIN MIGRATION; any other transaction can use BEGIN ISOLATION LEVEL SERIALIZABLE instead of locks".to_owned()
+            }
             Self::CommitAborted
             | Self::LockTimeout
             | Self::NeedsSchemaTransaction
@@ -92,6 +99,7 @@ impl TransactionError {
             | Self::NotTransactional
             | Self::NeedsSchemaTransaction
             | Self::ExistingTable
+            | Self::NoSchemaTransaction { .. }
             | Self::NoSavepoint { .. } => None,
         }
     }

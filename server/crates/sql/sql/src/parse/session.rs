@@ -1,5 +1,7 @@
 //! Parses the statements that exist only on a PostgreSQL connection, because they use the connection's state.
 
+use std::time::Duration;
+
 use sqlparser::tokenizer::{Span, Token};
 
 use super::copy::{self, CopyStatement};
@@ -91,6 +93,29 @@ pub fn parse(text: &str) -> Result<Option<SessionStatement>, Error> {
     };
     input.expect_end()?;
     Ok(Some(statement))
+}
+
+/// The units of a duration, largest first, with their milliseconds.
+pub const UNITS_MS: [(&str, u32); 6] = [
+    ("d", 86_400_000),
+    ("h", 3_600_000),
+    ("min", 60_000),
+    ("s", 1_000),
+    ("ms", 1),
+    ("", 1),
+];
+
+/// Parses the value of a timeout setting, such as `5s`.
+#[must_use]
+pub fn parse_duration(text: &str) -> Option<Duration> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let (_, unit_ms) = UNITS_MS
+        .into_iter()
+        .find(|(name, _)| *name == unit.trim())?;
+    let ms = number.trim().parse::<f64>().ok()? * f64::from(unit_ms);
+    (0.0..=f64::from(i32::MAX))
+        .contains(&ms)
+        .then(|| Duration::from_millis(ms.round() as u64))
 }
 
 fn set(input: &mut TokenReader<'_>) -> Result<SessionStatement, Error> {

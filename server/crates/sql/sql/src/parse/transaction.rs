@@ -1,14 +1,16 @@
 //! Parses the statements that control a transaction, and the locking clause of SELECT.
 
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use sqlparser::ast::{LockClause, LockType, ObjectName, Query, TableFactor, Visitor, VisitorMut};
 use sqlparser::tokenizer::Token;
 
+use super::session;
 use crate::error::Error;
 use crate::query_allowlist::{finish, flow};
-use crate::statement::Statement;
+use crate::statement::{Statement, TableRef};
 use crate::token_reader::{TokenReader, fold};
 use crate::walk;
 
@@ -43,6 +45,17 @@ pub enum TransactionControl {
     Savepoint(String),
     Release(String),
     RollbackTo(String),
+    Schema(SchemaControl),
+}
+
+/// A statement with which a hand-written migration starts. Only a schema transaction can run it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SchemaControl {
+    LockTables(Vec<TableRef>),
+    /// The transaction already has the only lock that it can wait for, so the value does not matter.
+    SetLockTimeout,
+    /// `None` turns the timeout off.
+    SetStatementTimeout(Option<Duration>),
 }
 
 impl TransactionControl {
@@ -54,6 +67,9 @@ impl TransactionControl {
             Self::Savepoint(_) => "SAVEPOINT",
             Self::Release(_) => "RELEASE SAVEPOINT",
             Self::RollbackTo(_) => "ROLLBACK TO SAVEPOINT",
+            Self::Schema(SchemaControl::LockTables(_)) => "LOCK TABLE",
+            Self::Schema(SchemaControl::SetLockTimeout) => "SET lock_timeout",
+            Self::Schema(SchemaControl::SetStatementTimeout(_)) => "SET statement_timeout",
         }
     }
 }
@@ -68,10 +84,6 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<Statement>
     if let Some(words) = TWO_PHASE.into_iter().find(|words| input.is(words)) {
         let hint = "there is no two-phase commit: end the transaction with COMMIT or ROLLBACK";
         return Err(Error::unsupported_with_hint(words, hint));
-    }
-    if input.is("LOCK") {
-        let hint = "remove it: a transaction with DDL locks its tables by itself, and any other can use BEGIN ISOLATION LEVEL SERIALIZABLE";
-        return Err(Error::unsupported_with_hint("LOCK", hint));
     }
     let control = Statement::TransactionControl;
     Ok(Some(if input.eat("BEGIN MIGRATION") {
@@ -101,6 +113,14 @@ pub(crate) fn statement(input: &mut TokenReader<'_>) -> Result<Option<Statement>
             return Err(input.expected("ISOLATION LEVEL, READ ONLY or READ WRITE"));
         }
         control(TransactionControl::SetModes(modes))
+    } else if input.eat("LOCK") {
+        control(TransactionControl::Schema(lock_tables(input)?))
+    } else if eat_set(input, "lock_timeout") {
+        timeout(input)?;
+        control(TransactionControl::Schema(SchemaControl::SetLockTimeout))
+    } else if eat_set(input, "statement_timeout") {
+        let set = SchemaControl::SetStatementTimeout(timeout(input)?);
+        control(TransactionControl::Schema(set))
     } else {
         return Ok(None);
     }))
@@ -121,6 +141,49 @@ fn eat_verb(input: &mut TokenReader<'_>, verb: &str) -> bool {
         input.eat("WORK");
     }
     is_found
+}
+
+/// Parses the rest of LOCK. Every mode takes the same lock, which never waits.
+fn lock_tables(input: &mut TokenReader<'_>) -> Result<SchemaControl, Error> {
+    const MODES: [&str; 8] = [
+        "IN ACCESS SHARE MODE",
+        "IN ROW SHARE MODE",
+        "IN ROW EXCLUSIVE MODE",
+        "IN SHARE UPDATE EXCLUSIVE MODE",
+        "IN SHARE MODE",
+        "IN SHARE ROW EXCLUSIVE MODE",
+        "IN EXCLUSIVE MODE",
+        "IN ACCESS EXCLUSIVE MODE",
+    ];
+    input.eat("TABLE");
+    input.eat("ONLY");
+    let tables = input.comma_separated(|input| input.table("the name of a table"))?;
+    if input.is("IN") && !MODES.into_iter().any(|words| input.eat(words)) {
+        return Err(input.expected("a lock mode"));
+    }
+    input.eat("NOWAIT");
+    Ok(SchemaControl::LockTables(tables))
+}
+
+/// Consumes `SET [LOCAL | SESSION] name`.
+fn eat_set(input: &mut TokenReader<'_>, name: &str) -> bool {
+    input.is("SET")
+        && ["SET", "SET LOCAL", "SET SESSION"]
+            .into_iter()
+            .any(|set| input.eat(&format!("{set} {name}")))
+}
+
+/// Parses `{TO | =} {duration | DEFAULT}`. Returns `None` for no timeout.
+fn timeout(input: &mut TokenReader<'_>) -> Result<Option<Duration>, Error> {
+    if !input.eat("TO") {
+        input.expect_token(&Token::Eq)?;
+    }
+    if input.eat("DEFAULT") {
+        return Ok(None);
+    }
+    let duration = session::parse_duration(&session::value(input)?)
+        .ok_or_else(|| Error::invalid("a timeout must be a duration, such as '5s'"))?;
+    Ok((!duration.is_zero()).then_some(duration))
 }
 
 /// Parses a list of modes, in which commas are optional.

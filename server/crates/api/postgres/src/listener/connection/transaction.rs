@@ -187,6 +187,9 @@ impl Connection {
                     ),
                 ));
             }
+            TransactionControl::Schema(_) => {
+                self.call(&request, Unit::Transaction).await?;
+            }
             TransactionControl::Savepoint(name) => {
                 self.call(&request, Unit::Transaction).await?;
                 self.transaction.savepoints.push(Savepoint {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kalam_sql::parse::session::{UNITS_MS, parse_duration};
 use kalam_sql::parse::transaction::IsolationLevel;
 
 use crate::protocol::error::{Error, sqlstate};
@@ -249,26 +250,6 @@ fn is_memory_size(text: &str) -> bool {
 
 pub(super) const fn on_or_off(is_on: bool) -> &'static str {
     if is_on { "on" } else { "off" }
-}
-
-const UNITS_MS: [(&str, u32); 6] = [
-    ("d", 86_400_000),
-    ("h", 3_600_000),
-    ("min", 60_000),
-    ("s", 1_000),
-    ("ms", 1),
-    ("", 1),
-];
-
-pub(super) fn parse_duration(text: &str) -> Option<Duration> {
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    let (_, unit_ms) = UNITS_MS
-        .into_iter()
-        .find(|(name, _)| *name == unit.trim())?;
-    let ms = number.trim().parse::<f64>().ok()? * f64::from(unit_ms);
-    (0.0..=f64::from(i32::MAX))
-        .contains(&ms)
-        .then(|| Duration::from_millis(ms.round() as u64))
 }
 
 fn format_duration(duration: Duration) -> String {

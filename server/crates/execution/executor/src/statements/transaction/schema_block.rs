@@ -4,6 +4,7 @@
 //! into one recorded command before each DDL statement, and at the commit.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kalam_engine::{ConstraintChecks, ReadView, SchemaSavepoint};
 use kalam_model::{Action, RequestRecord, TableKind};
@@ -13,8 +14,9 @@ use kalam_query::request::statement_env::{ExecutorState, StatementEnv};
 use kalam_query::write_set::{FoldedWrites, WriteBudget};
 use kalam_query_runtime::Error;
 use kalam_query_runtime::error::transaction::TransactionError;
+use kalam_query_runtime::names::table_lookup;
 use kalam_query_runtime::output::result::StatementResult;
-use kalam_sql::parse::transaction::{AccessMode, TransactionControl};
+use kalam_sql::parse::transaction::{AccessMode, SchemaControl, TransactionControl};
 use kalam_sql::statement::{ResultColumns, Statement, StatementKind};
 use kalam_sql::{PublicSchema, code_pieces};
 
@@ -31,9 +33,11 @@ pub(crate) struct SchemaBlock {
     pending: Transaction,
     /// The writes that were folded while a savepoint existed. ROLLBACK TO makes those before the savepoint pending again.
     folded: Vec<StatementWrites>,
-    /// The private engine and the length of `folded` at each savepoint of `pending`.
-    savepoints: Vec<(SchemaSavepoint, usize)>,
+    /// The private engine, the length of `folded` and the timeout at each savepoint of `pending`.
+    savepoints: Vec<(SchemaSavepoint, usize, Option<Duration>)>,
     is_migration: bool,
+    /// The value of `SET statement_timeout`.
+    timeout: Option<Duration>,
 }
 
 impl SchemaBlock {
@@ -64,9 +68,10 @@ impl SchemaBlock {
         Ok(Self {
             private,
             folded: Vec::new(),
-            savepoints: vec![(start, 0); pending.savepoint_count()],
+            savepoints: vec![(start, 0, None); pending.savepoint_count()],
             pending,
             is_migration,
+            timeout: None,
         })
     }
 
@@ -90,6 +95,23 @@ impl SchemaBlock {
         step: &Step<'_>,
         cache: &StatementCache,
     ) -> Result<StatementResult, Error> {
+        // A rollback to a savepoint must not stop halfway.
+        let is_control = matches!(step.statement, Statement::TransactionControl(_));
+        let timeout = self.timeout.filter(|_| !is_control);
+        let running = Box::pin(self.run_untimed(step, cache));
+        let Some(timeout) = timeout else {
+            return running.await;
+        };
+        let limit_ms = timeout.as_millis() as u64;
+        let result = tokio::time::timeout(timeout, running).await;
+        result.map_err(|_| Error::Timeout { limit_ms })?
+    }
+
+    async fn run_untimed(
+        &mut self,
+        step: &Step<'_>,
+        cache: &StatementCache,
+    ) -> Result<StatementResult, Error> {
         self.private.transaction.check_lock()?;
         let state = Arc::clone(&self.private.state);
         let mut env = enter(&step.env, &state);
@@ -105,6 +127,10 @@ impl SchemaBlock {
         };
         let step = Step::new(env, prepared);
         match (step.statement, step.statement.kind()) {
+            (Statement::TransactionControl(TransactionControl::Schema(control)), _) => {
+                let message = self.schema_control(&step.env, control).await?;
+                return Ok(step.env.message(message));
+            }
             (Statement::TransactionControl(control), _) => {
                 return Ok(step.env.message(self.control(control).await?));
             }
@@ -202,16 +228,47 @@ impl SchemaBlock {
         Ok(())
     }
 
+    async fn schema_control(
+        &mut self,
+        env: &StatementEnv<'_>,
+        control: &SchemaControl,
+    ) -> Result<&'static str, Error> {
+        let names = match control {
+            SchemaControl::LockTables(names) => names,
+            SchemaControl::SetLockTimeout => return Ok("Lock timeout set"),
+            SchemaControl::SetStatementTimeout(timeout) => {
+                self.timeout = *timeout;
+                return Ok("Statement timeout set");
+            }
+        };
+        for name in names {
+            let table =
+                table_lookup::visible_table(&env.catalog(), env.caller, &env.namespace, name)?;
+            env.state.engine.snapshot().note_use_of(table.def.number);
+        }
+        let savepoint = self.private.transaction.savepoint();
+        if self.private.must_repeat(&savepoint).await? {
+            self.refresh_view()?;
+        }
+        Ok("Tables locked")
+    }
+
     async fn control(&mut self, control: &TransactionControl) -> Result<String, Error> {
         if let TransactionControl::RollbackTo(name) = control {
-            let (savepoint, folded) = &self.savepoints[self.pending.find_savepoint(name)?];
+            let (savepoint, folded, timeout) =
+                &self.savepoints[self.pending.find_savepoint(name)?];
             self.private.transaction.rollback_to(savepoint).await?;
+            self.timeout = *timeout;
             if *folded < self.folded.len() {
                 self.pending.writes = self.folded.split_off(*folded);
             }
         }
         let message = self.pending.control(control)?;
-        let current = (self.private.transaction.savepoint(), self.folded.len());
+        let current = (
+            self.private.transaction.savepoint(),
+            self.folded.len(),
+            self.timeout,
+        );
         (self.savepoints).resize(self.pending.savepoint_count(), current);
         if let TransactionControl::RollbackTo(_) = control {
             self.refresh_view()?;
