@@ -92,10 +92,8 @@ pub(crate) async fn run(
         steps.push(step);
     }
     let key = key.as_ref().filter(|_| kind == TransactionEnd::Commit);
-    // An administrator's earlier attempt may have become a schema transaction, even if this one would not. Its record is in the
-    // usual slot, unless DDL has changed the tables, or the main group of a cluster has committed it.
-    let has_own_slot = changes_schema || env.state.engine.cluster().is_some();
-    let record = key.filter(|_| has_own_slot && env.caller.role.is_admin());
+    // A retry finds the tables changed, so the record of DDL has a slot that depends on no table. `commit::run` finds any other.
+    let record = key.filter(|_| changes_schema);
     let stored = stored_results(env, record.map(|key| (key, RequestSlots::new(None))))?;
     let mut ran = match (stored, kind) {
         (Some(results), _) => Ok(results),
@@ -108,7 +106,8 @@ pub(crate) async fn run(
         (None, TransactionEnd::Rollback) => dry_run(env, &steps, modes).await,
     };
     if ran.as_ref().is_err_and(schema_transaction::is_requested_by) {
-        let key = (key, has_own_slot);
+        // The main group of a cluster commits the transaction, and cannot store a record in a user's slot.
+        let key = (key, changes_schema || env.state.engine.cluster().is_some());
         ran = Box::pin(run_in_schema_block(env, &steps, modes, kind, key, cache)).await;
     }
     if kind == TransactionEnd::Commit && !steps.is_empty() {
