@@ -35,11 +35,10 @@ const CONSTRUCTS: &[Construct] = &[
         part.calls("regexp_replace") && !part.literal(2).is_some_and(is_plain)
     }),
     (V6, "a CASE with a number in quotes", |part| {
-        let choices = part.choices();
-        let is_number = |text: &str| text.trim().parse::<f64>().is_ok();
-        matches!(part.value.ast, ast::Expr::Case { .. })
-            && choices.iter().any(|own| !own.ty().may_be_text())
-            && (choices.iter()).any(|own| own.literal().is_some_and(is_number))
+        matches!(part.value.ast, ast::Expr::Case { .. }) && part.chooses_quoted_number()
+    }),
+    (V6, "nvl() or ifnull() with a number in quotes", |part| {
+        part.calls("nvl ifnull") && part.chooses_quoted_number()
     }),
     (V6, "a cast to FLOAT", |part| {
         let written = match &part.value.ast {
@@ -410,6 +409,13 @@ impl Part<'_> {
 
     fn literal(&self, position: usize) -> Option<&str> {
         self.operands.get(position)?.literal()
+    }
+
+    fn chooses_quoted_number(&self) -> bool {
+        let choices = self.choices();
+        let is_number = |text: &str| text.trim().parse::<f64>().is_ok();
+        choices.iter().any(|own| !own.ty().may_be_text())
+            && (choices.iter()).any(|own| own.literal().is_some_and(is_number))
     }
 
     fn is_choice(&self) -> bool {

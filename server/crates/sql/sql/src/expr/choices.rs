@@ -1,6 +1,8 @@
 //! Compiles CASE, and finds the type of the expressions that return one of their operands.
 
-use kalam_functions::result_types::{is_decimal, is_integer, rounds_decimals_to_float, union_type};
+use kalam_functions::result_types::{
+    is_decimal, is_integer, is_numeric, rounds_decimals_to_float, union_type,
+};
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
 
@@ -89,9 +91,17 @@ impl Compiler<'_> {
             _ => Origin::Plain,
         };
         let name = call_parts(ast).map(|(name, _)| name).unwrap_or_default();
-        // DataFusion's `nvl` converts any value to a string if the other argument is one.
-        if self.last_choice.is_string() || !matches!(&*name, "nvl" | "ifnull") {
+        let has_number = (choices.iter()).any(|own| own.ty.known().is_some_and(is_numeric));
+        let has_parameter = (choices.iter()).any(|own| matches!(own.node, Node::Parameter { .. }));
+        if self.last_choice.is_string()
+            || !matches!(&*name, "nvl" | "ifnull")
+            || (has_number && has_parameter)
+        {
             self.type_alternatives(&mut choices, origins, ast)?;
+        } else {
+            // As in CASE, a string that is no number converts the other argument of `nvl` to a string.
+            let is_untyped = Vec::from_iter(origins.iter().map(Option::is_none));
+            read_numbers(&mut choices, &is_untyped);
         }
         if name != "nullif" {
             round_decimals(&mut choices, ast)?;

@@ -22,6 +22,7 @@ use kalam_sql::functions::{self, INT_TO_HEX, INTERVAL_CHOICES, Kind, REGEXP_MATC
 
 use super::common_types::{CoercionContext, as_interval, cast_each, unify, unify_alternatives};
 use super::operand::{Operand, TypeInfo};
+use super::untyped_operands::read_numbers;
 use crate::common::decimal_types::{decimal_type, digits_of};
 use crate::common::scalar_values::decimal_scalar;
 use crate::error::Error;
@@ -195,6 +196,9 @@ fn vector_distance(name: &str, args: &mut [Operand<'_>]) -> Option<Expr> {
 }
 
 fn scalar_arguments(name: &str, args: &mut [Operand<'_>]) -> Result<()> {
+    if name == "nvl" {
+        read_numbers(args);
+    }
     let is_declared = args.iter().any(Operand::is_declared_decimal);
     let has_instant =
         (args.iter()).any(|own| matches!(own.data_type(), ArrowType::Timestamp(_, Some(_))));
