@@ -438,11 +438,17 @@ impl Executor {
         &self,
         request: &'a SqlRequest,
     ) -> Result<(Cow<'a, SqlRequest>, Option<ExpandedSql>), Error> {
+        self.normalize_with(request, kalam_sql::expand_array_params)
+    }
+
+    fn normalize_with<'a>(
+        &self,
+        request: &'a SqlRequest,
+        expand: impl FnOnce(&str, &[serde_json::Value]) -> Result<Option<ExpandedSql>, kalam_sql::Error>,
+    ) -> Result<(Cow<'a, SqlRequest>, Option<ExpandedSql>), Error> {
         self.check_sql_size(request)?;
-        let Some(mut expanded) = kalam_sql::expand_array_params(
-            &request.sql,
-            request.params.as_deref().unwrap_or_default(),
-        )?
+        let Some(mut expanded) =
+            expand(&request.sql, request.params.as_deref().unwrap_or_default())?
         else {
             return Ok((Cow::Borrowed(request), None));
         };

@@ -1,7 +1,8 @@
 //! Expands array parameters before parsing: `= ANY($1)` becomes `IN (…)` and `<> ALL($1)` becomes `NOT IN (…)`, with a
 //! new parameter for each element.
 //!
-//! Key lookups, indexes, writes and live queries therefore see an ordinary list.
+//! Key lookups, indexes, writes and live queries therefore see an ordinary list. [`typed_uses`] rewrites the parameters that
+//! are used as BYTES or JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -13,6 +14,8 @@ use serde_json::value::RawValue;
 
 use crate::error::Error;
 use crate::parse::CODE_BYTES_MAX;
+
+mod typed_uses;
 
 /// The SQL text and parameters of a request after its array parameters have been expanded.
 #[derive(Debug)]
@@ -34,18 +37,33 @@ struct ArrayComparison<'a> {
     pieces: usize,
 }
 
-/// Expands the array parameters of `sql`. Returns `None` if there is nothing to expand, or if the number of parameters
-/// is wrong, which the caller reports.
+/// Expands the array and object parameters of `sql`. Returns `None` if there is nothing to expand, or if the number of
+/// parameters is wrong, which the caller reports.
 pub fn expand_array_params(sql: &str, params: &[Json]) -> Result<Option<ExpandedSql>, Error> {
-    if !params
-        .iter()
-        .any(|param| param.is_array() || exponent_array_text(param).is_some())
-    {
+    let is_nested = |param: &Json| {
+        param.is_array() || param.is_object() || exponent_array_text(param).is_some()
+    };
+    if !params.iter().any(is_nested) {
         return Ok(None);
     }
     let (starts, code) = code_pieces(sql);
-    if code.iter().copied().filter_map(parameter_number).max() != Some(params.len())
-        || !code.iter().any(|piece| is_any(piece) || is_all(piece))
+    if code.iter().copied().filter_map(parameter_number).max() != Some(params.len()) {
+        return Ok(None);
+    }
+    match typed_uses::rewrite(sql, params, &starts, &code) {
+        Some(typed) => Ok(ExpandedSql::of_comparisons(&typed.sql, &typed.params)?.or(Some(typed))),
+        None => expand_comparisons(sql, params, &starts, &code),
+    }
+}
+
+fn expand_comparisons(
+    sql: &str,
+    params: &[Json],
+    starts: &[usize],
+    code: &[&str],
+) -> Result<Option<ExpandedSql>, Error> {
+    if !code.iter().any(|piece| is_any(piece) || is_all(piece))
+        || code.iter().copied().filter_map(parameter_number).max() != Some(params.len())
     {
         return Ok(None);
     }
@@ -165,6 +183,12 @@ impl<'a> ArrayComparison<'a> {
 }
 
 impl ExpandedSql {
+    /// Like [`expand_array_params`], but expands only `= ANY($n)` and `<> ALL($n)`.
+    pub fn of_comparisons(sql: &str, params: &[Json]) -> Result<Option<Self>, Error> {
+        let (starts, code) = code_pieces(sql);
+        expand_comparisons(sql, params, &starts, &code)
+    }
+
     fn write(
         &mut self,
         comparison: &ArrayComparison<'_>,

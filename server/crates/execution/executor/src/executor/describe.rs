@@ -14,8 +14,8 @@ use kalam_query::request::statement_env::{ExecutorState, RequestMeta, StatementE
 use kalam_query_runtime::Error;
 use kalam_query_runtime::names::visibility;
 use kalam_query_runtime::system::type_name;
-use kalam_sql::ParameterType;
 use kalam_sql::statement::ResultColumns;
+use kalam_sql::{ExpandedSql, ParameterType};
 use serde_json::Value as Json;
 
 use super::Executor;
@@ -104,7 +104,7 @@ impl Executor {
                 memory: memory.as_ref(),
                 ..RequestMeta::default()
             };
-            let (request, expanded) = self.normalize(&request)?;
+            let (request, expanded) = self.normalize_with(&request, ExpandedSql::of_comparisons)?;
             let (script, env) = self.open(caller, &request, meta)?;
             let mut types = ParameterTypes(vec![None; env.params.len()]);
             if let Some(prepared) = script.statements.first().filter(|_| count > 0) {
