@@ -3,6 +3,8 @@
 //! In Supabase, all users share the database role `authenticated`, and `current_user` returns that name. Here it returns the
 //! name of an account, so such a guard would never fire. The check reads words, because PL/pgSQL has no syntax tree.
 
+use std::collections::BTreeSet;
+
 use kalam_query_runtime::Error;
 
 const ROLES: [&str; 7] = [
@@ -15,6 +17,7 @@ const ROLES: [&str; 7] = [
     "user",
 ];
 const USER_FUNCTIONS: [&str; 3] = ["current_user", "current_role", "session_user"];
+const STATEMENT_BOUNDARIES: [&str; 6] = [";", "declare", "begin", "then", "else", "loop"];
 const OPERATORS: [&str; 9] = ["=", "<", ">", "!", "~", "in", "is", "like", "ilike"];
 const CONDITION_STARTS: [&str; 9] = [
     "if", "elsif", "when", "where", "and", "or", "return", ";", "=",
@@ -30,7 +33,8 @@ const IGNORED: [&str; 15] = [
 pub(super) fn check(sql: &str) -> Result<(), Error> {
     let sql = sql.to_ascii_lowercase();
     let words = significant_words(&sql);
-    let users = (0..words.len()).filter(|at| USER_FUNCTIONS.contains(&words[*at]));
+    let names = user_names(&words);
+    let users = (0..words.len()).filter(|at| names.contains(words[*at]));
     for at in users {
         let (before, after) = (&words[..at], &words[at + 1..]);
         let role = if before.last() == Some(&"case") {
@@ -48,6 +52,24 @@ pub(super) fn check(sql: &str) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Returns the [`USER_FUNCTIONS`], and the variables to which the result of one is assigned.
+fn user_names<'a>(words: &[&'a str]) -> BTreeSet<&'a str> {
+    let mut names: BTreeSet<&'a str> = BTreeSet::from(USER_FUNCTIONS);
+    for statement in words.split(|word| STATEMENT_BOUNDARIES.contains(word)) {
+        match *statement {
+            [user, "into", variable]
+            | [variable, .., ":", "=", user]
+            | [variable, _, "default", user]
+                if names.contains(user) && !statement.contains(&".") =>
+            {
+                names.insert(variable);
+            }
+            _ => {}
+        }
+    }
+    names
 }
 
 /// Returns the words and symbols without casts, aliases and [`IGNORED`].
