@@ -76,11 +76,6 @@ impl RowSource {
         }
         let row = match (self.reader.next()?, self.ahead) {
             (None, 0) => return Ok(None),
-            (Some(_), 0) => {
-                self.notices
-                    .warn("the file grew during the import; the added rows are skipped");
-                return Ok(None);
-            }
             (Some(row), 1..) if self.columns.has_seen_columns(row.names) => row,
             _ => {
                 return Err(Error::Changed {
