@@ -146,7 +146,7 @@ export class Queries<D = any> {
     ...[params, options]: SqlArguments<S, QueryOptions>
   ): Promise<QueryAnswer<RowOf<S>>> {
     checkSql(sql);
-    const encoded = toCheckedParams(params);
+    const encoded = toCheckedParams(params, sql);
     const total = params?.length ?? 0;
     // All calls wait for the same promise, so they reach the queue in their order.
     await loadCore(this.#context.platform.loadModule);
@@ -249,7 +249,10 @@ export class Queries<D = any> {
     options: QueryOptions | undefined,
   ): Promise<QueryAnswer> {
     const values = paramsOf(statements);
-    const encoded = toCheckedParams(values);
+    const encoded = toCheckedParams(
+      values,
+      statements.map((own) => (typeof own === "string" ? own : own[0])).join(),
+    );
     let params = encoded;
     await loadCore(this.#context.platform.loadModule);
     const { sql, hasExecute } = inTransaction(

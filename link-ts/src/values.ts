@@ -266,12 +266,17 @@ function bytesOf(value: unknown): Uint8Array | undefined {
 /** Up to this total, bytes are sent as arrays of numbers, which JSON and EMBEDDING columns accept too. */
 const ARRAY_BYTES_MAX = 65_536;
 
+/** Matches a parameter in a cast to BYTES or in a function of bytes, where the server would read base64 as text. */
+const BYTES_WITHOUT_COLUMN =
+  /\$\d+\s*(::|as\s)\s*(bytea|bytes|binary|blob)\b|(md5|sha\d+|digest|encode|convert_from|length)\s*\(\s*\$\d/i;
+
 /** Copies the parameters of a request, for {@link toParams}. Large binary data is sent as base64, which is a third of the size of an array. */
-export function toCells(params: readonly unknown[]): unknown[] {
+export function toCells(params: readonly unknown[], sql = ""): unknown[] {
   const binary = params.map(bytesOf);
   const total = binary.reduce((sum, bytes) => sum + (bytes?.length ?? 0), 0);
+  const isBase64 = total > ARRAY_BYTES_MAX && !BYTES_WITHOUT_COLUMN.test(sql);
   return binary.map((bytes, index) =>
-    bytes && total > ARRAY_BYTES_MAX ? toBase64(bytes) : toParam(params[index]),
+    bytes && isBase64 ? toBase64(bytes) : toParam(params[index]),
   );
 }
 
@@ -330,10 +335,11 @@ function jsonReplacer(this: Row, name: string, value: unknown): unknown {
 /** Serializes parameters as a JSON array, or returns `undefined` if there are none. */
 export function toParams(
   params: readonly unknown[] | undefined,
+  sql?: string,
 ): string | undefined {
   if (!params?.length) return undefined;
   // React Native and older browsers lack `JSON.rawJSON`.
-  const cells = Array.from(toCells(params), (cell) =>
+  const cells = Array.from(toCells(params, sql), (cell) =>
     typeof cell === "bigint" ? cell : JSON.stringify(cell ?? null),
   );
   return `[${cells}]`;
@@ -342,8 +348,9 @@ export function toParams(
 /** Like {@link toParams}, but rejects a string that is not valid Unicode. The server would reject its whole batch. */
 export function toCheckedParams(
   params: readonly unknown[] | undefined,
+  sql?: string,
 ): string | undefined {
-  const json = toParams(params);
+  const json = toParams(params, sql);
   // `JSON.stringify` escapes only the surrogates that are unpaired.
   if (json?.includes("\\ud") && /\\ud[89a-f]/.test(json.replaceAll("\\\\", "")))
     throw new KalamError({

@@ -281,7 +281,7 @@ export class StoredOutbox implements Outbox {
     const namespace = this.#namespace;
     const request = requestBody(
       sql,
-      toCheckedParams(params),
+      toCheckedParams(params, sql),
       namespace === undefined ? {} : { namespace },
     );
     const json = `{"request":${request},"patches":${JSON.stringify(patches)}${flags}}`;
