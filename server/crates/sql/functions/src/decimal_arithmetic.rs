@@ -304,11 +304,15 @@ pub fn fits_double(number: Decimal) -> bool {
 }
 
 /// Parses a numeric literal as a decimal. Returns `None` if the literal is a DOUBLE: it has more than 38 digits, or it
-/// has an exponent and a DOUBLE can represent it.
+/// has an exponent and fits into a DOUBLE but not into DECIMAL(38,18). Decimal arithmetic on a number of that magnitude, as in
+/// `1e30 / 3` or `n * 1e-30`, would overflow or be rounded to 0.
 #[must_use]
 pub fn literal(written: &str) -> Option<Decimal> {
     let number = written.parse().ok()?;
-    (!written.contains(['e', 'E']) || !fits_double(number)).then_some(number)
+    let digits = PrecisionScale::of(number);
+    let is_moderate = digits.scale <= ROUNDED_SCALE_MIN
+        && digits.integer_digits() <= PRECISION_MAX - ROUNDED_SCALE_MIN;
+    (!written.contains(['e', 'E']) || is_moderate || !fits_double(number)).then_some(number)
 }
 
 /// Parses a string such as `1e3`, which Arrow cannot cast to a decimal. Returns `None` for any other string.

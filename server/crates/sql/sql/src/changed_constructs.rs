@@ -14,7 +14,7 @@ use sqlparser::ast::{self, BinaryOperator, Visitor};
 use crate::expr::concat::is_json_scalar;
 use crate::expr::origin::Origin;
 use crate::expr::sql_type::SqlType;
-use crate::expr::{ColumnScope, Expr, Node, Ty, compile_operand, compile_stored};
+use crate::expr::{ColumnScope, Expr, Node, Ty, compile_operand, compile_stored, numeric_literal};
 use crate::functions::syntax::{array_comparison_as_list, plain_call, without_parentheses};
 use crate::functions::time_zones::Zone;
 use crate::parse::policy::with_email;
@@ -39,6 +39,25 @@ const CONSTRUCTS: &[Construct] = &[
     }),
     (V6, "nvl() or ifnull() with a number in quotes", |part| {
         part.calls("nvl ifnull") && part.chooses_quoted_number()
+    }),
+    (V6, "a literal with an exponent", |part| {
+        // A DOUBLE orders such an operand in the same way as a decimal does.
+        let compares_alike = |own: &Operand| match numeric_literal(&own.ast) {
+            Some((digits, _)) => digits.parse::<f64>().is_ok_and(|number| number < 1e15),
+            None => !own.is_decimal() || matches!(own.ast, ast::Expr::Identifier(_)),
+        };
+        let is_unchanged = numeric_literal(&part.value.ast).is_some()
+            || (part.is_operator() && part.has_type(DataType::Double))
+            || (part.value.is(DataType::Boolean) && part.operands.iter().all(compares_alike));
+        let has_exponent = |own: &Operand| {
+            numeric_literal(&own.ast).is_some_and(|(digits, _)| digits.contains(['e', 'E']))
+        };
+        !is_unchanged && part.has(|own| own.is_decimal() && has_exponent(own))
+    }),
+    (V6, "a decimal literal in an array", |part| {
+        part.value.is_decimal()
+            && matches!(&part.value.ast, ast::Expr::CompoundFieldAccess { root, .. }
+                if matches!(without_parentheses(root), ast::Expr::Array(_)))
     }),
     (V6, "a cast to FLOAT", |part| {
         let written = match &part.value.ast {
@@ -81,17 +100,18 @@ const CONSTRUCTS: &[Construct] = &[
         part.locates_match() && part.literal(1).is_none_or(functions::may_be_non_greedy)
     }),
     (V6, "a comparison of a REAL", |part| {
-        let is_decimal = |own: &Operand| matches!(own.ty(), Ty::Known(DataType::Decimal { .. }));
         let is_large =
             |own: &Operand| (own.compiled.as_ref()).is_some_and(|it| it.root.exceeds_float());
         part.has_type(DataType::Float)
             && match part.value.ast {
-                ast::Expr::InList { .. } => part.has(is_large) || part.has(is_decimal),
+                ast::Expr::InList { .. } => part.has(is_large) || part.has(Operand::is_decimal),
                 ast::Expr::Case {
                     operand: Some(_), ..
                 } => part.has(is_large),
                 _ if part.calls("nullif") => {
-                    part.has(is_large) || part.has(is_decimal) || part.has_type(DataType::Double)
+                    part.has(is_large)
+                        || part.has(Operand::is_decimal)
+                        || part.has_type(DataType::Double)
                 }
                 _ => part.value.is(DataType::Boolean) && part.has(is_large),
             }
@@ -468,6 +488,10 @@ impl Operand {
 
     fn is_float(&self) -> bool {
         self.is(DataType::Float) || self.is(DataType::Double)
+    }
+
+    fn is_decimal(&self) -> bool {
+        matches!(self.ty(), Ty::Known(DataType::Decimal { .. }))
     }
 
     fn is_uuid(&self) -> bool {

@@ -38,6 +38,9 @@ fn i11_a_changed_construct_is_found_until_the_version_that_changed_it() {
         (V5, V6, "f <= 0.1::FLOAT"),
         (V5, V6, "(f, s) = (n, 'a')"),
         (V5, V6, "f = n"),
+        (V5, V6, "m < 3 * 1e-1"),
+        (V5, V6, "n / -1e3 > 1"),
+        (V5, V6, "m < (ARRAY[0.1::NUMERIC(1,1)])[n] * 3"),
         (V5, V6, "f < 16777217"),
         (V5, V6, "f NOT IN (0.1, 0.2)"),
         (V5, V6, "nullif(f, n) IS NULL"),
@@ -106,6 +109,7 @@ fn i11_ordinary_conditions_have_not_changed() {
         "due AT TIME ZONE 'Europe/Berlin' < due",
         r"s ~ '\ya\\b' AND s <> chr(10) AND due > NOW() - INTERVAL '2' DAY",
         "f > 0 AND f < 0.5 AND f IN (1, 2) AND round(m, 2) > round(d)",
+        "n < 1e6 AND m > -1e-3 AND d * 1e3 > 1",
         "m > 1.5 AND c = 'a' AND s = ANY (ARRAY['a', 'b'])",
     ] {
         assert_eq!(in_condition(sql, &table(), V2), None, "{sql}");

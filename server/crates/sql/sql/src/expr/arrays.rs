@@ -131,7 +131,7 @@ impl Compiler<'_> {
         };
         let mut known = types.iter().filter_map(|own| own.known());
         self.uses.uncertain_array |= match element {
-            // The planner reads a constant such as `1e0` as a decimal beside a declared one.
+            // The planner reads a constant such as `1e20` as a decimal beside a declared one.
             DataType::Double => self.uses.declared_decimals > 0,
             _ if is_integer(element) => false,
             DataType::Embedding(_) => true,

@@ -14,7 +14,7 @@ use super::session_zone::before_cast;
 use super::shared_call::SharedCall;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
-use crate::functions::casts::{REJECT_ROUNDING, ROUND_JSON, TO_DECIMAL};
+use crate::functions::casts::{REJECT_ROUNDING, REJECT_UNDERFLOW, ROUND_JSON, TO_DECIMAL};
 use crate::functions::named;
 use crate::functions::operators::TO_INTERVAL;
 use crate::functions::syntax::{rewritten_call, string_literal};
@@ -107,19 +107,19 @@ impl Compiler<'_> {
         Ok(cast_to(input, target, on_failure, ast)?.with_rounded_time(is_time))
     }
 
-    /// Rejects a string that a cast to NUMERIC would round, and also a float if the cast is exact.
+    /// Rejects a string that a cast to NUMERIC would round, and a float that it would round to 0. An exact cast rounds no float.
     fn with_rounding_check(&self, input: TypedNode, ast: &ast::Expr) -> Result<TypedNode, Error> {
-        let is_checked = match input.ty {
-            Ty::Known(DataType::Text | DataType::Json) => true,
+        let check = match input.ty {
+            Ty::Known(DataType::Text | DataType::Json) => &REJECT_ROUNDING,
             Ty::Known(DataType::Float | DataType::Double) => {
-                self.exact_casts.contains(ast) && input.reads_row()
+                match self.exact_casts.contains(ast) && input.reads_row() {
+                    true => &REJECT_ROUNDING,
+                    false => &REJECT_UNDERFLOW,
+                }
             }
-            _ => false,
+            _ => return Ok(input),
         };
-        if is_checked {
-            return SharedCall::new(&REJECT_ROUNDING).with_arguments(vec![input], ast);
-        }
-        Ok(input)
+        SharedCall::new(check).with_arguments(vec![input], ast)
     }
 
     /// Converts the string literals among operands that are compared with BYTES or with a DATE.

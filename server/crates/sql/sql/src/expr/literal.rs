@@ -14,8 +14,8 @@ pub(crate) enum Sign {
     Minus,
 }
 
-/// Parses a number with the type that the planner gives it: BIGINT if it fits, a decimal if it has a decimal point, and
-/// DOUBLE if it has an exponent. Returns `None` for an integer beyond BIGINT, whose type depends on its context.
+/// Parses a number with the type that the planner gives it: BIGINT if it fits, or else a decimal or a DOUBLE,
+/// as [`decimal_arithmetic::literal`] decides. Returns `None` for an integer beyond BIGINT, whose type depends on its context.
 pub(super) fn number(digits: &str, sign: Sign) -> Result<Option<Value>, Error> {
     let signed = signed(digits, sign);
     if let Ok(integer) = signed.parse::<i64>() {
@@ -45,7 +45,7 @@ pub(super) fn exact(digits: &str, sign: Sign) -> Option<Decimal> {
     signed(digits, sign).parse().ok()
 }
 
-/// The interpretation of a DOUBLE constant (a parameter, or a literal with an exponent) that is combined with a
+/// The interpretation of a DOUBLE constant (a parameter, or a literal with a large exponent) that is combined with a
 /// decimal.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum DecimalRecovery {

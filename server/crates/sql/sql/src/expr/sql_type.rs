@@ -153,7 +153,7 @@ impl SqlType {
             {
                 None
             }
-            // The planner reads a constant such as `1e0` as a decimal there.
+            // The planner reads a constant such as `1e20` as a decimal there.
             (Self::Stored(DataType::Double, _), exact @ Self::Stored(own, _))
             | (exact @ Self::Stored(own, _), Self::Stored(DataType::Double, _))
                 if is_decimal(*own) && !exact.is_literal_decimal() =>

@@ -54,7 +54,9 @@ fn literals_have_the_types_of_datafusion() {
         ("(-1)", V::BigInt(-1)),
         ("1.5", decimal("1.5")),
         ("-1.5", decimal("-1.5")),
-        ("1e3", V::Double(1000.0)),
+        ("1e3", decimal("1000")),
+        ("1e20", V::Double(1e20)),
+        ("1e-19", V::Double(1e-19)),
         (".5", decimal("0.5")),
         ("'it''s'", text("it's")),
         ("$$a'b$$", text("a'b")),
@@ -145,18 +147,18 @@ fn integer_arithmetic_is_checked() {
 #[test]
 fn float_arithmetic_rejects_overflow_and_division_by_zero() {
     check_all(&[
-        ("1 / 2e0", V::Double(0.5)),
+        ("1 / 2::FLOAT8", V::Double(0.5)),
         ("'Infinity'::FLOAT8 * 2", V::Double(f64::INFINITY)),
-        ("5.5e0 % 2", V::Double(1.5)),
+        ("5.5::FLOAT8 % 2", V::Double(1.5)),
         ("single * single", V::Float(2.25)),
         ("single + 1", V::Double(2.5)),
         ("single + double", V::Double(4.0)),
         ("-double", V::Double(-2.5)),
-        ("price / 2e0", V::Double(6.25)),
+        ("price / 2::FLOAT8", V::Double(6.25)),
         ("price + single", V::Double(14.0)),
     ]);
     assert!(matches!(eval("'NaN'::FLOAT8 / 0"), Ok(V::Double(nan)) if nan.is_nan()));
-    for sql in ["1e0 / 0", "0e0 / 0", "single % 0"] {
+    for sql in ["1::FLOAT8 / 0", "0::FLOAT8 / 0", "single % 0"] {
         assert_eq!(eval(sql), Err(Error::DivisionByZero), "{sql}");
     }
     assert_eq!(eval("1e308 * 10"), Err(Error::Overflow));
@@ -314,10 +316,13 @@ fn casts_convert_as_the_planner_does() {
         ("CAST(1 AS DECIMAL)", decimal("1.0000000000")),
         ("CAST(1 AS TEXT)", text("1")),
         ("CAST(1.0 AS TEXT)", text("1.0")),
-        ("CAST(1e16 AS TEXT)", text("1e+16")),
-        ("CAST(123456789012345e0 AS TEXT)", text("123456789012345")),
-        ("CAST(1e-4 AS TEXT)", text("0.0001")),
-        ("CAST(1e-5 AS TEXT)", text("1e-05")),
+        ("CAST(1e16::FLOAT8 AS TEXT)", text("1e+16")),
+        (
+            "CAST(123456789012345e0::FLOAT8 AS TEXT)",
+            text("123456789012345"),
+        ),
+        ("CAST(1e-4::FLOAT8 AS TEXT)", text("0.0001")),
+        ("CAST(1e-5::FLOAT8 AS TEXT)", text("1e-05")),
         ("CAST(single AS TEXT)", text("1.5")),
         ("CAST(TRUE AS TEXT)", text("true")),
         ("CAST(day AS TEXT)", text("2024-02-29")),

@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 
 use kalam_functions::PARAMETERS_MAX;
 use kalam_functions::array_literal::parse_array_literal;
+use kalam_functions::decimal_arithmetic::{self, PrecisionScale};
 use kalam_functions::result_types::is_numeric;
 use sqlparser::ast::{
     self, AccessExpr, BinaryOperator, Expr, Ident, Query, SelectItem, SetExpr, TableAlias,
@@ -54,6 +55,9 @@ impl VisitorMut for Rewriter {
 
     fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<Error> {
         call_to_unnest(factor);
+        if let TableFactor::UNNEST { array_exprs, .. } = factor {
+            array_exprs.iter_mut().for_each(cast_decimal_literals);
+        }
         flow(number_elements(factor).and_then(|()| subqueries::call_in_from(factor)))
     }
 
@@ -71,6 +75,9 @@ impl VisitorMut for Rewriter {
         text_search::rewrite(expr);
         normalize_subscripts(expr);
         cast_numeric_elements(expr);
+        if let Some(array) = array_of_element(expr) {
+            cast_decimal_literals(array);
+        }
         flow(
             self.array_literal_to_list(expr)
                 .and_then(|()| subqueries::array_of_query(expr)),
@@ -272,7 +279,7 @@ fn cast_numeric_elements(expr: &mut Expr) {
                 Expr::Array(_) => false,
                 Expr::Cast { data_type, .. } => data_type != element,
                 Expr::Value(literal) => match &literal.value {
-                    ast::Value::Number(digits, _) => digits.contains('.'),
+                    ast::Value::Number(digits, _) => digits.contains(['.', 'e', 'E']),
                     other => matches!(other, ast::Value::Boolean(_)),
                 },
                 _ => true,
@@ -285,6 +292,64 @@ fn cast_numeric_elements(expr: &mut Expr) {
                     format: None,
                 };
             }
+        }
+    }
+}
+
+/// Returns the array whose elements `expr` returns, if it is a subscript or a call of `unnest`.
+fn array_of_element(expr: &mut Expr) -> Option<&mut Expr> {
+    match expr {
+        Expr::CompoundFieldAccess { root, access_chain } => {
+            let is_index = matches!(
+                access_chain[..],
+                [AccessExpr::Subscript(ast::Subscript::Index { .. })]
+            );
+            is_index.then_some(&mut **root)
+        }
+        Expr::Function(ast::Function {
+            name,
+            args: ast::FunctionArguments::List(list),
+            ..
+        }) if single_part(name).is_some_and(|name| fold(name) == "unnest") => {
+            match list.args.first_mut()? {
+                ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(array)) => Some(array),
+                _ => None,
+            }
+        }
+        _ => None,
+    }
+}
+
+/// Casts the decimal literals in `ARRAY[…]` to their own types, which keeps its elements exact. Without a cast, it is an array of
+/// DOUBLEs, which vectors, JSON and the arrays of float columns need.
+fn cast_decimal_literals(mut array: &mut Expr) {
+    while let Expr::Nested(inner) = array {
+        array = inner;
+    }
+    let Expr::Array(list) = array else {
+        return;
+    };
+    let mut pending = Vec::from_iter(&mut list.elem);
+    while let Some(item) = pending.pop() {
+        if let Expr::Value(literal) = &*item
+            && let Value::Number(digits, _) = &literal.value
+            && digits.contains(['.', 'e', 'E'])
+            && let Some(number) = decimal_arithmetic::literal(digits)
+        {
+            let PrecisionScale { precision, scale } = PrecisionScale::of(number);
+            let size = ast::ExactNumberInfo::PrecisionAndScale(precision.into(), scale.into());
+            *item = Expr::Cast {
+                kind: ast::CastKind::Cast,
+                expr: Box::new(std::mem::replace(item, Expr::value(Value::Null))),
+                data_type: ast::DataType::Numeric(size),
+                format: None,
+            };
+            continue;
+        }
+        match item {
+            Expr::Nested(inner) | Expr::UnaryOp { expr: inner, .. } => pending.push(inner),
+            Expr::BinaryOp { left, right, .. } => pending.extend([&mut **left, &mut **right]),
+            _ => {}
         }
     }
 }

@@ -15,9 +15,9 @@ use datafusion::logical_expr::ExprSchemable as _;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 use kalam_link_core::Decimal;
-use kalam_sql::decimal_arithmetic::{self, Arithmetic, PrecisionScale};
+use kalam_sql::decimal_arithmetic::{self, Arithmetic, PrecisionScale, ROUNDED_SCALE_MIN};
 
-use super::scalar_function::{Kernel, strict_cast};
+use super::scalar_function::{Kernel, sql_error, strict_cast};
 use crate::common::decimal_types::{decimal_type, digits_of};
 
 /// Converts a value of an Arrow decimal column to a [`Decimal`].
@@ -94,6 +94,53 @@ impl Kernel for DecimalOperator {
                 .map(Decimal::unscaled)
                 .map_err(|error| ArrowError::ComputeError(error.to_string()))
         })?;
+        Ok(Arc::new(values.with_data_type(result.clone())))
+    }
+}
+
+/// A product or quotient that a recursive query rounds to 18 decimal places in each iteration. It fails if the rounding leaves
+/// three digits or fewer, because a shrinking value would then become 0, or stop shrinking.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct RecursiveProduct(pub Arithmetic);
+
+impl RecursiveProduct {
+    pub const DIGITS: PrecisionScale = PrecisionScale {
+        precision: Decimal::PRECISION_MAX,
+        scale: ROUNDED_SCALE_MIN,
+    };
+
+    fn unscaled(&self, left: Decimal, right: Decimal) -> Result<i128, kalam_sql::Error> {
+        const PADDING: i128 = 10_i128.pow((Decimal::PRECISION_MAX - ROUNDED_SCALE_MIN) as u32);
+        let at_scale =
+            |scale| decimal_arithmetic::compute(self.0, left, right, scale).map(Decimal::unscaled);
+        let rounded = at_scale(ROUNDED_SCALE_MIN)?;
+        if rounded.abs() < 1000 && at_scale(Decimal::PRECISION_MAX)? != rounded * PADDING {
+            return Err(kalam_sql::Error::argument(format!(
+                "a value of the recursive query is too small for {ROUNDED_SCALE_MIN} decimal places: cast its initial value to DOUBLE"
+            )));
+        }
+        Ok(rounded)
+    }
+}
+
+impl Kernel for RecursiveProduct {
+    fn name(&self) -> &'static str {
+        DecimalOperator(self.0).name()
+    }
+
+    fn result_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
+        Ok(decimal_type(Self::DIGITS))
+    }
+
+    fn compute(&self, columns: &[ArrayRef], result: &ArrowType) -> Result<ArrayRef> {
+        let (left, right) = (as_decimals(&columns[0])?, as_decimals(&columns[1])?);
+        let one = |(a, b): (i128, i128)| {
+            self.unscaled(decimal_of(a, left.scale())?, decimal_of(b, right.scale())?)
+        };
+        let values = (left.iter().zip(right.iter()))
+            .map(|(a, b)| a.zip(b).map(one).transpose())
+            .collect::<Result<Decimal128Array, kalam_sql::Error>>()
+            .map_err(sql_error)?;
         Ok(Arc::new(values.with_data_type(result.clone())))
     }
 }

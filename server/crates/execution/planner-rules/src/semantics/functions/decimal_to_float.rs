@@ -8,7 +8,7 @@ use datafusion::common::Result;
 
 use super::scalar_function::{Kernel, single_argument, strict_cast};
 
-/// `float8(x)`, which wraps a literal with an exponent. DataFusion would otherwise parse the literal as a decimal.
+/// `float8(x)`, which wraps a literal whose type is DOUBLE. DataFusion would otherwise parse the literal as a decimal.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct Float8;
 

@@ -70,6 +70,7 @@ impl VisitorMut for OperatorRewriter {
         if let Err(error) = normalize_interval(expr) {
             return ControlFlow::Break(error);
         }
+        expand_exponent(expr);
         let replacement = as_marked_list(expr)
             .or_else(|| any_as_all(expr))
             .or_else(|| rewrite_cast(expr))
@@ -331,6 +332,19 @@ fn mark_list_arguments(expr: &mut Expr) {
         if !matches!(argument, Expr::Value(value) if !matches!(value.value, Value::Number(..))) {
             *argument = call("list_argument", vec![take(argument)]);
         }
+    }
+}
+
+/// Writes a decimal literal without its exponent, because DataFusion would give `1e3` a negative scale.
+fn expand_exponent(expr: &mut Expr) {
+    if let Expr::Value(literal) = expr
+        && let Value::Number(digits, _) = &mut literal.value
+        && digits.contains(['e', 'E'])
+        && let Some(number) = kalam_sql::decimal_arithmetic::literal(digits)
+    {
+        // The point keeps a whole number from becoming a BIGINT.
+        let point = if number.scale() == 0 { "." } else { "" };
+        *digits = format!("{number}{point}");
     }
 }
 

@@ -18,7 +18,7 @@ use kalam_sql::Zone;
 use kalam_sql::decimal_arithmetic::{Arithmetic, fits_double};
 use kalam_sql::expr_tree::Origin;
 use kalam_sql::functions;
-use kalam_sql::functions::casts::{REJECT_ROUNDING, ROUND_JSON};
+use kalam_sql::functions::casts::{REJECT_ROUNDING, REJECT_UNDERFLOW, ROUND_JSON};
 use kalam_sql::functions::is_fractional_in_postgres;
 
 use super::common_types::{
@@ -403,20 +403,24 @@ fn as_operator(mut expr: Expr) -> Expr {
     expr
 }
 
-/// Makes a cast of a string to NUMERIC fail instead of rounding, unless it is the first argument of `round` or `trunc`.
+/// Makes a cast to NUMERIC fail instead of rounding a string, or of rounding a float to 0. The first argument of `round` and
+/// `trunc` is exempt.
 fn check_rounding(expr: &mut Expr, parts: &[TypeInfo]) {
     match expr {
         Expr::Cast(Cast { expr: input, field })
-            if field.name() == UNCONSTRAINED_DECIMAL
-                && parts[0].data_type.is_string()
-                && input.as_literal().is_none() =>
+            if field.name() == UNCONSTRAINED_DECIMAL && input.as_literal().is_none() =>
         {
-            **input = shared::scalar_function(&REJECT_ROUNDING).call(vec![take(input)]);
+            let check = match &parts[0].data_type {
+                own if own.is_string() => &REJECT_ROUNDING,
+                own if own.is_floating() => &REJECT_UNDERFLOW,
+                _ => return,
+            };
+            **input = shared::scalar_function(check).call(vec![take(input)]);
         }
         Expr::ScalarFunction(call) if matches!(call.name(), "round" | "trunc") => {
             if let Some(Expr::Cast(cast)) = call.args.first_mut()
                 && let Expr::ScalarFunction(check) = &mut *cast.expr
-                && check.name() == REJECT_ROUNDING.name()
+                && [REJECT_ROUNDING.name(), REJECT_UNDERFLOW.name()].contains(&check.name())
             {
                 let input = take(&mut check.args[0]);
                 *cast.expr = input;

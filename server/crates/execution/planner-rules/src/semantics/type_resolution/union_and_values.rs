@@ -13,7 +13,7 @@ use datafusion::logical_expr::type_coercion::binary::type_union_resolution;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Projection, Union, Values};
 use kalam_arrow_results::wire_type;
 use kalam_link_core::{DataType, Decimal};
-use kalam_sql::decimal_arithmetic::{PrecisionScale, ROUNDED_SCALE_MIN};
+use kalam_sql::decimal_arithmetic::{Arithmetic, PrecisionScale, ROUNDED_SCALE_MIN};
 use kalam_sql::expr_tree::Origin;
 
 use super::common_types::{CoercionContext, cast_each, unify, unify_alternatives};
@@ -23,7 +23,9 @@ use super::{ResolvedPlan, TypeResolver};
 use crate::common::decimal_types::{decimal_type, digits_of};
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::semantics::declared_arrays::element_in;
+use crate::semantics::functions::decimal_arithmetic::{DecimalOperator, RecursiveProduct};
 use crate::semantics::functions::decimal_to_float::without_decimals;
+use crate::semantics::functions::scalar_function::Kernel as _;
 use crate::semantics::numeric_casts::OnCastFailure;
 use crate::semantics::uuid_json_casts::validating_cast;
 
@@ -132,6 +134,17 @@ fn widen(mut first: Operand<'_>, next: &ArrowType) -> bool {
     wide != own
 }
 
+/// Makes a column of the recursive term fail before it loses its last digits, if it is a product or a quotient.
+fn reject_underflow(mut next: Operand<'_>) {
+    if let Expr::ScalarFunction(call) = &mut *next.expr
+        && let Some(&DecimalOperator(operator)) = DecimalOperator::of(&call.func)
+        && matches!(operator, Arithmetic::Multiply | Arithmetic::Divide)
+    {
+        let product = RecursiveProduct(operator).call(take(&mut call.args));
+        next.wrap(decimal_type(RecursiveProduct::DIGITS), |_| product);
+    }
+}
+
 /// Gives the type JSON to the result columns that have lost it, as `coalesce(tags, '[]')` has.
 pub(super) fn with_json_types(resolved: ResolvedPlan) -> Result<ResolvedPlan> {
     let fields = resolved.plan.schema().fields().iter();
@@ -230,6 +243,11 @@ impl TypeResolver {
             }
         };
         for (at, field) in first.plan.schema().fields().iter().enumerate() {
+            if first.origins[at] == Origin::Unconstrained
+                && digits_of(field.data_type()) == Some(RecursiveProduct::DIGITS)
+            {
+                reject_underflow(next.operand(at));
+            }
             next.operand(at).cast(field.data_type());
         }
         let query = RecursiveQuery::try_new(
