@@ -35,6 +35,7 @@ fn i11_a_changed_construct_is_found_until_the_version_that_changed_it() {
     for (before, since, sql) in [
         (V5, V6, "regexp_replace(s, '(a)', '$1') = 'a'"),
         (V5, V6, "CASE WHEN n > 0 THEN n ELSE '0' END > '9'"),
+        (V5, V6, "ifnull(n, '0') > '9'"),
         (V5, V6, "f <= 0.1::FLOAT"),
         (V5, V6, "(f, s) = (n, 'a')"),
         (V5, V6, "f = n"),
