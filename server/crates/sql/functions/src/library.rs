@@ -44,7 +44,9 @@ pub use interval::{INTERVAL_CHOICES, Interval, iso_interval};
 pub use json::build::{append_json, append_json_string};
 pub(crate) use json::normalize_jsonb;
 pub use json::order::{JSON_ORDER_KEY, json_choice};
-pub use regexp::search::{SearchTimer, may_be_non_greedy, translate_anchors};
+pub use regexp::search::{
+    SearchTimer, may_be_non_greedy, may_have_ambiguous_groups, translate_anchors,
+};
 pub use regexp::{REGEXP_MATCH, TRANSLATE_ANCHORS};
 pub use rounding::{REMOVE_NOISE, is_rounding};
 pub use signature::{Argument, Kind, Type};

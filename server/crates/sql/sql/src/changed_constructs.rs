@@ -99,6 +99,10 @@ const CONSTRUCTS: &[Construct] = &[
     (V6, "a non-greedy regular expression", |part| {
         part.locates_match() && part.literal(1).is_none_or(functions::may_be_non_greedy)
     }),
+    (V6, "a group in a regular expression", |part| {
+        part.calls("regexp_replace regexp_match regexp_substr regexp_instr substring_match")
+            && (part.literal(1)).is_some_and(functions::may_have_ambiguous_groups)
+    }),
     (V6, "a comparison of a REAL", |part| {
         let is_large =
             |own: &Operand| (own.compiled.as_ref()).is_some_and(|it| it.root.exceeds_float());

@@ -1,5 +1,6 @@
 //! Functions and operators that take a regular expression. As in PostgreSQL, `.` also matches a newline.
 
+mod groups;
 pub(super) mod search;
 
 use regex_automata::Span;
@@ -191,8 +192,12 @@ fn nth_match(call: &Call<'_>, flags_index: usize) -> Result<Option<Span>, Error>
 fn replace<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     let (text, template) = (call.text(0)?, template(call)?);
     let flags = call.optional(3, Call::text)?.unwrap_or_default();
-    let mut matches = Matches::new(call, flags, 0, Wanted::Groups)?;
     let references = template.matches("${").count();
+    let wanted = match references > template.matches("${0}").count() {
+        true => Wanted::Groups,
+        false => Wanted::Position,
+    };
+    let mut matches = Matches::new(call, flags, 0, wanted)?;
     let (mut result, mut copied) = (String::new(), 0);
     while let Some(found) = matches.advance()? {
         let expanded_max = references.saturating_mul(found.len());

@@ -65,6 +65,7 @@ fn i11_a_changed_construct_is_found_until_the_version_that_changed_it() {
         (V5, V6, "s !~ '[a-z&&[^b]]'"),
         (V5, V6, "regexp_substr(s, '<.*?>.*') = s"),
         (V5, V6, "substring(s FROM '<.*?>.*') = s"),
+        (V5, V6, "substring(s FROM '(a|ab).*') = s"),
         (V5, V6, "regexp_substr(s, CURRENT_USER()) = s"),
         (V5, V6, r"regexp_like(s, '\<' || CURRENT_USER())"),
         (V4, V5, "s = encode('a', 'base64')"),

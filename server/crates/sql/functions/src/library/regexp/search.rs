@@ -4,11 +4,12 @@ use std::fmt::Debug;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use regex_automata::util::captures::Captures;
-use regex_automata::util::syntax;
+use regex_automata::util::{interpolate, syntax};
 use regex_automata::{Anchored, Input, MatchKind, Span, meta};
 use regex_syntax::ast::parse::Parser;
-use regex_syntax::ast::{Ast, RepetitionKind, RepetitionRange};
+use regex_syntax::hir::translate::TranslatorBuilder;
 
+use super::groups::{GroupSearch, Part};
 use crate::error::Error;
 use crate::library::Call;
 
@@ -18,6 +19,9 @@ const SIZE_CLASSES: [(usize, usize); 3] = [(128 << 10, 16), (2 << 20, 256), (10 
 
 /// The cost of compiling, per byte of the size class.
 const COMPILATION_COST: usize = 4;
+
+/// The cost of trying one part of a pattern at one offset, in searched bytes.
+const GROUP_STEP_COST: usize = 16;
 
 /// The maximum length of a pattern without a timer. Parsing a pattern takes time that the size classes do not limit.
 const PATTERN_BYTES_MAX: usize = 4 << 10;
@@ -53,6 +57,8 @@ pub(super) struct Regex {
     longest: Option<meta::Regex>,
     /// Whether the shortest match at a position is wanted, as in PostgreSQL for a non-greedy expression.
     prefers_shortest: bool,
+    /// The parts of the pattern. `None` if the `regex` crate always finds the same groups as PostgreSQL.
+    parts: Option<Part>,
     /// The cost of searching one byte.
     cost: usize,
 }
@@ -117,14 +123,16 @@ fn compile(call: &Call<'_>, pattern: &str, flags: &str, wanted: Wanted) -> Resul
     // PostgreSQL has no flag `U`, which swaps the meanings of `*` and `*?`.
     let needs_length = wanted != Wanted::Existence && !flags.contains('U');
     let is_lazy = needs_length && may_be_non_greedy(pattern);
-    // The builder reports syntax errors.
-    let prefers_shortest =
-        is_lazy && (Parser::new().parse(&source)).is_ok_and(|ast| is_greedy(&ast) == Some(false));
-    let has_choices = pattern.contains('|')
-        || [")?", ")*", ")+", "){"]
-            .iter()
-            .any(|repeated| pattern.contains(repeated));
-    let needs_longest = needs_length && !prefers_shortest && (has_choices || is_lazy);
+    let mut parts = None;
+    if is_lazy || (needs_length && may_have_ambiguous_groups(pattern)) {
+        let mut translator = TranslatorBuilder::new();
+        translator.dot_matches_new_line(!flags.contains('m'));
+        // The builder reports syntax errors.
+        let ast = Parser::new().parse(&source).ok();
+        parts = ast.and_then(|ast| Part::new(&ast, &source, &mut translator));
+    }
+    let prefers_shortest = (parts.as_ref()).is_some_and(|whole| whole.is_greedy == Some(false));
+    let needs_longest = needs_length && !prefers_shortest && (may_have_choices(pattern) || is_lazy);
     let mut builder = meta::Builder::new();
     builder.syntax(syntax::Config::new().dot_matches_new_line(!flags.contains('m')));
     for &(size, cost) in &SIZE_CLASSES[..if has_timer { 3 } else { 2 }] {
@@ -152,6 +160,7 @@ fn compile(call: &Call<'_>, pattern: &str, flags: &str, wanted: Wanted) -> Resul
                     first,
                     longest,
                     prefers_shortest,
+                    parts,
                     cost,
                 });
             }
@@ -170,28 +179,25 @@ fn compile(call: &Call<'_>, pattern: &str, flags: &str, wanted: Wanted) -> Resul
     Err(too_large())
 }
 
+/// Returns `false` if the pattern certainly has no alternation and no repeated group.
+fn may_have_choices(pattern: &str) -> bool {
+    ["|", ")?", ")*", ")+", "){"]
+        .iter()
+        .any(|choice| pattern.contains(choice))
+}
+
+/// Returns `false` if the `regex` crate certainly finds PostgreSQL's groups for a greedy pattern.
+#[must_use]
+pub fn may_have_ambiguous_groups(pattern: &str) -> bool {
+    pattern.contains('(') && may_have_choices(pattern)
+}
+
 /// Returns `false` if the pattern certainly has no non-greedy quantifier.
 #[must_use]
 pub fn may_be_non_greedy(pattern: &str) -> bool {
     ["*?", "+?", "??", "}?"]
         .iter()
         .any(|quantifier| pattern.contains(quantifier))
-}
-
-/// Returns PostgreSQL's greediness of a whole expression, which its first quantifier or alternation determines.
-fn is_greedy(ast: &Ast) -> Option<bool> {
-    use RepetitionRange::{Bounded, Exactly};
-    match ast {
-        Ast::Alternation(_) => Some(true),
-        Ast::Concat(parts) => parts.asts.iter().find_map(is_greedy),
-        Ast::Group(group) => is_greedy(&group.ast),
-        Ast::Repetition(repetition) => match repetition.op.kind {
-            RepetitionKind::Range(Exactly(0) | Bounded(0, 0)) => None,
-            RepetitionKind::Range(Exactly(_)) => is_greedy(&repetition.ast),
-            _ => Some(repetition.greedy),
-        },
-        _ => None,
-    }
 }
 
 /// Replaces PostgreSQL's `\Z` (the end of the string), `\y` (a word boundary) and `\Y` by the `\z`, `\b` and `\B` of the `regex`
@@ -348,7 +354,19 @@ impl<'c, 'a> Matches<'c, 'a> {
             return Ok(regex.search(&input).map(|found| found.span()));
         };
         regex.search_captures(&input, groups);
-        Ok(groups.get_group(0))
+        let found = groups.get_group(0);
+        if let (Some(found), Some(parts)) = (found, &self.regex.parts) {
+            let (text, call, slots) = (self.text, self.call, groups.slots_mut());
+            slots[2..].fill(None);
+            let charge = &|offsets: usize| charge(call, offsets * GROUP_STEP_COST, 1);
+            GroupSearch {
+                text,
+                charge,
+                slots,
+            }
+            .assign(parts, found)?;
+        }
+        Ok(found)
     }
 
     /// Returns the end of the shortest match that starts where `found` does, by bisection.
@@ -375,13 +393,17 @@ impl<'c, 'a> Matches<'c, 'a> {
 
     /// Returns the byte range of a group of the last match. Group 0 is the whole match.
     pub fn group(&self, index: usize) -> Option<Span> {
-        self.groups.as_ref()?.get_group(index)
+        match index {
+            0 => self.last,
+            _ => self.groups.as_ref()?.get_group(index),
+        }
     }
 
-    /// Appends `template`, with the groups of the last match in place of `${1}` and `$name`.
+    /// Appends `template`, with the groups of the last match in place of `${1}`.
     pub fn expand(&self, template: &str, result: &mut String) {
-        if let Some(groups) = &self.groups {
-            groups.interpolate_string_into(self.text, template, result);
-        }
+        let append = |index, result: &mut String| {
+            result.extend(self.group(index).map(|group| &self.text[group]));
+        };
+        interpolate::string(template, append, |_| None, result);
     }
 }
