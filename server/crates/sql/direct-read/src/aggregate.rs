@@ -189,8 +189,8 @@ impl Aggregate {
             _ => return None,
         };
         let data_type = match (self, own) {
-            (Self::Sum, D::BigInt) if origin == Origin::BigInt => {
-                return Some(SqlType::Stored(own, Origin::Extracted));
+            (Self::Sum, _) if let Some(origin) = origin.of_sum() => {
+                return Some(SqlType::Stored(D::BigInt, origin));
             }
             (Self::Sum, D::Decimal { precision, scale }) => D::Decimal {
                 precision: Decimal::PRECISION_MAX.min(precision + SUM_DIGITS),

@@ -97,8 +97,13 @@ pub enum Origin {
     /// An ordinary integer, a value that is not a number, or a float that is computed from exact numbers, such as an
     /// average. PostgreSQL uses a decimal for such a float, so ties are rounded away from zero.
     Plain,
+    /// An integer that USING has joined to a `BigInt`. PostgreSQL gives that type to the merged column, but not to the
+    /// qualified one.
+    MaybeBigInt,
     /// An integer that is a BIGINT in PostgreSQL too, so that its sum is a decimal there. A small literal is `Plain`.
     BigInt,
+    /// An integer that USING has joined to an `Extracted`, or a sum of `MaybeBigInt`. An integer division of it is rejected.
+    MaybeExtracted,
     /// An integer from `extract` or `round`, or a sum of BIGINTs. PostgreSQL uses a decimal here, so a division keeps its
     /// fraction.
     Extracted,
@@ -126,11 +131,34 @@ impl Origin {
                 self
             }
             (Self::Unconstrained, _) => Self::Declared.for_type(data_type),
-            (Self::Extracted, _) if is_integer(data_type) => self,
+            (Self::MaybeBigInt | Self::MaybeExtracted | Self::Extracted, _)
+                if is_integer(data_type) =>
+            {
+                self
+            }
             (Self::BigInt | Self::Declared, DataType::BigInt) => Self::BigInt,
             (Self::Declared, _) if is_numeric(data_type) && !is_integer(data_type) => self,
             (_, DataType::Embedding(_)) => Self::Declared,
             _ => Self::Plain,
+        }
+    }
+
+    /// Returns the origin of an integer that USING joins to one of the origin `other`, if that changes it.
+    pub fn merged_with(self, other: Self) -> Option<Self> {
+        match other {
+            _ if other <= self => None,
+            Self::MaybeBigInt | Self::BigInt => Some(Self::MaybeBigInt),
+            Self::MaybeExtracted | Self::Extracted => Some(Self::MaybeExtracted),
+            _ => None,
+        }
+    }
+
+    /// Returns the origin of a sum of integers, if PostgreSQL may return a decimal where the result here is a BIGINT.
+    pub const fn of_sum(self) -> Option<Self> {
+        match self {
+            Self::MaybeBigInt => Some(Self::MaybeExtracted),
+            Self::BigInt => Some(Self::Extracted),
+            _ => None,
         }
     }
 

@@ -22,6 +22,14 @@ pub(super) const COUNTED_ROW: &str = "counted row";
 /// The input column with the name if there is one, and otherwise the result column that the right operand names.
 pub(super) const INPUT_OR_RESULT: &str = "input or result column";
 
+/// The condition of a USING that was rewritten to ON. The left operand is the condition, which gets this name as its alias.
+pub(super) const USING_CONDITION: &str = "condition of using";
+
+/// Returns the name of the constant column that tells a missing row of `table` from a row of NULLs.
+pub(super) fn row_marker(table: &str) -> String {
+    format!("row of {table}")
+}
+
 /// The expression planner for these operators.
 #[derive(Debug)]
 pub(super) struct ScopeOperators;
@@ -50,6 +58,7 @@ impl ExprPlanner for ScopeOperators {
             (WHOLE_ROW | COUNTED_ROW, _) => {
                 row(operator, name.trim_end_matches(".*"), &expr.right, schema)?
             }
+            (USING_CONDITION, _) => expr.left.alias(USING_CONDITION),
             _ => return Ok(PlannerResult::Original(expr)),
         }))
     }
@@ -80,6 +89,8 @@ fn row(operator: &str, table: &str, is_optional: &Expr, schema: &DFSchema) -> Re
             "the row of `{table}` cannot be used in a subquery: list its columns in json_build_object"
         );
     };
+    let marker = row_marker(table);
+    columns.retain(|column| column.name != marker);
     let is_optional = *is_optional == lit(true);
     if operator == COUNTED_ROW {
         return if is_optional {

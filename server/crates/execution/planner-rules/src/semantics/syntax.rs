@@ -189,10 +189,10 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
         named_windows::inline_windows(select, order_by, &self.copies)?;
         order_by_names::resolve_distinct_positions(select, &self.copies)?;
         function_aliases::name_function_columns(select, order_by, self.relations, &self.scopes)?;
+        let keyless = whole_rows::keyless_sources(select, self.relations, &self.scopes);
         set_functions::calls_to_subqueries(select)?;
         self.resolve_columns(select, order_by)?;
-        whole_rows::mark_whole_rows(select, order_by);
-        Ok(())
+        Ok(whole_rows::mark_whole_rows(select, order_by, &keyless)?)
     }
 
     fn resolve_columns(

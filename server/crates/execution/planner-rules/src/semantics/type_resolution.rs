@@ -18,6 +18,7 @@ pub(super) mod session_zone;
 mod set_operations;
 mod union_and_values;
 mod untyped_operands;
+mod using_columns;
 pub(crate) mod view_literals;
 
 use std::collections::HashMap;
@@ -25,7 +26,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType as ArrowType, FieldRef};
 use datafusion::common::tree_node::{Transformed, TreeNode as _};
-use datafusion::common::{Column, DFSchema, DFSchemaRef, JoinConstraint, JoinType, Result};
+use datafusion::common::{Column, DFSchema, DFSchemaRef, JoinType, Result};
 use datafusion::datasource::source_as_provider;
 use datafusion::functions_table::generate_series::GenerateSeriesTable;
 use datafusion::logical_expr::utils::merge_schema;
@@ -35,13 +36,12 @@ use kalam_model::HiddenType;
 use kalam_sql::expr_tree::Origin;
 
 use crate::common::preserve_column_names::rewrite_expressions;
-use crate::error::Error;
 use crate::limits::cancellation;
 use crate::semantics::declared_arrays::type_unnested_elements;
 use crate::semantics::sort_keys::{correct_sort_keys, use_length};
 use common_types::{CoercionContext, unify};
 use expressions::{ExprScope, is_condition};
-use operand::{Operand, TypeInfo};
+use operand::Operand;
 
 /// The table name that marks the scan of a series whose values are BIGINTs in PostgreSQL too.
 pub(super) const BIGINT_SERIES: &str = "bigint series";
@@ -127,7 +127,11 @@ impl TypeResolver {
             Ok(Transformed::yes(plan))
         })?;
         cancellation::check()?;
-        let plan = set_operations::unify_sides(plan.data, &mut self.inputs[outer..])?;
+        let mut plan = set_operations::unify_sides(plan.data, &mut self.inputs[outer..])?;
+        let merged = match &mut plan {
+            LogicalPlan::Join(join) => using_columns::merged_origins(join, &self.inputs)?,
+            _ => Vec::new(),
+        };
         let (plan, scope) = self.scope_of(type_unnested_elements(plan)?)?;
         let (mut computed, mut json) = (HashMap::new(), Vec::new());
         let mut plan = rewrite_expressions(plan, |expr| {
@@ -156,7 +160,10 @@ impl TypeResolver {
             _ => {}
         }
         let plan = plan.recompute_schema()?;
-        let origins = origins_of(&plan, &self.inputs[outer..], &computed);
+        let mut origins = origins_of(&plan, &self.inputs[outer..], &computed);
+        for (column, origin) in merged {
+            origins[plan.schema().index_of_column(&column)?] = origin;
+        }
         let plan = json_values::resolve_node_keys(plan, &json, &origins)?;
         Ok(ResolvedPlan { plan, origins })
     }
@@ -196,9 +203,6 @@ impl TypeResolver {
                 scopes[0].describe(left, &[]),
                 scopes[1].describe(right, &[]),
             ];
-            if join.join_constraint == JoinConstraint::Using {
-                check_merged_column(left, join.join_type, &types)?;
-            }
             unify(
                 &mut Operand::all([&mut *left, &mut *right], &mut types),
                 CoercionContext::Comparison,
@@ -213,27 +217,6 @@ impl TypeResolver {
         }
         Ok(())
     }
-}
-
-/// Rejects a column of USING that would be an integer, although its common type has a fraction. The merged column is a
-/// reference to one side, so it cannot have another type than that side. Only a FULL JOIN computes it from both.
-fn check_merged_column(key: &Expr, join_type: JoinType, sides: &[TypeInfo; 2]) -> Result<()> {
-    let (merged, other) = match (join_type, sides) {
-        (JoinType::Inner | JoinType::Left, [merged, other])
-        | (JoinType::Right, [other, merged]) => (merged, other),
-        _ => return Ok(()),
-    };
-    if merged.data_type.is_integer()
-        && merged.origin != Origin::Extracted
-        && (other.data_type.is_decimal() || other.data_type.is_floating())
-    {
-        let (_, name) = key.qualified_name();
-        let what =
-            format!("joining an integer with a decimal or float by the column name `{name}`");
-        let hint = "join with ON, and qualify the column with its table";
-        return Err(Error::unsupported_with_hint(what, hint).external());
-    }
-    Ok(())
 }
 
 /// Returns the origin of each output column. A column is either `computed` by the node or passed through from the same

@@ -155,6 +155,12 @@ impl<'t> BlockNames<'t> {
                 .iter()
                 .all(|own| own.ty().known().is_some_and(is_integer));
             (are_integers || types[0] == types[1]).then_some(())?;
+            let merged = types[0].origin().merged_with(types[1].origin());
+            if let (SqlType::Stored(_, origin), Some(merged)) =
+                (&mut self.sources[left.0].columns[left.1].sql_type, merged)
+            {
+                *origin = merged;
+            }
             let [first, second] = [left, right].map(|(source, _)| {
                 let parts = self.sources[source].qualifier.iter().chain(&name);
                 Box::new(ast::Expr::CompoundIdentifier(
@@ -287,7 +293,7 @@ impl<'t> BlockNames<'t> {
         let source = (self.sources[self.visible.clone()].iter()).find(|source| {
             name.len() == 1 && source.qualifier.ends_with(name) && !source.is_scalar
         })?;
-        let (mut members, mut is_set) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
         for (index, column) in source.columns.iter().enumerate() {
             let key = match &column.naming {
                 Naming::Generated(key) => key,
@@ -295,15 +301,18 @@ impl<'t> BlockNames<'t> {
             };
             if ![SEQ, ROW_ID].contains(&key.as_str()) {
                 let BoundValue { node, sql_type, .. } = source.read(index);
-                is_set.push(negate(boolean(Node::IsNull(Box::new(node.clone())))));
                 members.push((key.clone(), sql_type.to_json_argument(node, ast).ok()?));
             }
         }
         let mut object = json_row(members.into_iter(), ast).ok()?;
         if source.is_optional {
+            // Without such a column, only the planner can tell a missing row from a row of NULLs.
+            let is_required = |own: &SourceColumn| own.field.flags.contains(&FieldFlag::NotNull);
+            let required = source.read(source.columns.iter().position(is_required)?);
+            let exists = negate(boolean(Node::IsNull(Box::new(required.node))));
             object.node = Node::Case {
                 operand: None,
-                branches: vec![(boolean(Node::Or(is_set)), object.clone())],
+                branches: vec![(exists, object.clone())],
                 otherwise: Box::new(constant(Value::Null)),
             };
         }

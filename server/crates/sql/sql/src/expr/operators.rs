@@ -178,6 +178,9 @@ impl Compiler<'_> {
         ast: &ast::Expr,
     ) -> Result<TypedNode, Error> {
         let (operand, origin) = self.with_origin(|compiler| compiler.operand_keeping_json(ast))?;
+        if operator == Arithmetic::Divide && origin == Origin::MaybeExtracted {
+            return Err(needs_planner(ast));
+        }
         if operator != Arithmetic::Divide || origin != Origin::Extracted {
             return Ok(operand);
         }

@@ -7,12 +7,14 @@ use datafusion::sql::sqlparser::ast::{
 use kalam_sql::fold;
 
 use super::CteScopes;
+use super::expression_builders::binary;
 use super::from_sources::{self, FromPart, FromSource, JoinKind, columns_of, quoted};
 use super::wildcard_expansion::exposes_seq;
 use super::{RelationLookup, using_columns};
 use crate::common::identifiers::unqualified_name;
 use crate::error::Error;
 use crate::limits::plan_size::CopyBudget;
+use crate::semantics::scope_operators::USING_CONDITION;
 
 /// Returns the tables, subqueries and functions of a FROM clause, each with whether an outer join can omit its row.
 pub(super) fn factors(from: &mut [TableWithJoins]) -> Vec<(&mut TableFactor, bool)> {
@@ -112,9 +114,10 @@ impl<R: RelationLookup> FromReader<'_, R> {
                         let hint = "list the columns of the subqueries, or join with ON";
                         let equalities =
                             equalities.ok_or_else(|| Error::unsupported_with_hint(what, hint))?;
-                        *constraint = JoinConstraint::On(kalam_sql::balanced(
-                            equalities,
-                            &BinaryOperator::And,
+                        *constraint = JoinConstraint::On(binary(
+                            kalam_sql::balanced(equalities, &BinaryOperator::And),
+                            BinaryOperator::Custom(USING_CONDITION.to_owned()),
+                            Expr::value(Value::Boolean(true)),
                         ));
                     }
                     self.has_right_outer |= matches!(join_kind, JoinKind::Right | JoinKind::Full);

@@ -6,24 +6,64 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, OrderBy,
-    Query, Select, Value,
+    Query, Select, SelectItem, SelectItemQualifiedWildcardKind, TableAlias, TableFactor, Value,
 };
+use kalam_sql::generated_query::select_of;
 use kalam_sql::walk;
 use kalam_sql::{fold, functions};
 
 use super::expression_builders::scope_operator;
 use super::from_clause::{factors, qualifier};
+use super::from_sources::{columns_of, quoted};
 use super::json_aggregates::JSON_AGGREGATES;
+use super::wildcard_expansion::excluding;
+use super::{CteScopes, RelationLookup, is_system_column};
 use crate::common::identifiers::unqualified_name;
-use crate::semantics::scope_operators::{COUNTED_ROW, WHOLE_ROW};
+use crate::error::Error;
+use crate::semantics::scope_operators::{COUNTED_ROW, WHOLE_ROW, row_marker};
+
+/// Returns the names of the tables and subqueries that an outer join can omit, and whose own rows may have only NULLs.
+pub(super) fn keyless_sources(
+    select: &mut Select,
+    relations: &impl RelationLookup,
+    scopes: &CteScopes,
+) -> BTreeSet<String> {
+    let keyless = |(factor, is_optional): (&mut TableFactor, bool)| {
+        let table = is_optional.then(|| qualifier(factor))??;
+        let is_keyless = match &*factor {
+            TableFactor::Table {
+                name, args: None, ..
+            } => {
+                let is_hidden = |key: Vec<String>| key.iter().all(|own| is_system_column(own));
+                scopes.find(name).is_some() || relations.unique_key(name).is_none_or(is_hidden)
+            }
+            // The name of the only column does not stand for the row.
+            TableFactor::Derived {
+                subquery, alias, ..
+            } => columns_of(subquery, alias.as_ref())
+                .is_none_or(|columns| columns != [table.as_str()]),
+            _ => false,
+        };
+        is_keyless.then_some(table)
+    };
+    factors(&mut select.from)
+        .into_iter()
+        .filter_map(keyless)
+        .collect()
+}
 
 /// Marks the table names that are arguments, as in `row_to_json(t)`, `json_agg(t.*)` and `count(t.*)`.
-pub(super) fn mark_whole_rows(select: &mut Select, order_by: &mut Option<OrderBy>) {
+pub(super) fn mark_whole_rows(
+    select: &mut Select,
+    order_by: &mut Option<OrderBy>,
+    keyless: &BTreeSet<String>,
+) -> Result<(), Error> {
     let tables = factors(&mut select.from).into_iter();
     let tables = HashMap::from_iter(
         tables.filter_map(|(factor, is_optional)| Some((qualifier(factor)?, is_optional))),
     );
-    let mark = |expr: &mut Expr| {
+    let mut marked = BTreeSet::new();
+    let mut mark = |expr: &mut Expr| {
         if let Expr::Function(function) = expr
             && let FunctionArguments::List(list) = &mut function.args
             && let Some(name) = unqualified_name(&function.name)
@@ -33,15 +73,65 @@ pub(super) fn mark_whole_rows(select: &mut Select, order_by: &mut Option<OrderBy
                 name != "count" || list.duplicate_treatment == Some(DuplicateTreatment::Distinct);
             let operator = if needs_values { WHOLE_ROW } else { COUNTED_ROW };
             for argument in &mut list.args {
-                mark_whole_row(argument, operator, &tables);
+                marked.extend(mark_whole_row(argument, operator, &tables));
             }
         }
         ControlFlow::<()>::Continue(())
     };
-    let _ = walk::expressions_mut(&mut select.projection, mark);
-    let _ = walk::expressions_mut(&mut select.having, mark);
-    let _ = walk::expressions_mut(&mut select.qualify, mark);
+    let _ = walk::expressions_mut(&mut select.projection, &mut mark);
+    let _ = walk::expressions_mut(&mut select.having, &mut mark);
+    let _ = walk::expressions_mut(&mut select.qualify, &mut mark);
     let _ = walk::expressions_mut(order_by, mark);
+    (marked.intersection(keyless)).try_for_each(|table| add_row_marker(select, table))
+}
+
+/// Replaces the source `table` with a subquery that also has its [`row_marker`], and keeps that column out of `*`.
+fn add_row_marker(select: &mut Select, table: &str) -> Result<(), Error> {
+    let marker = row_marker(table);
+    for (factor, _) in factors(&mut select.from) {
+        if qualifier(factor).as_deref() != Some(table) {
+            continue;
+        }
+        let mut subquery = kalam_sql::parse_query("SELECT * FROM t")?;
+        let inner = select_of(&mut subquery)?;
+        inner.projection.push(SelectItem::ExprWithAlias {
+            expr: Expr::value(Value::Boolean(true)),
+            alias: quoted(&marker),
+        });
+        let lateral = match factor {
+            TableFactor::Derived { lateral, .. } => std::mem::take(lateral),
+            _ => false,
+        };
+        std::mem::swap(&mut inner.from[0].relation, factor);
+        *factor = TableFactor::Derived {
+            lateral,
+            subquery,
+            alias: Some(TableAlias {
+                explicit: true,
+                name: quoted(table),
+                columns: Vec::new(),
+                at: None,
+            }),
+            sample: None,
+        };
+    }
+    for item in &mut select.projection {
+        let options = match item {
+            SelectItem::Wildcard(options) => options,
+            SelectItem::QualifiedWildcard(
+                SelectItemQualifiedWildcardKind::ObjectName(name),
+                options,
+            ) if (name.0.last().and_then(|last| last.as_ident()))
+                .is_some_and(|last| fold(last) == table) =>
+            {
+                *name = vec![quoted(table)].into();
+                options
+            }
+            _ => continue,
+        };
+        *options = excluding(std::mem::take(options), &[marker.as_str()]);
+    }
+    Ok(())
 }
 
 /// Returns the names that are arguments of JSON functions, and so may stand for whole rows.
@@ -80,11 +170,15 @@ pub(super) fn takes_rows(name: &str) -> bool {
         || functions::find(name).is_some_and(functions::Function::takes_rows)
 }
 
-fn mark_whole_row(argument: &mut FunctionArg, operator: &str, tables: &HashMap<String, bool>) {
-    if let Some((table, suffix)) = row_name(argument).map(|(name, suffix)| (fold(name), suffix))
-        && let Some(&is_optional) = tables.get(&table)
-    {
-        let row = scope_operator(operator, &(table + suffix), Value::Boolean(is_optional));
-        *argument = FunctionArg::Unnamed(FunctionArgExpr::Expr(row));
-    }
+/// Returns the name of the table, if the argument is one.
+fn mark_whole_row(
+    argument: &mut FunctionArg,
+    operator: &str,
+    tables: &HashMap<String, bool>,
+) -> Option<String> {
+    let (table, suffix) = row_name(argument).map(|(name, suffix)| (fold(name), suffix))?;
+    let is_optional = Value::Boolean(*tables.get(&table)?);
+    let row = scope_operator(operator, &format!("{table}{suffix}"), is_optional);
+    *argument = FunctionArg::Unnamed(FunctionArgExpr::Expr(row));
+    Some(table)
 }

@@ -129,7 +129,7 @@ pub(super) fn exposes_seq(part: &FromPart) -> bool {
     matches!(part, FromPart::Source(source) if !source.system_columns.is_empty())
 }
 
-fn excluding(
+pub(super) fn excluding(
     mut options: WildcardAdditionalOptions,
     columns: &[&str],
 ) -> WildcardAdditionalOptions {

@@ -91,6 +91,7 @@ impl<'a> ExprScope<'a> {
             );
         }
         let is_instant = returns_instant(&expr, &parts);
+        json_values::check_aggregate(&expr, &parts)?;
         json_values::resolve_call_keys(&mut expr, &parts);
         let zone = Zone::of_session();
         if let Some(zone) = zone
@@ -267,12 +268,8 @@ impl<'a> ExprScope<'a> {
             Expr::ScalarFunction(call) if call.name() == "date_part" => Some(Origin::Extracted),
             Expr::AggregateFunction(call) if call.func.name() == "count" => None,
             Expr::WindowFunction(call) if call.fun.name() == "count" => None,
-            Expr::AggregateFunction(call) if is_sum_of_bigints(call.func.name(), parts) => {
-                Some(Origin::Extracted)
-            }
-            Expr::WindowFunction(call) if is_sum_of_bigints(call.fun.name(), parts) => {
-                Some(Origin::Extracted)
-            }
+            Expr::AggregateFunction(call) if call.func.name() == "sum" => origin_of_sum(parts),
+            Expr::WindowFunction(call) if call.fun.name() == "sum" => origin_of_sum(parts),
             _ => parts.iter().map(|part| part.origin).max(),
         };
         let data_type = expr.get_type(&self.schema).unwrap_or(ArrowType::Null);
@@ -455,9 +452,9 @@ fn unconstrained_decimal(input: &Expr, typed: &TypeInfo) -> ArrowType {
     ))
 }
 
-/// Returns whether an aggregate returns a decimal in PostgreSQL, but a BIGINT here.
-fn is_sum_of_bigints(function: &str, arguments: &[TypeInfo]) -> bool {
-    function == "sum" && matches!(arguments, [only] if only.origin == Origin::BigInt)
+fn origin_of_sum(arguments: &[TypeInfo]) -> Option<Origin> {
+    let origin = arguments.first()?.origin;
+    origin.of_sum().or(Some(origin))
 }
 
 fn operator(operator: Operator, sides: &mut [Operand<'_>]) -> Result<Option<Expr>> {
@@ -480,6 +477,14 @@ fn operator(operator: Operator, sides: &mut [Operand<'_>]) -> Result<Option<Expr
 }
 
 fn arithmetic(operator: Arithmetic, sides: &mut [Operand<'_>]) -> Result<Option<Expr>> {
+    if operator == Arithmetic::Divide
+        && sides.iter().all(|side| side.data_type().is_integer())
+        && sides.iter().map(|side| side.typed.origin).max() == Some(Origin::MaybeExtracted)
+    {
+        let what = "this division of a USING column whose sides have different types";
+        let hint = "cast the column to NUMERIC to keep the fraction, or join with ON";
+        return Err(crate::error::Error::unsupported_with_hint(what, hint).external());
+    }
     for side in sides.iter_mut() {
         if operator == Arithmetic::Divide
             && side.typed.origin == Origin::Extracted

@@ -91,6 +91,22 @@ pub(super) fn compare_by_value(operands: &mut [Operand<'_>]) {
     }
 }
 
+/// Rejects `min` and `max` of JSON, which PostgreSQL lacks and DataFusion would compute from the text.
+pub(super) fn check_aggregate(expr: &Expr, parts: &[TypeInfo]) -> Result<()> {
+    let name = match expr {
+        Expr::AggregateFunction(call) => call.func.name(),
+        Expr::WindowFunction(call) => call.fun.name(),
+        _ => return Ok(()),
+    };
+    if matches!(name, "min" | "max") && parts.first().is_some_and(|own| own.origin == Origin::Json)
+    {
+        let hint =
+            "cast the value, as in max((j ->> 'n')::numeric) or max(j::text), or use any_value(j)";
+        return Err(Error::unsupported_with_hint(format!("`{name}` of JSON"), hint).external());
+    }
+    Ok(())
+}
+
 /// Rewrites the JSON values that a function call compares, sorts or partitions by. `parts` describes all of its children.
 pub(super) fn resolve_call_keys(expr: &mut Expr, parts: &[TypeInfo]) {
     let (keys, first): (Vec<&mut Expr>, usize) = match expr {
