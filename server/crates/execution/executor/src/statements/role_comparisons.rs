@@ -58,18 +58,25 @@ pub(super) fn check(sql: &str) -> Result<(), Error> {
 fn user_names<'a>(words: &[&'a str]) -> BTreeSet<&'a str> {
     let mut names: BTreeSet<&'a str> = BTreeSet::from(USER_FUNCTIONS);
     for statement in words.split(|word| STATEMENT_BOUNDARIES.contains(word)) {
-        match *statement {
+        let (variable, user) = match *statement {
             [user, "into", variable]
             | [variable, .., ":", "=", user]
-            | [variable, _, "default", user]
-                if names.contains(user) && !statement.contains(&".") =>
-            {
-                names.insert(variable);
+            | [variable, .., "default", user] => (variable, user),
+            [variable, .., "=", user] if is_variable(&statement[..statement.len() - 2]) => {
+                (variable, user)
             }
-            _ => {}
+            _ => continue,
+        };
+        if names.contains(user) && !statement.contains(&".") {
+            names.insert(variable);
         }
     }
     names
+}
+
+/// Returns whether the words before `=` are a variable with an optional type, as in `r CONSTANT varchar(20)`, and no condition.
+fn is_variable(words: &[&str]) -> bool {
+    words.len() <= 4 && !words.iter().any(|word| CONDITION_STARTS.contains(word))
 }
 
 /// Returns the words and symbols without casts, aliases and [`IGNORED`].
