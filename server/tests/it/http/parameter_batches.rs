@@ -73,6 +73,21 @@ async fn i8_each_row_runs_as_its_user_and_fails_alone() {
     node.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_array_is_never_stored_as_its_text() {
+    let node = TestNode::start().await;
+    let schema = "CREATE SHARED TABLE blobs (id INT PRIMARY KEY, data BYTES)";
+    node.sql_ok("root", schema).await;
+    for (sql, count) in [
+        ("INSERT INTO blobs VALUES ($1, $2::bytea)", json!(null)),
+        ("INSERT INTO blobs VALUES ($1, $2)", json!(1)),
+    ] {
+        let counts = send(&node, "root", sql, json!([[1, [1, 2]]])).await;
+        assert_eq!(counts, json!([count]), "{sql}");
+    }
+    node.stop().await;
+}
+
 async fn check_rejected_batches(node: &TestNode) {
     let as_ann = "EXECUTE AS USER 'ann' (INSERT INTO hidden VALUES ($1))";
     for (sql, rows, code) in [

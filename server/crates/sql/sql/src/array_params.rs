@@ -40,10 +40,10 @@ struct ArrayComparison<'a> {
 /// Expands the array and object parameters of `sql`. Returns `None` if there is nothing to expand, or if the number of
 /// parameters is wrong, which the caller reports.
 pub fn expand_array_params(sql: &str, params: &[Json]) -> Result<Option<ExpandedSql>, Error> {
-    let is_nested = |param: &Json| {
-        param.is_array() || param.is_object() || exponent_array_text(param).is_some()
-    };
-    if !params.iter().any(is_nested) {
+    let is_array = |param: &Json| param.is_array() || exponent_array_text(param).is_some();
+    let may_expand = params.iter().any(is_array)
+        || (params.iter().any(Json::is_object) && typed_uses::may_build_json(sql));
+    if !may_expand {
         return Ok(None);
     }
     let (starts, code) = code_pieces(sql);

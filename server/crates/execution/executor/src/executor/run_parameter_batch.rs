@@ -127,6 +127,9 @@ impl Executor {
             users::unwrap_execute_as(first, &prepared.parsed.statement).await?;
         }
         let is_per_user = check_statement(&env, prepared)?;
+        if needs_expansion(batch)? {
+            return Ok(RowOutcomes::Counts(vec![None; rows.len()]));
+        }
         let mut user_rows = UserRows::None;
         if is_per_user && let Some(first) = rows.first() {
             let user = user_of(first, prepared);
@@ -223,6 +226,20 @@ fn check_statement(env: &StatementEnv<'_>, prepared: &Prepared) -> Result<bool, 
     is_accepted
         .then_some(!table.def.has_one_scope())
         .ok_or_else(unsupported)
+}
+
+/// Returns whether an array or object parameter would change the SQL text, which all rows share.
+fn needs_expansion(batch: &ParameterBatch) -> Result<bool, Error> {
+    let is_nested = |value: &Json| value.is_array() || value.is_object();
+    // One row stands for all, so that the text is read at most once. An empty array is expanded in every use.
+    let sample = Vec::from_iter((0..batch.rows.first().map_or(0, Vec::len)).map(|at| {
+        if (batch.rows.iter()).any(|row| row.get(at).is_some_and(is_nested)) {
+            Json::Array(Vec::new())
+        } else {
+            Json::Null
+        }
+    }));
+    Ok(kalam_sql::expand_array_params(&batch.request.sql, &sample)?.is_some())
 }
 
 fn row_envs<'a>(

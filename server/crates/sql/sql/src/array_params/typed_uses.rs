@@ -19,6 +19,12 @@ const BYTES_FUNCTIONS: &str =
 const JSON_FUNCTIONS: &str =
     "to_json to_jsonb json_build_array jsonb_build_array json_build_object jsonb_build_object";
 
+/// Returns whether `sql` may call one of the [`JSON_FUNCTIONS`]. It spares an ordinary write of an object the lexer.
+pub(super) fn may_build_json(sql: &str) -> bool {
+    (sql.as_bytes().windows("to_json".len()))
+        .any(|part| part.eq_ignore_ascii_case(b"to_json") || part.eq_ignore_ascii_case(b"_build_"))
+}
+
 /// Returns the request with each such use rewritten, or `None` if it has none. `code` has the pieces of `sql`, which begin
 /// at `starts`.
 pub(super) fn rewrite(
@@ -43,6 +49,9 @@ pub(super) fn rewrite(
             continue;
         };
         let (before, after, value) = (code[at - 1], &code[at + 1..], &params[number - 1]);
+        if !value.is_array() && !value.is_object() {
+            continue;
+        }
         let is_argument = matches!(before, "(" | ",") && matches!(after, [")" | ",", ..]);
         let is_passed_to =
             |names: &str| is_argument && calls.last().is_some_and(|call| is_among(call, names));
@@ -55,8 +64,7 @@ pub(super) fn rewrite(
             });
             hex_number.map(|hex_number| format!("decode(${hex_number}, 'hex')"))
         } else {
-            let is_document = value.is_array() || value.is_object();
-            (is_document && is_passed_to(JSON_FUNCTIONS)).then(|| format!("${number}::json"))
+            is_passed_to(JSON_FUNCTIONS).then(|| format!("${number}::json"))
         };
         if let Some(replacement) = replacement {
             rewritten.push_str(&sql[copied..starts[at]]);
