@@ -127,6 +127,23 @@ async fn i10_a_new_snapshot_loses_no_update() {
 }
 
 #[tokio::test]
+async fn a_foreign_key_ignores_updates_of_its_parent_but_not_a_delete() {
+    let node = start(SETUP).await;
+    for (other, code, count) in [
+        ("UPDATE t SET n = 1", "", 1),
+        ("DELETE FROM t", "CONFLICT", 0),
+    ] {
+        let mut socket = begin_with_write(&node, Protocol::Native).await;
+        node.sql_ok("root", other).await;
+        socket.ok("INSERT INTO links VALUES (1, 1)").await;
+        assert_eq!(socket.code("COMMIT").await, code);
+        let links = committed(&node, "SELECT count(*)::INT FROM links").await;
+        assert_eq!(links, json!([[count]]));
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn all_users_sees_the_rows_of_a_new_account() {
     let node = start(&format!(
         "{SETUP}; CREATE USER TABLE notes (id INT PRIMARY KEY)"

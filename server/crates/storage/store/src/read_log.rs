@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kalam_model::{IndexNumber, LookupKey, RowKey, TableNumber, UserId};
 
+use crate::error::Error;
 use crate::hot_tier::KeyRange;
 use crate::key_encoding::Slice;
 pub use lock_key::LockKey;
@@ -103,13 +104,22 @@ impl ReadLog {
     }
 
     /// Ends the second log, and returns it unless it has already ended.
+    #[must_use]
     pub fn end_statement(&self) -> Option<Self> {
         self.statement().take()
     }
 
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.memory_bytes() == 0
+    /// Runs a lookup that the second log records only if it finds nothing. No other read may run concurrently.
+    pub fn record_if_missing(
+        &self,
+        exists: impl Fn() -> Result<bool, Error>,
+    ) -> Result<bool, Error> {
+        let Some(statement) = self.end_statement() else {
+            return exists();
+        };
+        let found = exists();
+        *self.statement() = Some(statement);
+        Ok(found? || exists()?)
     }
 
     #[must_use]

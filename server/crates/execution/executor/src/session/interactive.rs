@@ -16,7 +16,6 @@ use kalam_query_runtime::error::transaction::TransactionError;
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::parse::transaction::{TransactionControl, TransactionModes};
 use kalam_sql::statement::{Statement, StatementKind};
-use kalam_store::ReadLog;
 
 use super::open_transactions::Registration;
 use crate::statements::commit::{self, CommitUnit};
@@ -240,7 +239,7 @@ impl InteractiveTransaction {
         let engine = &env.state.engine;
         loop {
             self.transaction.lock_keys = (wait != LockWait::Never).then(Vec::new);
-            let start = self.transaction.begin_statement();
+            let start = self.transaction.begin_statement(engine, reruns > 0);
             let result = replay::run_interactive(&mut self.transaction, step).await;
             let (reads, mut is_stale) = (self.transaction.end_statement(), false);
             if let (Some(keys), true) = (self.transaction.lock_keys.take(), result.is_ok()) {
@@ -249,18 +248,12 @@ impl InteractiveTransaction {
                 let released_at = locks.acquire(keys, wait, env.deadline).await?;
                 is_stale = released_at.is_some_and(|time| self.transaction.may_miss_commit(time));
             }
-            let depends_on_rows = (result.is_ok() || StatementOutcome::of(&result).is_some())
-                && !reads.as_ref().is_some_and(ReadLog::is_empty);
-            // The snapshot of a rerun was taken after the statement began.
-            if !is_stale
-                && reruns == 0
-                && depends_on_rows
-                && let Some(start) = &start
-            {
-                read_barrier::before_snapshot(env).await?;
-                is_stale = start.has_missed_commit(engine, reads.as_ref())?;
-            } else if is_stale {
+            if is_stale {
                 Box::pin(read_barrier::catch_up_now(env)).await?;
+            } else if let Some(start) = &start
+                && (result.is_ok() || StatementOutcome::of(&result).is_some())
+            {
+                is_stale = start.has_missed_commit(engine, reads.as_ref())?;
             }
             if !is_stale || reruns == RERUNS_MAX {
                 return result;
@@ -291,17 +284,20 @@ impl InteractiveTransaction {
         }
     }
 
-    /// Makes sure that the next statement reads a view that it may use. A new snapshot must include every acknowledged
-    /// write (I19). A kept snapshot is replaced, through a replay, if DDL has changed a table of the statement.
+    /// Makes sure that the next statement reads a view that it may use. A new snapshot, and the one with which READ COMMITTED
+    /// compares its reads, must include every acknowledged write (I19).
+    /// A kept snapshot is replaced, through a replay, if DDL has changed a table of the statement.
     async fn refresh_view(
         &mut self,
         env: &StatementEnv<'_>,
         cache: &StatementCache,
     ) -> Result<(), Error> {
-        let Some(kept) = self.transaction.kept_catalog() else {
-            return read_barrier::before_snapshot(env).await;
-        };
-        if schema_changes::affect(kept, &env.state.engine.catalog(), env) {
+        if self.transaction.kept_catalog().is_none() || self.transaction.is_read_committed() {
+            read_barrier::before_snapshot(env).await?;
+        }
+        if let Some(kept) = self.transaction.kept_catalog()
+            && schema_changes::affect(kept, &env.state.engine.catalog(), env)
+        {
             env.state.transactions.count_replay();
             self.transaction = Box::pin(replay::replay(env, &self.replay_list, cache)).await?;
         }

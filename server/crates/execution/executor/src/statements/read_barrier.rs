@@ -80,7 +80,7 @@ pub(crate) async fn pass(
     })
 }
 
-/// Catches up before an interactive transaction takes a snapshot. Its other statements need no read index.
+/// Catches up before an interactive transaction takes a snapshot, which READ COMMITTED does for each statement.
 pub(crate) async fn before_snapshot(env: &StatementEnv<'_>) -> Result<(), Error> {
     let engine = &env.state.engine;
     if engine.cluster().is_some() && !is_current(engine, env.meta.freshness) {

@@ -203,8 +203,7 @@ impl Transaction {
 
     /// Returns whether the kept view may lack a commit at `time` that the isolation level would show.
     pub fn may_miss_commit(&self, time: Instant) -> bool {
-        self.isolation == IsolationLevel::ReadCommitted
-            && self.view.as_ref().is_some_and(|view| view.taken_at <= time)
+        self.is_read_committed() && self.view.as_ref().is_some_and(|view| view.taken_at <= time)
     }
 
     /// Estimates the memory of the pending writes, the recorded reads and the savepoints.

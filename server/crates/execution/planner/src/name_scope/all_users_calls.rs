@@ -77,7 +77,7 @@ impl CallReplacer<'_> {
         }
         // Likewise, its reads cannot prove that a READ COMMITTED statement has missed no commit.
         if let Some(log) = log {
-            log.end_statement();
+            drop(log.end_statement());
         }
         let id = table.def.id.clone();
         // The plan is not cached, so that every run is checked and audited.

@@ -184,12 +184,7 @@ impl ReferenceChecks {
         for written in std::mem::take(&mut self.referenced) {
             let mut last_found = None;
             for (key, index) in &written.keys {
-                if last_found == Some(key)
-                    || written
-                        .link
-                        .to_parent
-                        .exists(reader, &written.parents, key)?
-                {
+                if last_found == Some(key) || written.has_parent(reader, key)? {
                     last_found = Some(key);
                     continue;
                 }
@@ -223,6 +218,14 @@ impl ParentKeys {
             first,
             authors: write.authors.clone(),
         })
+    }
+
+    /// Returns whether a referenced parent exists. An update of that parent is no reason to run a READ COMMITTED statement
+    /// again, and the commit detects its deletion.
+    fn has_parent(&self, reader: &impl Reader, key: &RowKey) -> Result<bool, ApplyError> {
+        let exists = || self.link.to_parent.exists(reader, &self.parents, key);
+        let log = reader.read_log();
+        Ok(log.map_or_else(exists, |log| log.record_if_missing(exists))?)
     }
 
     /// Returns up to `limit` children of a deleted parent, unless the command has inserted that parent again.

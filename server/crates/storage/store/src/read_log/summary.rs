@@ -58,6 +58,36 @@ impl ReadLog {
             .chain(slices.into_iter().map(Read::Rows))
             .collect())
     }
+
+    /// Returns whether `newer` has another row version for a key that was read, unless `snapshot` has written that key. Returns
+    /// `None` unless all reads are lookups of primary keys. Those need no iterator, unlike the validation of a summary.
+    pub fn has_changed_keys(
+        &self,
+        snapshot: &Snapshot,
+        newer: &Snapshot,
+    ) -> Result<Option<bool>, Error> {
+        let (logged, committed) = (self.lock(), snapshot.committed());
+        if !logged.memberships.is_empty() || !logged.lookups.is_empty() {
+            return Ok(None);
+        }
+        for (slice, ranges) in &logged.slices {
+            let Some(ranges) = ranges else {
+                return Ok(None);
+            };
+            for range in ranges {
+                if range.index.is_some() || !range.is_unique {
+                    return Ok(None);
+                }
+                let (key, _) = range.keys.under(&slice.keys_prefix(None));
+                if !is_written(snapshot, slice, range)?
+                    && committed.get(Family::Keys, &key)? != newer.get(Family::Keys, &key)?
+                {
+                    return Ok(Some(true));
+                }
+            }
+        }
+        Ok(Some(false))
+    }
 }
 
 /// Returns the ranges that the command's mutations do not validate, with overlapping ranges merged.

@@ -18,33 +18,47 @@ pub(crate) struct StatementStart {
     overlay: Overlay,
     /// The length of `Transaction::writes`.
     writes: usize,
+    /// The snapshot at the start of the statement, if it may show commits that the kept view lacks.
+    newer: Option<Snapshot>,
 }
 
 impl StatementStart {
-    /// Returns whether a commit after the kept snapshot has changed what the statement read. `None` stands for unknown reads.
+    /// Returns whether a commit between the kept snapshot and the start of the statement has changed what the statement read.
+    /// `None` stands for unknown reads.
     pub fn has_missed_commit(
         &self,
         engine: &Engine,
         reads: Option<&ReadLog>,
     ) -> Result<bool, Error> {
-        let (kept, newest) = (self.overlay.snapshot(), ReadView::now(engine).snapshot);
-        match reads {
-            _ if !newest.may_be_newer_than(kept) => Ok(false),
-            Some(log) => has_stale_reads(engine, &Overlay::new(kept.with_read_log(log)), &newest),
-            None => Ok(true),
+        let (Some(newer), Some(log)) = (&self.newer, reads) else {
+            return Ok(self.newer.is_some());
+        };
+        let kept = self.overlay.snapshot();
+        if let Some(has_changed) = log.has_changed_keys(kept, newer)? {
+            return Ok(has_changed);
         }
+        has_stale_reads(engine, &Overlay::new(kept.with_read_log(log)), newer)
     }
 }
 
 impl Transaction {
-    /// Starts to record the reads of the next statement, if the kept view can be too old for it.
-    pub fn begin_statement(&self) -> Option<StatementStart> {
-        let is_read_committed = self.isolation == IsolationLevel::ReadCommitted;
-        let view = self.view.as_ref().filter(|_| is_read_committed)?;
-        view.log.begin_statement();
+    pub fn is_read_committed(&self) -> bool {
+        self.isolation == IsolationLevel::ReadCommitted
+    }
+
+    /// Notes the state before the next statement, and records its reads if the kept view can be too old for it. The view of a
+    /// rerun never is, because it was taken after the statement began.
+    pub fn begin_statement(&self, engine: &Engine, is_rerun: bool) -> Option<StatementStart> {
+        let view = self.view.as_ref().filter(|_| self.is_read_committed())?;
+        let newest = (!is_rerun).then(|| ReadView::now(engine).snapshot);
+        let newer = newest.filter(|newest| newest.may_be_newer_than(view.overlay.snapshot()));
+        if newer.is_some() {
+            view.log.begin_statement();
+        }
         Some(StatementStart {
             overlay: view.overlay.clone(),
             writes: self.writes.len(),
+            newer,
         })
     }
 
