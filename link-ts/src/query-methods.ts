@@ -49,7 +49,7 @@ import type {
   TransactionOptions,
   TransactionStatement,
 } from "./types.js";
-import { toCheckedParams, type ValueOptions } from "./values.js";
+import { toCheckedParams, type ValueOptions, withJsonCasts } from "./values.js";
 
 /** The number of parameters from which one more might exceed the server's limit. */
 const USER_PARAMETER_MAX = 1_000;
@@ -147,6 +147,7 @@ export class Queries<D = any> {
   ): Promise<QueryAnswer<RowOf<S>>> {
     checkSql(sql);
     const encoded = toCheckedParams(params, sql);
+    const text = withJsonCasts(sql, params);
     const total = params?.length ?? 0;
     // All calls wait for the same promise, so they reach the queue in their order.
     await loadCore(this.#context.platform.loadModule);
@@ -154,7 +155,7 @@ export class Queries<D = any> {
     if (/^\s*undo\b/i.test(sql))
       await this.#context.queues?.settled(options ?? {});
     return this.#call(
-      ...this.#forUser(sql, encoded, total),
+      ...this.#forUser(text, encoded, total),
       isOrdered(sql),
       options,
     );

@@ -22,6 +22,7 @@ import {
   RowReader,
   toParams,
   type ValueOptions,
+  withJsonCasts,
 } from "./values.js";
 
 /** The parts of the client that subscriptions use. */
@@ -97,7 +98,8 @@ export class Subscriptions {
     close: () => void = () => {},
   ): Promise<string> {
     options.signal?.throwIfAborted();
-    const params = toParams(options.params);
+    const params = toParams(options.params, sql);
+    const text = withJsonCasts(sql, options.params);
     const reader = new EventReader<T>(this.#owner.values);
     const entry = this.#register(sql, options.signal, {
       handleEvent: (event, json) => {
@@ -121,7 +123,7 @@ export class Subscriptions {
       host.run((link) =>
         link.subscribe(
           entry.id,
-          this.#qualified(sql),
+          this.#qualified(text),
           params,
           options.batchSize ?? options.batch_size,
           options.lastRows,
@@ -141,7 +143,8 @@ export class Subscriptions {
     const { offline } = this;
     if (options.optimistic && !offline)
       throw invalid("`optimistic` needs a client from `kalam-link/offline`");
-    const cells = toParams(params);
+    const cells = toParams(params, sql);
+    const text = withJsonCasts(sql, params);
     const entry = this.#register(sql, options.signal, {
       handleEvent: (event, json) => {
         query.handleEvent(event, json);
@@ -173,11 +176,16 @@ export class Subscriptions {
           ? offline.start(
               link,
               entry.id,
-              this.#qualified(sql),
+              this.#qualified(text),
               cells,
               options as LiveOptions<never>,
             )
-          : link.live(entry.id, this.#qualified(sql), cells, options.batchSize),
+          : link.live(
+              entry.id,
+              this.#qualified(text),
+              cells,
+              options.batchSize,
+            ),
       ),
     );
     return query;

@@ -1,6 +1,7 @@
 import { enclosable, renumbered } from "./core.js";
 import { KalamError } from "./errors.js";
 import type { TransactionStatement } from "./types.js";
+import { withJsonCasts } from "./values.js";
 
 /** Returns the parameters of all statements, in order. */
 export function paramsOf(
@@ -34,7 +35,7 @@ export function inTransaction(
         code: "INVALID_INPUT",
         message: `statement ${index + 1} must be one complete query or write`,
       });
-    const text = renumbered(whole, params, own.length);
+    const text = renumbered(withJsonCasts(whole, own), params, own.length);
     if (text === undefined)
       throw new KalamError({
         code: "INVALID_PARAMETER",

@@ -280,6 +280,43 @@ export function toCells(params: readonly unknown[], sql = ""): unknown[] {
   );
 }
 
+const JSON_BUILDER = /\b(to_jsonb?|jsonb?_build_(array|object))\s*\(/i;
+
+/** Matches quoted text and comments, an opening bracket with its function, a closing bracket, or the last operand of an argument. */
+const CALL_PART =
+  /\be'(?:\\[\s\S]|[^'\\])*'|'[^']*'|"[^"]*"|--.*|\/\*[\s\S]*?\*\/|(\$\w*\$)[\s\S]*?\1|((?:\b\w+\s*)?[([])|([)\]])|\$(\d+)(?=\s*[,)])/gi;
+
+/** Casts the object parameters that a function such as `jsonb_build_object` would embed as strings, because they are sent as JSON text. */
+export function withJsonCasts(
+  sql: string,
+  params?: readonly unknown[],
+): string {
+  if (!params?.length || !params.some(isDocument) || !JSON_BUILDER.test(sql))
+    return sql;
+  const calls: string[] = [];
+  return sql.replace(CALL_PART, (part, _tag, open, close, number, at) => {
+    if (open) calls.push(open);
+    if (close) calls.pop();
+    return number &&
+      isDocument(params[number - 1]) &&
+      JSON_BUILDER.test(calls[calls.length - 1] ?? "") &&
+      /[(,]/.test(sql.slice(0, at).trimEnd().slice(-1))
+      ? `${part}::json`
+      : part;
+  });
+}
+
+/** Returns whether a parameter is an object or an array, apart from dates and binary data. */
+function isDocument(given: unknown): boolean {
+  if (typeof given !== "object") return false;
+  const value = toPlain(given);
+  return (
+    typeof value === "object" &&
+    value !== null &&
+    !(value instanceof Date || ArrayBuffer.isView(value))
+  );
+}
+
 /**
  * A `bigint` stays one, so that the server receives an integer. Beyond 64 bits, only a string keeps its digits.
  *

@@ -17,7 +17,11 @@ import { requestBody } from "../run-query.js";
 import { isRounded, parseExactly } from "../timestamps.js";
 import { inTransaction, paramsOf, withoutBegin } from "../transaction.js";
 import type { QueryAnswer, Row, TransactionStatement } from "../types.js";
-import { toCheckedParams, type ValueOptions } from "../values.js";
+import {
+  toCheckedParams,
+  type ValueOptions,
+  withJsonCasts,
+} from "../values.js";
 import { localItems, storageName, takeLocalItems } from "./device-data.js";
 import type { ErrorJson, WriteEvent } from "./events.js";
 import { decodeValues, encodeValues, encodeWritten } from "./patch-values.js";
@@ -280,7 +284,7 @@ export class StoredOutbox implements Outbox {
   ): Promise<OutboxWrite> {
     const namespace = this.#namespace;
     const request = requestBody(
-      sql,
+      withJsonCasts(sql, params),
       toCheckedParams(params, sql),
       namespace === undefined ? {} : { namespace },
     );

@@ -7,7 +7,7 @@ import type {
   Row,
 } from "kalam-link";
 import { userChangesOf } from "../user-changes.js";
-import { toCells, toParams } from "../values.js";
+import { toCells, toParams, withJsonCasts } from "../values.js";
 import {
   constantStore,
   type HydratedStore,
@@ -28,7 +28,7 @@ export interface LiveListOptions<T, N extends string = string> {
   /** The table or view to read. Use a view to paginate a join. */
   table: N;
   /**
-   * The column to sort and paginate by. Rows in which it is NULL are omitted. For best performance, use the primary key
+   * The column to sort and paginate by. NULL sorts above every value, as in SQL. For best performance, use the primary key
    * or index column that follows the columns fixed by `where`.
    */
   by: keyof T & string;
@@ -126,8 +126,8 @@ function specOf<T>(options: LiveListOptions<T>): ListSpec {
     table: options.table,
     by: options.by,
     descending: !!options.descending,
-    where: options.where,
-    params: toCells(options.params ?? []),
+    where: options.where && withJsonCasts(options.where, options.params),
+    params: toCells(options.params ?? [], options.where),
     pageSize: options.pageSize ?? PAGE_SIZE,
     startAt: toCells([options.startAt])[0] ?? undefined,
   };

@@ -6,7 +6,7 @@ import type {
   LiveStatus,
 } from "kalam-link";
 import { userChangesOf } from "../user-changes.js";
-import { toCells, toParams } from "../values.js";
+import { toCells, toParams, withJsonCasts } from "../values.js";
 import { constantStore, type HydratedStore, type Store } from "./lazy-store.js";
 import { findQuery, joinQuery, LOADING } from "./shared-queries.js";
 
@@ -71,8 +71,14 @@ export function queryStore<T>(
   { initialRows, keepsRows, ...options }: QueryStoreOptions<T>,
 ): HydratedStore<LiveQueryState<T>> {
   if (sql === null) return constantStore(SKIPPED);
-  const cells = toCells(params);
-  const spec = { client, sql, params: cells, text: toParams(cells), options };
+  const cells = toCells(params, sql);
+  const spec = {
+    client,
+    sql: withJsonCasts(sql, params),
+    params: cells,
+    text: toParams(cells),
+    options,
+  };
   const initial = initialRows && { ...LOADING, rows: initialRows };
   const users = userChangesOf(client);
   // The state to show while the query loads, and the user who may see it.

@@ -1,6 +1,11 @@
 import { expect, test } from "vitest";
 import type { DataType, Field } from "../../src/types.js";
-import { RowReader, toCell, toParams } from "../../src/values.js";
+import {
+  RowReader,
+  toCell,
+  toParams,
+  withJsonCasts,
+} from "../../src/values.js";
 
 function read(
   data_type: DataType,
@@ -141,4 +146,23 @@ test("large bytes are base64 only where a column gives them their type", () => {
   expect(toParams(params, "INSERT INTO t VALUES ($1)")).toMatch(/^\["AAAA/);
   for (const use of ["$1::bytea", "CAST($1 AS BYTES)", "sha256( $1 )"])
     expect(toParams(params, `SELECT ${use}`)).toMatch(/^\[\[0,0,/);
+});
+
+test("an object is cast only where a function embeds it", () => {
+  const params = [{ x: 1 }, "{}", new Date(0)];
+  expect(
+    withJsonCasts(
+      "VALUES ($1, JSONB_BUILD_OBJECT('a)', $1, 'b', $2, 'c', $3), to_json( $1 ), $1)",
+      params,
+    ),
+  ).toBe(
+    "VALUES ($1, JSONB_BUILD_OBJECT('a)', $1::json, 'b', $2, 'c', $3), to_json( $1::json ), $1)",
+  );
+  for (const sql of [
+    "to_json($1::text)",
+    "to_json(lower($1))",
+    "to_json('a' || $1)",
+    "'to_json($1)', $$to_json($1)$$ -- to_json($1)",
+  ])
+    expect(withJsonCasts(sql, params)).toBe(sql);
 });
