@@ -1,12 +1,15 @@
 //! Maps the input's columns to the table's columns by name.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use kalam_link::Field;
 
 use super::column_names::normalized_name;
 use super::error::Error;
-use super::print_warnings::{Notices, format_list};
+use super::print_warnings::Notices;
+
+/// The columns that an exported query can have beside the table's own. The server sets them.
+const SYSTEM_COLUMNS: [&str; 3] = ["_seq", "_row_id", "_user"];
 
 /// The mapping from input columns to table columns.
 pub struct ColumnMapping {
@@ -20,8 +23,6 @@ pub struct ColumnMapping {
     pub targets: Vec<Option<usize>>,
     /// The indexes in `fields` that are filled, in the order of a row's parameters.
     pub filled: Vec<usize>,
-    /// The input columns that the table lacks, by index.
-    unknown: BTreeMap<usize, String>,
 }
 
 impl ColumnMapping {
@@ -43,7 +44,6 @@ impl ColumnMapping {
             fields,
             excluded,
             targets: Vec::new(),
-            unknown: BTreeMap::new(),
             filled,
         }
     }
@@ -72,9 +72,6 @@ impl ColumnMapping {
     pub fn extend(&mut self, names: &[String]) {
         for name in names.iter().skip(self.targets.len()) {
             let target = self.target(name, names);
-            if target.is_none() && !self.excluded.contains(name) {
-                self.unknown.insert(self.targets.len(), name.clone());
-            }
             self.targets.push(target);
             if let Some(target) = target.filter(|target| !self.filled.contains(target)) {
                 self.filled.push(target);
@@ -105,17 +102,6 @@ impl ColumnMapping {
             .or_else(loosely)
     }
 
-    /// Returns an unknown key of an object and a column that the object lacks, because the two are probably the same.
-    pub fn misnamed(&self, keys: impl Iterator<Item = usize> + Clone) -> Option<(&str, &str)> {
-        let key = keys.clone().find_map(|key| self.unknown.get(&key))?;
-        let present = BTreeSet::from_iter(keys.filter_map(|key| self.targets[key]));
-        let missing = self
-            .filled
-            .iter()
-            .find(|target| !present.contains(*target))?;
-        Some((key.as_str(), self.fields[*missing].name.as_str()))
-    }
-
     /// Checks that the header contains every filled column exactly once.
     pub fn check_header(&self) -> Result<(), Error> {
         for target in &self.filled {
@@ -134,19 +120,31 @@ impl ColumnMapping {
         Ok(())
     }
 
-    /// Warns about input columns that the table lacks. Fails if a table column gets no values either, because the two are
-    /// probably the same column. `unnamed` has the indexes of the input columns that have values but no name.
-    pub fn report(
+    /// Fails if the table lacks an input column, because its values would be lost. `unnamed` has the line of the first value
+    /// in each input column that has no name.
+    pub fn check_unmatched(
         &self,
-        names: &[String],
-        unnamed: &BTreeSet<usize>,
+        headers: &[String],
+        unnamed: &BTreeMap<usize, u64>,
         notices: &mut Notices,
     ) -> Result<(), Error> {
-        let is_excluded = |name| !self.filled.is_empty() && self.excluded.contains(name);
-        let pairs = names.iter().zip(&self.targets);
-        let extra = pairs
-            .filter(|(name, target)| target.is_none() && !name.is_empty() && !is_excluded(name));
-        let mut names: Vec<String> = extra.map(|(name, _)| name.clone()).collect();
+        let mut names = Vec::new();
+        for (name, target) in headers.iter().zip(&self.targets) {
+            if target.is_some() || name.is_empty() {
+                continue;
+            }
+            let is_excluded = self
+                .excluded
+                .iter()
+                .any(|own| own.eq_ignore_ascii_case(name));
+            if SYSTEM_COLUMNS.contains(&name.as_str()) && !self.filled.is_empty() {
+                notices.note(format_args!(
+                    "`{name}` is skipped, because the server sets it"
+                ));
+            } else if !is_excluded || self.filled.is_empty() {
+                names.push(name.clone());
+            }
+        }
         if names.is_empty() && unnamed.is_empty() {
             return Ok(());
         }
@@ -154,16 +152,9 @@ impl ColumnMapping {
         let columns: Vec<String> = unfilled
             .map(|target| self.fields[target].name.clone())
             .collect();
-        if columns.is_empty() {
-            if !names.is_empty() {
-                notices.warn(format!(
-                    "skipped because the table has no such column: {}",
-                    format_list(&names)
-                ));
-            }
-            return Ok(());
+        for (index, line) in unnamed {
+            names.push(format!("column {} (line {line})", index + 1));
         }
-        names.extend(unnamed.iter().map(|index| format!("column {}", index + 1)));
         if self.filled.is_empty() {
             return Err(Error::NoCommonColumn { names, columns });
         }

@@ -66,12 +66,13 @@ pub enum Error {
         columns: Vec<String>,
     },
     #[error(
-        "the table has no column for {}, and the input has no values for {}",
+        "the table has no column for {}{}",
         format_list(names),
-        format_list(columns)
+        without_values(columns)
     )]
     UnmatchedColumns {
         names: Vec<String>,
+        /// The table columns that the input does not fill.
         columns: Vec<String>,
         /// The table columns that the input fills, separated by commas.
         matched: String,
@@ -169,13 +170,9 @@ pub enum Error {
     )]
     TableReplaced { state: PathBuf },
     #[error(
-        "all rows were sent, but the table lacks {missing} of the rows written since the import started: they were deleted or changed, have expired, or row-level security hides them"
+        "all rows were sent, but the table lacks {missing} of the rows that the import wrote: they were deleted, or row-level security hides them"
     )]
     RowsMissing { missing: u64 },
-    #[error(
-        "all rows were sent, but the import cannot confirm that the interrupted run's rows are still stored: that run did not count them, and they cannot be told from other rows"
-    )]
-    RowsUnconfirmed,
     #[error("there is nothing to resume: {} does not exist", state.display())]
     NothingToResume { state: PathBuf },
     #[error("{} is not a valid import state file", state.display())]
@@ -246,7 +243,7 @@ impl SubcommandError for Error {
                 format_list(columns)
             ),
             Self::UnmatchedColumns { matched, .. } => format!(
-                "correct the names in the input, or skip the unmatched values with --columns {matched}"
+                "correct the names in the input, add the columns to the table, or skip the unmatched values with --columns {matched}"
             ),
             Self::NoSheet { sheets, .. } => format!("its sheets are {}", format_list(sheets)),
             other => other.fixed_hint()?.to_owned(),
@@ -339,7 +336,7 @@ impl Error {
             Self::BatchMismatch { .. } => {
                 "to start over, delete the imported rows, remove the state file and omit --resume"
             }
-            Self::RowsMissing { .. } | Self::RowsUnconfirmed => {
+            Self::RowsMissing { .. } => {
                 "remove the state file; to restore missing rows, then import again with --on-conflict nothing if the input has the primary key, or else after deleting the imported rows"
             }
             Self::TableExists { .. } => "omit --create to add the rows to the existing table",
@@ -350,6 +347,14 @@ impl Error {
             }
             _ => return None,
         })
+    }
+}
+
+/// Returns the end of a message that names the unfilled columns, because an unknown name may be a misspelling of one.
+fn without_values(columns: &[String]) -> String {
+    match columns.is_empty() {
+        true => String::new(),
+        false => format!(", and the input has no values for {}", format_list(columns)),
     }
 }
 

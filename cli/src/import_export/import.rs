@@ -21,7 +21,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use self::advance_serials::advance_serials;
 use self::drop_new_table::{NewTable, drop_table};
 use self::prepare::{PreparedImport, prepare};
-use self::verify_rows::{count_last_rows, keep_counting, verify_rows};
+use self::verify_rows::verify_rows;
 use super::error::Error;
 use super::file_format::Format;
 use super::file_options::{CsvOptions, Location};
@@ -219,15 +219,12 @@ async fn send(
     let PreparedImport {
         source,
         table,
-        mut state,
+        state,
         state_path,
         is_continued,
     } = prepared;
     show_length(bar, &source);
     let has_state_file = state_path.is_some();
-    // The count is incomplete until this run stops, which a killed run never records.
-    let new_rows = state.new_rows.as_mut();
-    let was_counted = new_rows.is_some_and(|new| std::mem::take(&mut new.is_complete));
     let progress = Progress::begin(
         state.clone(),
         state_path,
@@ -247,7 +244,6 @@ async fn send(
         watch: Arc::clone(&source.input.monitor),
         bar: bar.clone(),
         is_continued,
-        was_counted,
         rows_before: state.rows,
         started: Instant::now(),
     };
@@ -268,10 +264,7 @@ async fn send(
         _ => progress.finish()?,
     }
     let state = &progress.state;
-    let lacks_rows = matches!(
-        drive_result,
-        Err(Error::RowsMissing { .. } | Error::RowsUnconfirmed)
-    );
+    let lacks_rows = matches!(drive_result, Err(Error::RowsMissing { .. }));
     if drive_result.is_err() && !lacks_rows && keeps_rows && state.rows > 0 {
         let (rows, line) = (pluralize(state.rows, "row"), state.last_line);
         Notices::new(bar.clone()).note(format_args!(
@@ -360,8 +353,6 @@ struct ImportRun {
     watch: Arc<ReadMonitor>,
     bar: ProgressBar,
     is_continued: bool,
-    /// Whether the earlier runs have counted all their rows.
-    was_counted: bool,
     rows_before: u64,
     started: Instant,
 }
@@ -382,13 +373,11 @@ impl ImportRun {
             .map(|batch| self.writer.write(batch))
             .buffer_unordered(self.in_flight);
         tokio::pin!(writes);
-        let mut counting = Box::pin(keep_counting(&self.writer));
         let mut interrupted = false;
         let mut failure = None;
         loop {
             let next = tokio::select! {
                 next = writes.next() => next,
-                () = &mut counting => continue,
                 _ = interrupts.recv() => {
                     if interrupted {
                         return failure.map_or(Ok(false), Err);
@@ -404,14 +393,6 @@ impl ImportRun {
             {
                 failure.get_or_insert(error);
                 stop.notify_one();
-            }
-        }
-        drop(counting);
-        // After a server error, a further request could only delay the report.
-        if !matches!(failure, Some(Error::Link(_))) {
-            tokio::select! {
-                () = count_last_rows(&self.writer, self.was_counted) => {}
-                _ = interrupts.recv() => interrupted = true,
             }
         }
         if let Some(error) = failure {
@@ -432,7 +413,7 @@ impl ImportRun {
         let (client, table) = (&self.writer.client, &self.writer.table);
         advance_serials(client, &table.name, filled, &self.bar).await?;
         if self.is_continued {
-            verify_rows(&self.writer, self.was_counted).await?;
+            verify_rows(&self.writer, &self.bar).await?;
         }
         Ok(())
     }

@@ -19,10 +19,6 @@ pub enum Rejection {
     TwoValues { column: String },
     #[error("none of the row's keys is a column of the table")]
     NoKnownKey,
-    #[error(
-        "the row has the unknown key `{key}`, and lacks `{column}`; correct the key, or skip it with --columns"
-    )]
-    MisnamedKey { key: String, column: String },
     #[error("`{column}` has a value that cannot be stored without loss")]
     Lossy { column: String },
     #[error("field {field}: {source} (column `{column}`)")]

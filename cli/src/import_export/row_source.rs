@@ -133,7 +133,7 @@ impl RowSource {
             rows += 1;
             bytes += row.input.len();
             self.ahead += 1;
-            self.columns.observe(row, &mut self.notices);
+            self.columns.observe(row);
         }
         Ok(true)
     }

@@ -59,30 +59,6 @@ pub struct InputFingerprint {
     pub modified_ms: u64,
 }
 
-/// The rows that the table has gained since the import started. Every write gives its row a greater `_seq`, so a range of past
-/// sequence numbers can only lose rows, and no older or later row can hide the loss.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub struct NewRows {
-    /// The greatest `_seq` before the import.
-    pub after_seq: u64,
-    /// The greatest `_seq` that has been counted.
-    pub last_seq: u64,
-    pub count: u64,
-    /// Whether each run has counted all its rows before it stopped.
-    pub is_complete: bool,
-}
-
-impl NewRows {
-    pub const fn after(seq: u64) -> Self {
-        Self {
-            after_seq: seq,
-            last_seq: seq,
-            count: 0,
-            is_complete: true,
-        }
-    }
-}
-
 /// The contents of a state file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ImportState {
@@ -99,9 +75,9 @@ pub struct ImportState {
     /// The table's creation time, which distinguishes it from a later table with the same name.
     #[serde(default)]
     pub table_created_at: Option<Json>,
-    /// `None` if the import does not count its rows, or could not read the table.
+    /// The table's greatest `_seq` before the import, or 0. Every imported row has a greater one.
     #[serde(default)]
-    pub new_rows: Option<NewRows>,
+    pub after_seq: u64,
     /// The absolute path of the `--rejects` file.
     #[serde(default)]
     pub rejects_path: Option<String>,
@@ -141,7 +117,7 @@ impl ImportState {
             skipped: 0,
             last_line: 0,
             table_created_at: None,
-            new_rows: None,
+            after_seq: 0,
             rejects_path: None,
             rejects_bytes: 0,
             halved: BTreeSet::new(),

@@ -1,7 +1,7 @@
 //! The table columns that an import fills. Each value goes first to its column's format inference, and later to its
 //! converter.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use kalam_link::core::value::FieldFlag;
 use kalam_link::{DataType, Field, Json};
@@ -33,8 +33,8 @@ pub struct TargetColumns {
     pub leading: usize,
     /// Whether blank rows are skipped even if the table could store them.
     pub skips_blank_rows: bool,
-    /// Indexes of unnamed input columns that are known to have values.
-    unnamed: BTreeSet<usize>,
+    /// The line of the first value in each unnamed input column, by column index.
+    unnamed: BTreeMap<usize, u64>,
 }
 
 impl TargetColumns {
@@ -64,7 +64,7 @@ impl TargetColumns {
                 .collect(),
             leading: mapping.filled.len(),
             skips_blank_rows: false,
-            unnamed: BTreeSet::new(),
+            unnamed: BTreeMap::new(),
             mapping,
         })
     }
@@ -92,7 +92,7 @@ impl TargetColumns {
         !types.is_empty() && types.iter().all(is_suitable)
     }
 
-    pub fn observe(&mut self, row: RawRow<'_>, notices: &mut Notices) {
+    pub fn observe(&mut self, row: RawRow<'_>) {
         self.mapping.extend(row.names);
         if self.leading == 0 {
             self.lead_with_first_row(&row);
@@ -101,15 +101,8 @@ impl TargetColumns {
             if let Some(target) = self.mapping.targets[position] {
                 let cell = cell.for_column(self.mapping.fields[target].data_type);
                 self.inferences[target].observe(&cell, row.line);
-            } else if row.names[position].is_empty()
-                && self.input.columns.is_empty()
-                && !cell.is_blank()
-                && self.unnamed.insert(position)
-            {
-                let (number, shown, line) = (position + 1, convert::shown(&cell), row.line);
-                notices.warn(format_args!(
-                    "skipped because it has no name: column {number} ('{shown}' on line {line})"
-                ));
+            } else if row.names[position].is_empty() && !cell.is_blank() {
+                self.unnamed.entry(position).or_insert(row.line);
             }
         }
     }
@@ -157,7 +150,7 @@ impl TargetColumns {
         Ok(())
     }
 
-    /// Warns about skipped input columns, unless the user selected the columns, and about FILE columns.
+    /// Fails if an input column would be skipped, unless the user selected the columns. Prints a note about FILE columns.
     pub fn report(&self, names: &[String], notices: &mut Notices) -> Result<(), Error> {
         for field in self
             .filled()
@@ -169,7 +162,7 @@ impl TargetColumns {
             ));
         }
         match self.input.columns.is_empty() {
-            true => self.mapping.report(names, &self.unnamed, notices),
+            true => self.mapping.check_unmatched(names, &self.unnamed, notices),
             false => Ok(()),
         }
     }
@@ -186,12 +179,6 @@ impl TargetColumns {
             let is_known = |(position, _): &(usize, _)| self.mapping.targets[*position].is_some();
             if self.leading == 0 || !(cells.is_empty() || cells.iter().any(is_known)) {
                 return Err(Rejection::NoKnownKey);
-            }
-            if self.input.columns.is_empty()
-                && let Some((key, column)) = self.mapping.misnamed(cells.iter().map(|cell| cell.0))
-            {
-                let (key, column) = (key.to_owned(), column.to_owned());
-                return Err(Rejection::MisnamedKey { key, column });
             }
         }
         let is_blank = !format.is_json() && cells.iter().all(|(_, cell)| cell.is_blank());

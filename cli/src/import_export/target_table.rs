@@ -92,24 +92,16 @@ impl TargetTable {
     /// Returns the greatest `_seq` that the user can see, or 0.
     pub async fn last_seq(&self, client: &Client) -> Result<u64, Error> {
         let sql = format!("SELECT _seq FROM {} ORDER BY _seq DESC LIMIT 1", self.name);
-        Ok(number_at(&query_rows(client, &sql, &[]).await?.concat(), 0))
+        query_number(client, &sql).await
     }
 
-    /// Counts the rows with a `_seq` above `after` and up to `last`. Also returns their greatest `_seq`, or 0.
-    pub async fn count_rows(
-        &self,
-        client: &Client,
-        after: u64,
-        last: Option<u64>,
-    ) -> Result<(u64, u64), Error> {
-        let bound = last.map(|last| format!(" AND _seq <= {last}"));
+    /// Counts the rows that the user can see and that have a `_seq` above `after_seq`.
+    pub async fn count_rows(&self, client: &Client, after_seq: u64) -> Result<u64, Error> {
         let sql = format!(
-            "SELECT count(*), max(_seq) FROM {} WHERE _seq > {after}{}",
-            self.name,
-            bound.unwrap_or_default()
+            "SELECT count(*) FROM {} WHERE _seq > {after_seq}",
+            self.name
         );
-        let row = query_rows(client, &sql, &[]).await?.concat();
-        Ok((number_at(&row, 0), number_at(&row, 1)))
+        query_number(client, &sql).await
     }
 
     /// Returns the table's row of SHOW TABLES, which unlike `system.tables` needs no administrator.
@@ -258,10 +250,11 @@ impl TargetTable {
     }
 }
 
-/// Returns a BIGINT of a row, or 0 if it is NULL or missing.
-fn number_at(row: &[Json], index: usize) -> u64 {
-    let text = row.get(index).and_then(Json::as_str);
-    text.and_then(|text| text.parse().ok()).unwrap_or(0)
+/// Returns the BIGINT that a query selects, or 0 if it finds no row.
+async fn query_number(client: &Client, sql: &str) -> Result<u64, Error> {
+    let value = query_rows(client, sql, &[]).await?.concat().pop();
+    let number = value.and_then(|value| value.as_str()?.parse::<u64>().ok());
+    Ok(number.unwrap_or(0))
 }
 
 /// Returns the names of a table's generated columns, which accept no values.

@@ -114,9 +114,13 @@ async fn pandas_timestamps_go_into_date_and_timestamp_columns() {
         ("seen", array(Int64Array::from(vec![1_750_000_000_000]))),
     ];
     write(&node, columns);
-    let ran = node.run(&["import", "in.parquet", "--into", "t"]).ok();
+    let import = ["import", "in.parquet", "--into", "t"];
+    let ran = node.run(&import);
+    assert!(ran.stderr.contains("no column for `extra`"), "{ran:?}");
+    let ran = node
+        .run(&[&import[..], &["--columns", "day,at,seen"]].concat())
+        .ok();
     for expected_message in [
-        "`extra`",
         "at: digits below the microsecond are truncated",
         "seen: milliseconds",
     ] {

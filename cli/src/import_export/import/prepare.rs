@@ -18,9 +18,7 @@ use crate::import_export::print_warnings::Notices;
 use crate::import_export::reader::{ExpectedColumns, Input};
 use crate::import_export::row_source::RowSource;
 use crate::import_export::schema_inference;
-use crate::import_export::state_file::{
-    self, CreateOptions, ImportPlan, ImportState, NewRows, now_ms,
-};
+use crate::import_export::state_file::{self, CreateOptions, ImportPlan, ImportState, now_ms};
 use crate::import_export::target_table::generated_columns;
 use crate::import_export::target_table::{OnConflict, TargetTable, table_name};
 
@@ -79,8 +77,8 @@ pub async fn prepare(
         earlier => {
             let mut state = new_state(plan, &table, client).await?;
             if state_path.is_some() && !is_idempotent {
-                // Only a resume needs the count, so a user who cannot read the table can still import.
-                state.new_rows = table.last_seq(client).await.ok().map(NewRows::after);
+                // Only the check after a resume needs this bound, and 0 is a valid one.
+                state.after_seq = table.last_seq(client).await.unwrap_or(0);
             }
             if let Some((earlier, path)) = earlier {
                 let source_name = args.file.display().to_string();

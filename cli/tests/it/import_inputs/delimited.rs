@@ -170,15 +170,27 @@ async fn skipped_or_shifted_data_is_always_reported() {
         .succeeds_with_rows("1,,b\n");
     table
         .import("in.csv", ",id\n0,1\n")
-        .fails("no column for `column 1`");
+        .fails("no column for `column 1 (line 2)`");
+    for (header, name) in [("", "`column 1 (line 3)`"), ("_id", "`_id`")] {
+        let text = format!("{header},id,name,note\n,1,,\n7,2,,\n");
+        table
+            .import("in.csv", &text)
+            .fails(&format!("no column for {name}"))
+            .prints("--columns id,name,note");
+        table
+            .import("in.csv --columns id,name,note", &text)
+            .succeeds_with_rows("1,,\n2,,\n");
+    }
     table
-        .import("in.csv", ",id,name,note\n0,1,,\n")
-        .succeeds_with_rows("1,,\n")
-        .prints("no name: column 1");
+        .import("in.csv", "_user,id,name,_seq,\nann,1,a,7,\n")
+        .succeeds_with_rows("1,a,\n")
+        .prints("`_user` is skipped");
     table
-        .import("in.csv", "_id,id,name,note\n7,1,,\n")
-        .succeeds_with_rows("1,,\n")
-        .prints("`_id`");
+        .import(
+            "in.csv --no-header --skip-lines 1 --columns note,id",
+            "x,y\nb,1\n",
+        )
+        .succeeds_with_rows("1,,b\n");
     table
         .import("in.csv", "id,name,Name\n1,a,b\n")
         .fails("`name` appears twice");

@@ -53,9 +53,8 @@ async fn nested_values_go_into_json_columns_and_errors_have_line_numbers() {
 async fn the_values_of_generated_columns_are_ignored() {
     let table = Table::with("id INT PRIMARY KEY, twice INT GENERATED ALWAYS AS (id * 2) STORED");
     table
-        .import("in.json", r#"{"id":1,"twice":7,"c":0}"#)
-        .succeeds_with_rows("1,2\n")
-        .prints("no such column: `c`");
+        .import("in.json", r#"{"id":1,"twice":7}"#)
+        .succeeds_with_rows("1,2\n");
 }
 
 #[tokio::test]
@@ -69,12 +68,11 @@ async fn an_identity_is_imported_but_never_overwritten() {
 #[tokio::test]
 async fn objects_may_have_different_keys() {
     let table = Table::with("id INT PRIMARY KEY, a TEXT DEFAULT 'a', b TEXT DEFAULT 'b'");
-    let text = "{\"id\":1,\"a\":7}\n{\"b\":\"x\",\"ID\":2,\"a\":null,\"c\":0}\n{\"id\":3}\n";
+    let text = "{\"id\":1,\"a\":7}\n{\"b\":\"x\",\"ID\":2,\"a\":null}\n{\"id\":3}\n";
     for arguments in ["in.jsonl", "- --format ndjson --batch-rows 1"] {
         table
             .import(arguments, text)
-            .succeeds_with_rows("1,7,b\n2,,x\n3,,b\n")
-            .prints("no such column: `c`");
+            .succeeds_with_rows("1,7,b\n2,,x\n3,,b\n");
     }
     table
         .import("in.jsonl", "{\"id\":1,\"id\":2}")
@@ -140,13 +138,20 @@ async fn pythons_nan_is_a_float_or_a_missing_value() {
 }
 
 #[tokio::test]
-async fn an_object_with_a_misnamed_key_is_rejected() {
+async fn an_unknown_key_fails_the_import() {
     let table = Table::with("id INT PRIMARY KEY, phone TEXT");
     let text = r#"[{"id":1,"phone":"a","fax":"b"},{"id":2,"telephone":"c"},{"id":3}]"#;
     table
         .import("in.json", text)
-        .fails_with_rows("1,a\n3,\n")
-        .prints("`telephone`");
+        .fails("no column for `fax`, `telephone`")
+        .prints("--columns id,phone");
+    table
+        .import(
+            "- --format ndjson --batch-rows 1",
+            "{\"id\":1}\n{\"id\":2,\"fax\":3}\n",
+        )
+        .fails_with_rows("1,\n")
+        .prints("no column for `fax`");
     table
         .import("in.json --columns id,phone", text)
         .succeeds_with_rows("1,a\n2,\n3,\n");

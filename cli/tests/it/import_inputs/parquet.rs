@@ -49,12 +49,17 @@ async fn int96_timestamps_keep_every_year() {
 async fn logical_types_choose_the_column_types() {
     let file = include_bytes!("../../samples/parquet/logical-types.parquet");
     let table = Table::with("id INT PRIMARY KEY, uuid TEXT, unsigned TEXT, wide DECIMAL(4,2)");
-    table.import("in.parquet", file).succeeds_with_rows(
-        "1,67e55044-10b1-426f-9247-bb680e5fe0c8,18446744073709551615,12.50\n2,,,\n",
-    );
-    table.change_to("id INT PRIMARY KEY, uuid BYTES");
     table
         .import("in.parquet", file)
+        .fails("no column for `doc`");
+    table
+        .import("in.parquet --columns id,uuid,unsigned,wide", file)
+        .succeeds_with_rows(
+            "1,67e55044-10b1-426f-9247-bb680e5fe0c8,18446744073709551615,12.50\n2,,,\n",
+        );
+    table.change_to("id INT PRIMARY KEY, uuid BYTES");
+    table
+        .import("in.parquet --columns id,uuid", file)
         .succeeds_with_rows("1,Z+VQRBCxQm+SR7toDl/gyA==\n2,\n");
     assert_columns(
         table.import(CREATE, file).succeeds_with_rows(

@@ -54,7 +54,7 @@ async fn resume_does_not_report_rows_that_the_table_lacks() {
 }
 
 #[tokio::test]
-async fn other_rows_neither_fail_a_resume_nor_hide_a_deleted_row() {
+async fn other_writers_do_not_fail_a_resume_and_older_rows_hide_no_deleted_row() {
     let table = Table::with(GENERATED_KEY);
     std::fs::write(table.node.path("in.csv"), "n\n1\nx\n2\n").unwrap();
     let resume_after = |sql: &str| {
@@ -63,21 +63,16 @@ async fn other_rows_neither_fail_a_resume_nor_hide_a_deleted_row() {
         table.sql(sql);
         repeat(&table, "--resume")
     };
-    resume_after("INSERT INTO t (n) VALUES (9)").prints("imported 2 rows into t");
-    resume_after("INSERT INTO t (n) VALUES (9); DELETE FROM t WHERE n = 1")
-        .fails_with_rows("2\n8\n9\n")
+    for sql in [
+        "INSERT INTO t (n) VALUES (9)",
+        "UPDATE t SET n = n + 10 WHERE true",
+        "DELETE FROM t WHERE n = 8",
+    ] {
+        resume_after(sql).prints("imported 2 rows into t");
+    }
+    resume_after("DELETE FROM t WHERE n = 1")
+        .fails_with_rows("2\n8\n")
         .prints("lacks 1 of the rows");
-}
-
-#[tokio::test]
-async fn resume_after_a_crash_does_not_take_other_rows_for_its_own() {
-    let table = interrupted("");
-    let path = table.node.path("in.csv.import-state");
-    let mut state: Json = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
-    state["new_rows"] = json!({"after_seq": 0, "last_seq": 0, "count": 0, "is_complete": false});
-    std::fs::write(path, state.to_string()).unwrap();
-    table.sql("DELETE FROM t WHERE true; INSERT INTO t (n) VALUES (8), (9)");
-    repeat(&table, "--resume").prints("cannot confirm");
 }
 
 #[tokio::test]
