@@ -132,6 +132,38 @@ async fn a_resent_large_write_is_not_applied_again_when_it_has_become_small() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_transaction_is_not_applied_after_a_small_duplicate_has_overtaken_it() {
+    let cluster = TestCluster::start(3, &[("KALAMDB_LIMITS_COMMAND_BYTES_MAX", "8000")]).await;
+    let setup = "CREATE USER TABLE t (id INT PRIMARY KEY, n INT, name TEXT);
+        INSERT INTO t SELECT value, 0, repeat('x', 100) FROM generate_series(1, 300)";
+    cluster[0].sql_ok(setup).await;
+    let Session { client, url, token } = cluster[0].session();
+    let mut holder = SqlSocket::connect(&url, &token).await;
+    holder.ok("BEGIN").await;
+    holder.ok("CREATE SCHEMA app").await;
+    let send = async || {
+        let sql = "BEGIN; UPDATE t SET n = n + 1, name = repeat('y', 100); COMMIT";
+        let request = (client.post(format!("{url}/v1/api/sql"))).bearer_auth(&token);
+        let body = json!({"sql": sql, "request_id": "once"});
+        let response = TestResponse::of(request.json(&body)).await.json();
+        assert_eq!(response["status"], "success", "{response}");
+    };
+    let overtake = async {
+        // The large attempt starts to wait for the schema lock.
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        for first in (2..=300).step_by(50) {
+            let last = first + 49;
+            let delete = format!("DELETE FROM t WHERE id BETWEEN {first} AND {last}");
+            cluster[0].sql_ok(&delete).await;
+        }
+        send().await;
+        holder.ok("ROLLBACK").await;
+    };
+    tokio::join!(send(), overtake);
+    assert_eq!(cluster[2].rows("SELECT n FROM t").await, json!([[1]]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn i26_the_schema_lock_is_released_when_its_node_stops_sending_heartbeats() {
     let mut cluster = TestCluster::start(3, &[]).await;

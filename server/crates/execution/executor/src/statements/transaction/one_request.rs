@@ -106,8 +106,7 @@ pub(crate) async fn run(
         (None, TransactionEnd::Rollback) => dry_run(env, &steps, modes).await,
     };
     if ran.as_ref().is_err_and(schema_transaction::is_requested_by) {
-        // The main group of a cluster commits the transaction, and cannot store a record in a user's slot.
-        let key = (key, changes_schema || env.state.engine.cluster().is_some());
+        let key = (key, changes_schema);
         ran = Box::pin(run_in_schema_block(env, &steps, modes, kind, key, cache)).await;
     }
     if kind == TransactionEnd::Commit && !steps.is_empty() {
@@ -164,14 +163,19 @@ async fn run_in_schema_block(
     steps: &[Step<'_>],
     modes: TransactionModes,
     end: TransactionEnd,
-    (key, has_own_slot): (Option<&RequestKey>, bool),
+    (key, changes_schema): (Option<&RequestKey>, bool),
     cache: &StatementCache,
 ) -> Result<Vec<StatementResult>, Error> {
     let unit = CommitUnit::Request { steps, modes };
-    let request = match key {
-        Some(key) if has_own_slot => Some((key, RequestSlots::new(None))),
-        Some(key) => Some((key, commit::request_slots(unit)?)),
-        None => None,
+    let ordinary = match key {
+        Some(key) if !changes_schema => Some((key, commit::request_slots(unit)?)),
+        _ => None,
+    };
+    // The main group of a cluster commits the transaction, and cannot store a record in a user's slot.
+    let request = if changes_schema || env.state.engine.cluster().is_some() {
+        key.map(|key| (key, RequestSlots::new(None)))
+    } else {
+        ordinary
     };
     let mut block = SchemaBlock::begin(env, &ReplayList::new(modes), cache).await?;
     // An earlier attempt of the request has committed before it released the lock.
@@ -190,16 +194,18 @@ async fn run_in_schema_block(
             Ok(result) => result,
             Err(error) => {
                 block.roll_back().await;
-                return Err(numbered(error, index));
+                return stored_results(env, ordinary)?.ok_or_else(|| numbered(error, index));
             }
         };
         let bytes = result.rows.as_ref().map_or(0, |rows| rows.len());
         result_budget.charge(&result.schema, bytes);
         results.push(result);
     }
-    if end == TransactionEnd::Rollback {
+    // A duplicate that was small can commit as an ordinary transaction until the steps have locked their tables.
+    let duplicate = stored_results(env, ordinary)?;
+    if end == TransactionEnd::Rollback || duplicate.is_some() {
         block.roll_back().await;
-        return Ok(results);
+        return Ok(duplicate.unwrap_or(results));
     }
     let record = request.map(|request| {
         let stored = Vec::from_iter(results.iter().map(WriteResult::of_finished));
