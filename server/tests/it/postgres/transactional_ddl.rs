@@ -177,6 +177,18 @@ async fn lock_table_takes_the_write_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i26_a_message_that_only_the_final_seq_selects_is_checked_before_the_commit() {
+    let (node, _client) = start(SETUP).await;
+    let topic = "CREATE TOPIC early; ALTER TOPIC early ADD SOURCE t ON INSERT WHERE _seq < 1152921504606846976";
+    node.sql_ok("root", topic).await;
+    // JSON needs six bytes for each of these characters.
+    let sql = "BEGIN MIGRATION; INSERT INTO t (n, body) VALUES (1, repeat(chr(1), 3000000)); ALTER TABLE t ADD x INT; ROLLBACK";
+    let error = &node.sql("root", sql).await["error"];
+    assert_eq!(error["code"], "STATEMENT_TOO_LARGE", "{error}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_migration_file_can_set_its_timeouts() {
     let (node, _client) = start(SETUP).await;
     let file = "SET lock_timeout = '5s'; SET LOCAL statement_timeout TO 0; ALTER TABLE t ADD x INT";

@@ -145,6 +145,16 @@ impl Predicate {
         }
     }
 
+    /// Returns whether the filter reads `_seq`.
+    #[must_use]
+    pub fn reads_seq(&self) -> bool {
+        let mut is_read = false;
+        if let Filter::Any(root) = &self.0 {
+            root.visit(&mut |node| is_read |= matches!(node, Node::Seq));
+        }
+        is_read
+    }
+
     /// Returns whether the whole filter is `column = constant`.
     #[must_use]
     pub const fn is_equality(&self) -> bool {

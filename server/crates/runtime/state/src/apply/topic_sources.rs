@@ -10,7 +10,7 @@ use kalam_model::topic::{
 };
 use kalam_model::{
     ChangeKind, ColumnDef, Row, SeqId, TableDef, TableNumber, Timestamp, UserId, Value,
-    WriteCommand,
+    WriteCommand, is_provisional,
 };
 use kalam_sql::Predicate;
 use kalam_sql::changed_constructs::in_condition;
@@ -143,9 +143,15 @@ impl BoundTopicSource {
 
     /// Returns whether the row satisfies the source's condition. An evaluation error counts as a match, so that it
     /// neither fails the write nor loses the message.
+    ///
+    /// So does a condition on a provisional `_seq`. A schema transaction then checks the size of every message that its commit
+    /// can publish, because a user group must not reject that commit (I26).
     fn matches(&self, row: &Row, seq: SeqId) -> bool {
         let condition = self.condition.as_ref();
-        condition.is_none_or(|condition| condition.matches(&row.0, seq).unwrap_or(true))
+        condition.is_none_or(|condition| {
+            condition.matches(&row.0, seq).unwrap_or(true)
+                || (is_provisional(seq) && condition.reads_seq())
+        })
     }
 }
 
