@@ -88,8 +88,8 @@ struct StatementWrites {
     budget: WriteBudget,
     /// The number of mutations up to and including this statement.
     mutations: usize,
-    /// The encoded size of the pending writes up to and including this statement. It counts only in a schema transaction, or for an administrator.
-    encoded_bytes: usize,
+    /// The encoded size of the pending writes up to and including this statement. It is `None` until a statement needs it.
+    encoded_bytes: Option<usize>,
 }
 
 impl StatementWrites {
@@ -307,7 +307,7 @@ impl Transaction {
             arbiters: Vec::new(),
             budget: WriteBudget::new(env.state.limits.command_bytes_max),
             mutations: 0,
-            encoded_bytes: 0,
+            encoded_bytes: Some(0),
         });
         let checks = std::mem::replace(&mut self.checks, ConstraintChecks::Deferred);
         (checkpoint, checks)
@@ -375,8 +375,14 @@ impl Transaction {
         };
         self.routine_memory = None;
         let result = result.and_then(|result| {
-            if result.row_count > 0 && !self.is_autocommit {
-                dml::check_room(step, self.encoded_bytes())?;
+            // A change to one row is no reason to lock a table, unless the transaction has locked it already.
+            let rows_min = if step.env.state.engine.is_private() {
+                1
+            } else {
+                2
+            };
+            if result.row_count >= rows_min && !self.is_autocommit {
+                dml::check_room(step, || self.encoded_bytes())?;
             }
             Ok(result)
         });
@@ -414,8 +420,15 @@ impl Transaction {
         WriteBudget::new(env.state.limits.command_bytes_max).after(recorded)
     }
 
-    fn encoded_bytes(&self) -> usize {
-        self.writes.last().map_or(0, |last| last.encoded_bytes)
+    /// Returns the encoded size of the pending writes. Each statement is measured at most once.
+    fn encoded_bytes(&mut self) -> usize {
+        let measured = (self.writes.iter()).rposition(|one| one.encoded_bytes.is_some());
+        let mut total = 0;
+        for one in &mut self.writes[measured.unwrap_or(0)..] {
+            total = (one.encoded_bytes).unwrap_or_else(|| total + command_bytes(&one.writes));
+            one.encoded_bytes = Some(total);
+        }
+        total
     }
 
     /// Adds the write set of a statement to the overlay.
@@ -425,7 +438,7 @@ impl Transaction {
         mut write_set: WriteSet,
         result: &mut PendingResult,
     ) -> Result<(), Error> {
-        let (earlier, mut encoded_bytes) = (self.budget(env), self.encoded_bytes());
+        let earlier = self.budget(env);
         let view = self
             .view
             .as_mut()
@@ -440,15 +453,9 @@ impl Transaction {
             return Ok(());
         }
         // A private engine limits the encoded size. Only now can the statement still start again as a rewrite.
-        let is_private = env.state.engine.is_private();
-        if is_private || env.caller.role.is_admin() {
-            let writes = sealed.writes.iter().map(TableWrite::encoded_bytes);
-            let own = WriteCommand::FRAME_BYTES + writes.sum::<usize>();
-            encoded_bytes += own;
-            if is_private {
-                budget = earlier;
-                budget.add(own)?;
-            }
+        if env.state.engine.is_private() {
+            budget = earlier;
+            budget.add(command_bytes(&sealed.writes))?;
         }
         // The overlay checks keys without a reader that would report these tables to a schema transaction.
         let snapshot = view.overlay.snapshot();
@@ -489,7 +496,7 @@ impl Transaction {
             arbiters,
             budget,
             mutations,
-            encoded_bytes,
+            encoded_bytes: None,
         });
         Ok(())
     }
@@ -549,6 +556,11 @@ impl Transaction {
             name: name.to_owned(),
         })
     }
+}
+
+/// Returns the encoded size of a command with these writes.
+fn command_bytes(writes: &[TableWrite]) -> usize {
+    WriteCommand::FRAME_BYTES + writes.iter().map(TableWrite::encoded_bytes).sum::<usize>()
 }
 
 /// Returns whether a statement writes a membership table that has a unique index or a foreign key. These constraints

@@ -76,9 +76,13 @@ pub(crate) fn check_widened(step: &Step<'_>) -> Result<(), Error> {
 
 /// Asks for a rewrite if a statement has left its transaction too little room. `pending_bytes` includes the statement's writes.
 #[inline]
-pub(crate) fn check_room(step: &Step<'_>, pending_bytes: usize) -> Result<(), Error> {
+pub(crate) fn check_room(
+    step: &Step<'_>,
+    pending_bytes: impl FnOnce() -> usize,
+) -> Result<(), Error> {
     if may_restart(step)
-        && is_nearly_full(&step.env, pending_bytes)
+        && !inserts_values(step.statement)
+        && is_nearly_full(&step.env, pending_bytes())
         && let Some(write) = plain_write(step)?
         && can_always_stage(&step.env, &write, &written_table(step, &write)?.0)
     {

@@ -50,12 +50,13 @@ impl Interpreter<'_, '_> {
         loop {
             let outcome = unless_fatal(&env, self.host.run(env.clone(), prepared, wanted).await)?;
             let round = results.finish_round();
-            let is_client_write = self.host.client_write.is_some() && env.caller.routine.is_none();
-            let needs_rewrite = |error: &Error| {
-                is_client_write
-                    && is_too_large_without_calls(&Step::new(env.clone(), prepared), error)
-            };
-            if round.missing.is_empty() || outcome.as_ref().is_err_and(needs_rewrite) {
+            let is_last = round.missing.is_empty()
+                || (self.host.client_write.is_some()
+                    && env.caller.routine.is_none()
+                    && outcome.as_ref().is_err_and(|error| {
+                        is_too_large_without_calls(&Step::new(env.clone(), prepared), error)
+                    }));
+            if is_last {
                 return outcome.map_err(|error| {
                     round
                         .failure
