@@ -61,7 +61,7 @@ RETURNS TABLE (attachment_id BIGINT, number INT, body TEXT) LANGUAGE sql STABLE 
     UNION ALL
     SELECT attachment_id, number, body, 1 + row_number() OVER (ORDER BY attachment_id DESC, number) FROM passages
     WHERE conversation_id = conversation AND attachment_id = ANY (ids)
-  ) places GROUP BY attachment_id, number, body ORDER BY sum(1e0 / place) DESC, attachment_id DESC, number LIMIT wanted
+  ) places GROUP BY attachment_id, number, body ORDER BY sum(1::float8 / place) DESC, attachment_id DESC, number LIMIT wanted
 $$;
 
 -- The model's tool. It runs on behalf of the user, so it cannot find anyone else's messages.

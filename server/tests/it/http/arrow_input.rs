@@ -140,8 +140,8 @@ async fn values_are_stored_and_rejected_like_those_of_insert() {
     let (mut accepted, mut rejected) = (0, 0);
     for (column, values, literal) in [
         ("n", array(UInt8Array::from(vec![7])), "7"),
-        ("n", array(Float64Array::from(vec![7.0])), "7e0"),
-        ("n", array(Float64Array::from(vec![7.5])), "7.5e0"),
+        ("n", array(Float64Array::from(vec![7.0])), "7::FLOAT8"),
+        ("n", array(Float64Array::from(vec![7.5])), "7.5::FLOAT8"),
         ("n", array(Int64Array::from(vec![1 << 40])), "1099511627776"),
         (
             "n",

@@ -169,6 +169,15 @@ pub fn unconstrained_decimal(input: Option<DataType>, literal: Option<&Value>) -
     }
 }
 
+/// Returns the type that replaces the default one in `round(x::numeric, places)` and `trunc`, if the default has too few places.
+#[must_use]
+pub fn decimal_for_places(places: i64) -> Option<DataType> {
+    (places > i64::from(DECIMAL_SCALE_DEFAULT)).then(|| DataType::Decimal {
+        precision: PRECISION_MAX,
+        scale: places.clamp(ROUNDED_SCALE_MIN.into(), PRECISION_MAX.into()) as u8,
+    })
+}
+
 fn rounded_scale(whole: u8) -> u8 {
     PRECISION_MAX
         .saturating_sub(whole)
@@ -197,13 +206,30 @@ pub fn compute(
         Arithmetic::Remainder => (aligned(left) % aligned(right), larger_scale),
         Arithmetic::Multiply => (a * b, left.scale() + right.scale()),
         Arithmetic::Divide => {
-            return narrowed(quotient(a, b, left.scale(), scale + right.scale()), scale);
+            let result = narrowed(quotient(a, b, left.scale(), scale + right.scale()), scale)?;
+            return without_underflow(result, a != I256::ZERO && left.scale() < ROUNDED_SCALE_MIN);
         }
     };
     if exact_scale == scale {
         return narrowed(Some(exact), scale);
     }
-    narrowed(quotient(exact, I256::ONE, exact_scale, scale), scale)
+    let result = narrowed(quotient(exact, I256::ONE, exact_scale, scale), scale)?;
+    without_underflow(
+        result,
+        exact != I256::ZERO && (larger_scale + 1..=scale).contains(&ROUNDED_SCALE_MIN),
+    )
+}
+
+/// Fails if a result that is known not to be 0 was rounded to 0. That is not known if an operand has 18 or more places, because
+/// the operand can be the rounding error of an earlier quotient, as in `(a / 3 * 3 - a) / n`.
+fn without_underflow(result: Decimal, is_nonzero: bool) -> Result<Decimal, Error> {
+    if is_nonzero && result.unscaled() == 0 {
+        return Err(Error::argument(format!(
+            "a result is too small for {} decimal places: cast an operand to DOUBLE",
+            result.scale()
+        )));
+    }
+    Ok(result)
 }
 
 /// Computes `dividend / divisor`, rescaled from scale `from` to scale `to` and rounded.

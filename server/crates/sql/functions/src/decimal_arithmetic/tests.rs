@@ -68,6 +68,11 @@ proptest! {
             match compute(operator, left, right, digits.scale) {
                 Ok(number) => prop_assert!(PrecisionScale::of(number).precision <= digits.precision),
                 Err(Error::Overflow) => prop_assert_eq!(digits.precision, PRECISION_MAX),
+                Err(Error::Argument { .. }) => {
+                    let (a, b) = (to_double(left), to_double(right));
+                    let size = if operator == Divide { a / b } else { a * b };
+                    prop_assert!(size != 0.0 && size.abs() < 10_f64.powi(-i32::from(digits.scale)));
+                }
                 Err(_) => prop_assert_eq!(right.unscaled(), 0),
             }
         }

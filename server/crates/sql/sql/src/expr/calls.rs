@@ -6,7 +6,9 @@ use kalam_link_core::{DataType, Decimal, Value};
 use sqlparser::ast::{self, BinaryOperator};
 
 use super::arrays::array_as_json;
-use super::compile::{Compiler, cast_to, constant, needs_planner, numeric_literal};
+use super::compile::{
+    Compiler, cast_to, constant, needs_planner, numeric_literal, unsigned_number,
+};
 use super::operand_types::Purpose;
 use super::origin::Origin;
 use super::session_zone::{before_cast, resolve_call};
@@ -57,9 +59,14 @@ impl Compiler<'_> {
             let operator = (Arithmetic::Remainder, &BinaryOperator::Modulo);
             return self.arithmetic(operator, [left, right], ast);
         }
-        self.is_rounded_cast = matches!(&*name, "round" | "trunc")
+        let is_rounded_cast = matches!(&*name, "round" | "trunc")
             && (arguments.first())
                 .is_some_and(|first| matches!(without_parentheses(first), ast::Expr::Cast { .. }));
+        self.rounded_places = is_rounded_cast.then(|| {
+            (arguments.get(1))
+                .and_then(|places| unsigned_number(without_parentheses(places))?.parse().ok())
+                .unwrap_or(0)
+        });
         if let Some(compiled) = self.aliased_call(&name, &arguments, ast) {
             return compiled;
         }

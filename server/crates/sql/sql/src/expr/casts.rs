@@ -2,7 +2,9 @@
 
 use kalam_functions::bytea;
 use kalam_functions::cast::{local_date, local_time};
-use kalam_functions::decimal_arithmetic::{unconstrained_decimal, with_exponent};
+use kalam_functions::decimal_arithmetic::{
+    decimal_for_places, unconstrained_decimal, with_exponent,
+};
 use kalam_functions::result_types::{is_decimal, is_integer};
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
@@ -34,7 +36,8 @@ impl Compiler<'_> {
             ast::CastKind::TryCast | ast::CastKind::SafeCast => OnFailure::Null,
         };
         let is_strict = on_failure == OnFailure::Error;
-        let may_round = std::mem::take(&mut self.is_rounded_cast) || !is_strict;
+        let places = self.rounded_places.take();
+        let may_round = places.is_some() || !is_strict;
         if is_strict && let Some(of) = self.named_enum(data_type) {
             return self.enum_cast(inner, data_type, &of, ast);
         }
@@ -79,7 +82,13 @@ impl Compiler<'_> {
                     self.uses.declared_decimals += 1;
                     return self.shared(&TO_DECIMAL, vec![input], ast);
                 }
-                _ => unconstrained_decimal(input.ty.known(), None),
+                _ => match (input.ty.known(), places.and_then(decimal_for_places)) {
+                    (
+                        Some(DataType::Text | DataType::Json | DataType::Float | DataType::Double),
+                        Some(wider),
+                    ) if is_strict => wider,
+                    (own, _) => unconstrained_decimal(own, None),
+                },
             };
         }
         if is_integer(target)

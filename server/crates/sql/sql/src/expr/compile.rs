@@ -31,7 +31,7 @@ pub(super) fn compile_root(
     let mut compiler = Compiler {
         scope,
         exact_casts,
-        is_rounded_cast: false,
+        rounded_places: None,
         uses: Usage::default(),
         depth: 0,
         origin: Origin::Plain,
@@ -107,8 +107,8 @@ pub(super) struct Compiler<'a> {
     pub(super) scope: &'a ColumnScope<'a>,
     /// The casts to NUMERIC that fail instead of rounding.
     pub(super) exact_casts: &'a [ast::Expr],
-    /// Whether the next cast is the first argument of `round` or `trunc`.
-    pub(super) is_rounded_cast: bool,
+    /// Set if the next cast is the first argument of `round` or `trunc`: the literal number of places, or else 0.
+    pub(super) rounded_places: Option<i64>,
     pub(super) uses: Usage,
     depth: usize,
     /// The greatest origin among the operands that were compiled so far for the current node.

@@ -15,7 +15,7 @@ use kalam_arrow_results::wire_type_of;
 use kalam_link_core::{DataType, Value};
 use kalam_segment::arrow_types::arrow_type;
 use kalam_sql::Zone;
-use kalam_sql::decimal_arithmetic::{Arithmetic, fits_double};
+use kalam_sql::decimal_arithmetic::{Arithmetic, decimal_for_places, fits_double};
 use kalam_sql::expr_tree::Origin;
 use kalam_sql::functions;
 use kalam_sql::functions::casts::{REJECT_ROUNDING, REJECT_UNDERFLOW, ROUND_JSON};
@@ -81,7 +81,7 @@ impl<'a> ExprScope<'a> {
         })?;
         cancellation::check()?;
         let mut expr = resolved.data;
-        check_rounding(&mut expr, &parts);
+        check_rounding(&mut expr, &mut parts);
         if let Expr::InList(test) = &mut expr
             && parts[0].data_type == ArrowType::Float32
         {
@@ -401,8 +401,8 @@ fn as_operator(mut expr: Expr) -> Expr {
 }
 
 /// Makes a cast to NUMERIC fail instead of rounding a string, or of rounding a float to 0. The first argument of `round` and
-/// `trunc` is exempt.
-fn check_rounding(expr: &mut Expr, parts: &[TypeInfo]) {
+/// `trunc` is exempt, and keeps the places that they need.
+fn check_rounding(expr: &mut Expr, parts: &mut [TypeInfo]) {
     match expr {
         Expr::Cast(Cast { expr: input, field })
             if field.name() == UNCONSTRAINED_DECIMAL && input.as_literal().is_none() =>
@@ -415,12 +415,20 @@ fn check_rounding(expr: &mut Expr, parts: &[TypeInfo]) {
             **input = shared::scalar_function(check).call(vec![take(input)]);
         }
         Expr::ScalarFunction(call) if matches!(call.name(), "round" | "trunc") => {
+            let wider = match call.args.get(1).and_then(Expr::as_literal) {
+                Some(ScalarValue::Int64(Some(places))) => decimal_for_places(*places),
+                _ => None,
+            };
             if let Some(Expr::Cast(cast)) = call.args.first_mut()
                 && let Expr::ScalarFunction(check) = &mut *cast.expr
                 && [REJECT_ROUNDING.name(), REJECT_UNDERFLOW.name()].contains(&check.name())
             {
                 let input = take(&mut check.args[0]);
                 *cast.expr = input;
+                if let Some(wider) = wider {
+                    Arc::make_mut(&mut cast.field).set_data_type(arrow_type(wider));
+                    parts[0] = TypeInfo::new(arrow_type(wider), Origin::Declared);
+                }
             }
         }
         _ => {}
