@@ -215,7 +215,6 @@ fn documented_routes(
             .clone()
             .map(|token: Secret| Arc::from(token.expose())),
         tls: dependencies.tls.clone(),
-        exposure: dependencies.exposure,
     };
     OpenApiRouter::with_openapi(openapi::base())
         .merge(health_routes().with_state(health))

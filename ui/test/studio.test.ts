@@ -6,7 +6,10 @@ import { expect, test } from "vitest";
 import { CHAT } from "./support/chat";
 import { Fixture } from "./support/fixture";
 
+const METRICS_TOKEN = "metrics-token-of-tests";
+
 const fixture = new Fixture(CHAT, {
+  KALAMDB_METRICS_TOKEN: METRICS_TOKEN,
   KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS: "600000",
 });
 
@@ -132,8 +135,9 @@ test("formats SQL, and shows an error with its location, its hint and earlier re
 
 test("cancelling stops the statement on the server", async () => {
   const root = await fixture.visit("/sql");
+  const headers = { authorization: `Bearer ${METRICS_TOKEN}` };
   const metrics = async () =>
-    (await fetch(`${fixture.server.url}/metrics`)).text();
+    (await fetch(`${fixture.server.url}/metrics`, { headers })).text();
   await root.run(
     "SELECT sum(a.n * b.n % 7) FROM generate_series(1, 1000000) a(n), generate_series(1, 1000000) b(n)",
   );

@@ -8,6 +8,7 @@ use kalam_link::{Auth, Client, Json};
 use crate::test_server::Server;
 
 pub const PASSWORD: &str = "a password of root";
+pub const METRICS_TOKEN: &str = "metrics-token-of-tests";
 
 /// A server and a client that is signed in as root.
 pub struct Node {
@@ -17,7 +18,10 @@ pub struct Node {
 
 impl Node {
     pub fn start() -> Self {
-        let server = Server::start_with_password(PASSWORD);
+        let server = Server::launch(vec![
+            ("KALAMDB_ROOT_PASSWORD", PASSWORD.to_owned()),
+            ("KALAMDB_METRICS_TOKEN", METRICS_TOKEN.to_owned()),
+        ]);
         let auth = Auth::basic("root", PASSWORD);
         let client = Client::builder(&server.url).auth(auth).build().unwrap();
         Self { client, server }

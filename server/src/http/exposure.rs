@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use axum::http::HeaderMap;
 use kalam_serving::config::without_port;
 
-/// The protection that a request needs. Rate limits, `Secure` cookies and the token for `/metrics` apply to `Network`.
+/// The protection that a request needs. Rate limits and `Secure` cookies apply to `Network`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exposure {
     /// A local request to a listener that only this machine can reach.

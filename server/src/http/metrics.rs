@@ -1,5 +1,5 @@
-//! The `/metrics` route. It requires the configured token or an administrator's token. It is open only if no token is
-//! configured, and both the listener and the request are local.
+//! The `/metrics` route. It requires the configured token or an administrator's token. Loopback is no exception,
+//! because a local proxy's request can look like a local one.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,7 +19,6 @@ use kalam_serving::response::RequestError;
 use kalam_serving::tls::Tls;
 use subtle::ConstantTimeEq as _;
 
-use super::Exposure;
 use super::serve::Peer;
 
 /// The state of the metrics route.
@@ -32,11 +31,10 @@ pub(crate) struct MetricsState {
     pub engine_metrics: Arc<EngineMetrics>,
     pub token: Option<Arc<str>>,
     pub tls: Option<Arc<Tls>>,
-    pub exposure: Exposure,
 }
 
 /// Returns metrics in the Prometheus text format.
-#[utoipa::path(get, path = "/metrics", tag = "health", security((), ("bearer" = [])), responses(
+#[utoipa::path(get, path = "/metrics", tag = "health", security(("bearer" = [])), responses(
     (status = 200, description = "Prometheus text", content_type = "text/plain"),
     (status = 401, body = super::openapi::SqlResponse),
     (status = 403, body = super::openapi::SqlResponse),
@@ -66,9 +64,6 @@ async fn check(
     headers: &HeaderMap,
     from: IpAddr,
 ) -> Result<(), RequestError> {
-    if state.exposure == Exposure::Loopback && state.token.is_none() {
-        return Ok(());
-    }
     let Some(Authorization::Bearer(given)) = authorization(headers) else {
         return Err(RequestError::new(
             ErrorCode::MissingAuthorization,

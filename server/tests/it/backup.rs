@@ -110,7 +110,10 @@ pub async fn restored(source: &[&str], variables: &Variables) -> ServerProcess {
 }
 
 async fn metric(server: &ServerProcess, name: &str) -> f64 {
-    let request = server.client().get(format!("{}/metrics", server.url()));
+    let request = server
+        .client()
+        .get(format!("{}/metrics", server.url()))
+        .bearer_auth(server.token());
     let text = request.send().await.unwrap().text().await.unwrap();
     let value = text.lines().find_map(|line| line.strip_prefix(name));
     value.unwrap().trim().parse().unwrap()

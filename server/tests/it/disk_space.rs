@@ -47,7 +47,7 @@ async fn wait_for_status(url: &str, status: &str) {
 }
 
 async fn metric(node: &TestNode, name: &str) -> u64 {
-    let metrics = get(&node.url(), "/metrics").await;
+    let metrics = node.metrics().await;
     let mut lines = metrics.text().lines();
     let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     value.unwrap().parse().unwrap()

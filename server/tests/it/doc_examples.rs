@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use crate::harness::{TestNode, TestResponse};
+use crate::harness::TestNode;
 use crate::package_dir;
 
 /// A fenced SQL block.
@@ -77,10 +77,7 @@ fn documents() -> Vec<(PathBuf, Vec<Block>)> {
 async fn served_metrics_match_the_documentation() {
     let node = TestNode::start().await;
     node.sql_ok("root", "SELECT 1").await;
-    let text = TestResponse::of(node.get("/metrics"))
-        .await
-        .text()
-        .to_owned();
+    let text = node.metrics().await.text().to_owned();
     node.stop().await;
     let comments = |prefix: &'static str| {
         text.lines()

@@ -153,6 +153,11 @@ impl TestNode {
         self.client.get(self.url() + path)
     }
 
+    /// Reads `/metrics` as root.
+    pub async fn metrics(&self) -> TestResponse {
+        TestResponse::of(self.get("/metrics").bearer_auth(self.token("root").await)).await
+    }
+
     pub fn post(&self, path: &str) -> RequestBuilder {
         self.client.post(self.url() + path)
     }

@@ -23,7 +23,7 @@ mod write_batches;
 
 use serde_json::Value;
 
-use crate::harness::{TestNode, TestResponse, poll_pause};
+use crate::harness::{TestNode, poll_pause};
 
 /// Returns the sorted keys of a JSON object.
 fn keys(object: &Value) -> Vec<&str> {
@@ -39,7 +39,7 @@ fn keys(object: &Value) -> Vec<&str> {
 
 /// Returns the value of a metric, given its name with labels.
 async fn metric(node: &TestNode, name: &str) -> f64 {
-    let response = TestResponse::of(node.get("/metrics")).await;
+    let response = node.metrics().await;
     let value = response
         .text()
         .lines()

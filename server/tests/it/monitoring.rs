@@ -36,7 +36,7 @@ async fn use_storage(node: &TestNode, path: &Path) {
 }
 
 async fn scrape(node: &TestNode) -> String {
-    let response = TestResponse::of(node.get("/metrics")).await;
+    let response = node.metrics().await;
     response.text().to_owned()
 }
 

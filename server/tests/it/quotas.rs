@@ -66,7 +66,7 @@ async fn a_user_at_the_quota_can_delete_rows_and_continue() {
         "storage quota exceeded: user 'alice' uses 10450 of 10500 bytes, and the write adds 1045; delete rows, or have \
          an administrator raise the quota"
     );
-    let metrics = TestResponse::of(node.get("/metrics")).await;
+    let metrics = node.metrics().await;
     let counted = "kalamdb_writes_rejected_total{reason=\"quota\"} 2\n";
     assert!(metrics.text().contains(counted));
     assert_eq!(node.sql_response("alice", &once).await.status, 200);

@@ -7,7 +7,7 @@ mod restore_tables;
 
 use serde_json::Value;
 
-use crate::harness::{TestNode, TestResponse};
+use crate::harness::TestNode;
 
 /// Runs a statement that must succeed, and returns the rows of its first result.
 async fn rows(node: &TestNode, user: &str, sql: &str) -> Value {
@@ -22,7 +22,7 @@ async fn rejected(node: &TestNode, user: &str, sql: &str, code: &str) -> String 
 }
 
 async fn gauge(node: &TestNode, name: &str) -> f64 {
-    let response = TestResponse::of(node.get("/metrics")).await;
+    let response = node.metrics().await;
     let mut lines = response.text().lines();
     let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     value.unwrap().parse().unwrap()

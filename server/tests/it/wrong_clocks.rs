@@ -58,7 +58,8 @@ async fn assert_stream_rows_expire(session: &Session) {
 }
 
 async fn metric(session: &Session, name: &str) -> f64 {
-    let response = TestResponse::of(session.client.get(format!("{}/metrics", session.url))).await;
+    let request = session.client.get(format!("{}/metrics", session.url));
+    let response = TestResponse::of(request.bearer_auth(&session.token)).await;
     let value = response
         .text()
         .lines()

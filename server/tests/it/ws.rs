@@ -20,7 +20,7 @@ pub mod test_client;
 mod transactions;
 mod user_isolation;
 
-use crate::harness::{TestNode, TestResponse, poll_pause};
+use crate::harness::{TestNode, poll_pause};
 
 /// Starts a server, creates the namespace `app` and runs the statements.
 async fn prepared(statements: &[&str]) -> TestNode {
@@ -39,7 +39,7 @@ async fn prepared_with(settings: &[(&str, &str)], statements: &[&str]) -> TestNo
 /// Waits until a metric satisfies a condition.
 async fn wait_for_metric(node: &TestNode, name: &str, condition: impl Fn(f64) -> bool) {
     loop {
-        let response = TestResponse::of(node.get("/metrics")).await;
+        let response = node.metrics().await;
         let value = response
             .text()
             .lines()

@@ -4,6 +4,7 @@ use std::io::Write as _;
 use std::net::TcpStream;
 
 use super::{INVOICE_COLUMNS, INVOICES, Table};
+use crate::import_export_harness::METRICS_TOKEN;
 
 /// Imports `content` into a SHARED table and then into a STREAM table, which must accept and reject the same rows. Returns
 /// the number of successful Arrow requests.
@@ -22,7 +23,8 @@ fn check(columns: &str, file: &str, content: &str) -> u64 {
     );
     let mut socket =
         TcpStream::connect(table.node.server.url.trim_start_matches("http://")).unwrap();
-    socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+    let request = format!("GET /metrics HTTP/1.0\r\nAuthorization: Bearer {METRICS_TOKEN}\r\n\r\n");
+    socket.write_all(request.as_bytes()).unwrap();
     let metrics = std::io::read_to_string(socket).unwrap();
     let mut lines = metrics
         .lines()

@@ -48,10 +48,14 @@ async fn changes_to_cold_rows_arrive_and_no_secret_is_shown_or_stored() {
     assert_eq!(deleted.uri, "/hook?code=query-token");
     assert_eq!(deleted.headers["authorization"], "Bearer header-token");
 
-    let metrics = TestResponse::of(root.client.get(format!("{}/metrics", root.url)))
-        .await
-        .text()
-        .to_owned();
+    let metrics = TestResponse::of(
+        root.client
+            .get(format!("{}/metrics", root.url))
+            .bearer_auth(&root.token),
+    )
+    .await
+    .text()
+    .to_owned();
     assert!(metrics.contains(
         r#"kalamdb_connector_processed_total{connector="default.hook",type="webhook_sink"} 2"#
     ));

@@ -211,10 +211,12 @@ async fn a_wrong_method_gets_the_list_of_allowed_methods() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn metrics_are_open_on_a_loopback_listener() {
+async fn metrics_need_a_token_on_a_loopback_listener() {
     let node = TestNode::start().await;
     node.sql_ok("root", "SELECT 1").await;
-    let response = TestResponse::of(node.get("/metrics")).await;
+    // A proxy that rewrites `Host` and adds no header sends exactly this request.
+    assert_eq!(TestResponse::of(node.get("/metrics")).await.status, 401);
+    let response = node.metrics().await;
     assert_eq!(response.status, 200);
     assert!(
         response

@@ -46,7 +46,10 @@ async fn entry(server: &ServerProcess, id: &str) -> Value {
 }
 
 async fn metrics(server: &ServerProcess) -> String {
-    let request = server.client().get(format!("{}/metrics", server.url()));
+    let request = server
+        .client()
+        .get(format!("{}/metrics", server.url()))
+        .bearer_auth(server.token());
     TestResponse::of(request).await.text().to_owned()
 }
 

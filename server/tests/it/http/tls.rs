@@ -32,7 +32,9 @@ pub(crate) async fn metrics_with_tls() -> String {
     let files = Certificates::new();
     files.issue("server", "127.0.0.1", 30);
     let (node, url) = start(&files, "server", &[]).await;
-    let response = TestResponse::of(files.http_client().get(format!("{url}/metrics"))).await;
+    let client = files.http_client();
+    let token = login(&client, &url, "root", ROOT_PASSWORD).await;
+    let response = TestResponse::of(client.get(format!("{url}/metrics")).bearer_auth(token)).await;
     node.stop().await;
     response.text().to_owned()
 }

@@ -1,13 +1,13 @@
 //! The time and memory limits of open transactions, and their metrics.
 
 use super::begin;
-use crate::harness::{TestNode, TestResponse, eventually};
+use crate::harness::{TestNode, eventually};
 
 const SETUP: &str = "CREATE USER TABLE t (id INT PRIMARY KEY, body TEXT)";
 
 async fn wait_for_metric(node: &TestNode, line: &str) {
     eventually(line, async || {
-        let response = TestResponse::of(node.get("/metrics")).await;
+        let response = node.metrics().await;
         let is_found = response.text().lines().any(|found| found == line);
         is_found.then_some(())
     })

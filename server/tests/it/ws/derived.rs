@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::prepared;
 use super::test_client::{Client, InitialSnapshot};
-use crate::harness::{TestNode, TestResponse};
+use crate::harness::TestNode;
 
 const TABLES: &str = "USE app;
     CREATE SHARED TABLE members (user_id TEXT, room INT, last_read INT DEFAULT 0, PRIMARY KEY (user_id, room));
@@ -51,7 +51,7 @@ async fn post(node: &TestNode, room: u32, id: u32) {
 
 /// Returns how often the node has executed live joins and aggregates.
 pub async fn executions(node: &TestNode) -> u64 {
-    let response = TestResponse::of(node.get("/metrics")).await;
+    let response = node.metrics().await;
     let mut lines = response.text().lines();
     let value = lines.find_map(|line| line.strip_prefix("kalamdb_live_query_executions_total "));
     value.unwrap().parse().unwrap()

@@ -59,6 +59,7 @@ async fn misbehaving_clients_get_errors_and_do_not_harm_the_server() {
     let metrics = server
         .client()
         .get(format!("{}/metrics", server.url()))
+        .bearer_auth(server.token())
         .send()
         .await
         .unwrap();

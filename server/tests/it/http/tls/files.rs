@@ -138,6 +138,10 @@ async fn changed_files_are_reloaded_and_broken_ones_are_ignored() {
     server.settings = BTreeMap::from([
         (CERTIFICATE_FILE.to_owned(), files.path("tls.crt")),
         (KEY_FILE.to_owned(), files.path("tls.key")),
+        (
+            "KALAMDB_METRICS_TOKEN".to_owned(),
+            "metrics-token-of-tests".to_owned(),
+        ),
     ]);
     server.spawn(&[]);
     let url = format!("https://{}", server.http_address);
@@ -151,6 +155,7 @@ async fn changed_files_are_reloaded_and_broken_ones_are_ignored() {
         let response = files
             .http_client()
             .get(format!("{url}/metrics"))
+            .bearer_auth("metrics-token-of-tests")
             .send()
             .await
             .unwrap();
