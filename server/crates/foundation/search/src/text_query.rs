@@ -6,11 +6,12 @@
 mod parse;
 
 use std::cell::LazyCell;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::analyzer::{Analyzer, AnalyzerVersion, initial};
 use crate::lexemes;
-use crate::tokenizer::{Token, Tokens};
+use crate::tokenizer::{Token, Tokens, WORD_BYTES_MAX};
 
 /// A set of a query's terms, with one bit for each position.
 pub type TermSet = u128;
@@ -43,6 +44,8 @@ pub struct TextQuery {
     starts: TermSet,
     /// The terms that need no index lookup, because they are the end of the preceding bigram.
     implied: TermSet,
+    /// The whole word at each position whose terms have only its start.
+    long_words: BTreeMap<usize, Term>,
 }
 
 /// A stem, or the beginning of a word or stem.
@@ -180,7 +183,11 @@ impl TextQuery {
     /// Returns whether a text that [may match](Self::may_match) must still be checked.
     #[must_use]
     pub fn needs_recheck(&self) -> bool {
-        !self.excluded.is_empty() || self.clauses.iter().flatten().any(|phrase| phrase.len() > 1)
+        // An index has the stem of a long word's start, which can be shorter than that start.
+        let is_long = |term: &Term| term.text.len() >= WORD_BYTES_MAX / 2;
+        !self.excluded.is_empty()
+            || self.clauses.iter().flatten().any(|phrase| phrase.len() > 1)
+            || (!self.analyzer.is_lexemes() && self.terms.iter().flatten().any(is_long))
     }
 
     fn satisfies_clauses(&self, occurs: impl Fn(&Phrase) -> bool) -> bool {
@@ -197,7 +204,7 @@ impl TextQuery {
     fn scan(&self, text: &str) -> impl Iterator<Item = (TermSet, Range<usize>)> {
         let mut reached = 0;
         Tokens::new(text, self.version).map(move |token| {
-            reached = (reached << 1 | self.starts) & self.terms_matching(&token);
+            reached = (reached << 1 | self.starts) & self.words_matching(&token);
             (reached, token.span)
         })
     }
@@ -214,6 +221,27 @@ impl TextQuery {
         for (position, terms) in self.terms.iter().enumerate() {
             if terms.iter().any(matches) {
                 found |= 1 << position;
+            }
+        }
+        found
+    }
+
+    /// Like [`terms_matching`](Self::terms_matching), but compares all of a long word, of which an index has only the start.
+    fn words_matching(&self, token: &Token<'_>) -> TermSet {
+        let mut found = self.terms_matching(token);
+        if found == 0 {
+            return 0;
+        }
+        let long_word = token.long_word();
+        for (position, terms) in self.terms.iter().enumerate() {
+            let is_match = match (self.long_words.get(&position), long_word.as_deref()) {
+                (None, None) => true,
+                (Some(_), None) => false,
+                (Some(wanted), Some(whole)) => wanted.matches(whole),
+                (None, Some(whole)) => terms.iter().any(|term| term.matches(whole)),
+            };
+            if !is_match {
+                found &= !(1 << position);
             }
         }
         found

@@ -12,8 +12,8 @@ use unicode_normalization::UnicodeNormalization as _;
 
 use crate::analyzer::AnalyzerVersion;
 
-/// The number of bytes of a word that count.
-const WORD_BYTES_MAX: usize = 64;
+/// The number of bytes of a word that a token, and therefore an index, keeps.
+pub(crate) const WORD_BYTES_MAX: usize = 64;
 
 /// The number of characters of a word that are normalised. It bounds the work for a long run of combining marks.
 const WORD_CHARS_MAX: usize = 4 * WORD_BYTES_MAX;
@@ -35,6 +35,20 @@ pub(crate) struct Token<'a> {
     pub kind: TokenKind,
     /// The position in the original text, in code points. For a bigram, it covers only the first character.
     pub span: Range<usize>,
+    /// The word as it was written. Empty for an emoji and in a script without spaces.
+    letters: &'a str,
+}
+
+impl Token<'_> {
+    /// Returns the whole normalised word if `text` has only its start.
+    pub fn long_word(&self) -> Option<String> {
+        let has_room = self.text.len() + size_of::<char>() <= WORD_BYTES_MAX;
+        if has_room && self.letters.len() <= WORD_CHARS_MAX {
+            return None;
+        }
+        let whole = fold(self.letters.chars(), Accents::Remove);
+        (whole.len() > self.text.len()).then_some(whole)
+    }
 }
 
 /// The type of a token. In a script without spaces, each character starts one token.
@@ -107,6 +121,7 @@ impl<'a> Tokens<'a> {
             original: None,
             kind: TokenKind::Word,
             span: start..self.offset,
+            letters: "",
         })
     }
 }
@@ -138,6 +153,7 @@ impl<'a> Iterator for Tokens<'a> {
                     original: (class == Class::Letter && !unit.is_ascii()).then_some(unit),
                     kind,
                     span: start..self.offset,
+                    letters: if class == Class::Letter { unit } else { "" },
                 });
             }
         }
@@ -234,7 +250,7 @@ const fn is_unspaced(code: u32) -> bool {
         | 0xac00..=0xd7af | 0xf900..=0xfaff | 0xff66..=0xffdc | 0x20000..=0x3ffff)
 }
 
-/// Folds case and compatibility forms, and removes the marks that people omit when they type.
+/// Returns the start of a word after [`fold`].
 pub(crate) fn normalize(word: &str, accents: Accents) -> Cow<'_, str> {
     if word.is_ascii() {
         let word = &word[..word.len().min(WORD_BYTES_MAX)];
@@ -245,14 +261,15 @@ pub(crate) fn normalize(word: &str, accents: Accents) -> Cow<'_, str> {
             word.into()
         };
     }
+    let mut folded = fold(word.chars().take(WORD_CHARS_MAX), accents);
+    folded.truncate(folded.floor_char_boundary(WORD_BYTES_MAX));
+    folded.into()
+}
+
+/// Folds case and compatibility forms, and removes the marks that people omit when they type.
+fn fold(word: impl Iterator<Item = char>, accents: Accents) -> String {
     let mut folded = String::new();
-    for c in word
-        .chars()
-        .take(WORD_CHARS_MAX)
-        .nfkd()
-        .default_case_fold()
-        .nfkd()
-    {
+    for c in word.nfkd().default_case_fold().nfkd() {
         match c {
             // Case folding turns the Turkish `İ` into an `i` with a second dot.
             '\u{307}' if folded.ends_with('i') => {}
@@ -272,9 +289,7 @@ pub(crate) fn normalize(word: &str, accents: Accents) -> Cow<'_, str> {
             _ => folded.push(c),
         }
     }
-    let mut composed: String = folded.nfc().collect();
-    composed.truncate(composed.floor_char_boundary(WORD_BYTES_MAX));
-    composed.into()
+    folded.nfc().collect()
 }
 
 fn is_ignored(c: char, previous: Option<char>) -> bool {

@@ -73,7 +73,14 @@ impl TextQuery {
                 break;
             }
             let terms = query.alternatives(token, token.kind == TokenKind::Unigram);
-            if !query.terms.contains(&terms) {
+            let long_word = long_term(token, false);
+            let is_known = (0..position).any(|at| {
+                query.terms[at] == terms && query.long_words.get(&at) == long_word.as_ref()
+            });
+            if !is_known {
+                query
+                    .long_words
+                    .extend(long_word.map(|term| (position, term)));
                 query.terms.push(terms);
                 query.starts |= 1 << position;
                 clause.push(position..position + 1);
@@ -124,6 +131,9 @@ impl TextQuery {
             // The run may continue in the text, where its last character then starts a bigram.
             let is_prefix =
                 token.kind == TokenKind::Unigram || (has_star && tokens.peek().is_none());
+            if let Some(term) = long_term(&token, is_prefix) {
+                self.long_words.insert(self.terms.len(), term);
+            }
             self.terms.push(self.alternatives(&token, is_prefix));
         }
         Ok(start..self.terms.len())
@@ -172,6 +182,11 @@ impl TextQuery {
         terms.sort_unstable();
         terms
     }
+}
+
+/// Returns a term for the whole word if a token has only its start.
+fn long_term(token: &Token<'_>, is_prefix: bool) -> Option<Term> {
+    token.long_word().map(|text| Term { text, is_prefix })
 }
 
 /// Takes the next word or quoted phrase, including its operators. An unclosed phrase extends to the end.

@@ -21,6 +21,26 @@ fn check(text: &str, matching: &[&str], others: &[&str]) {
 }
 
 #[test]
+fn long_words_are_compared_whole() {
+    for start in ["a".repeat(64), "ж".repeat(32), "ж".repeat(300)] {
+        let [word, other, prefix, longer_prefix] =
+            ["bc", "bd", "*", "b*"].map(|end| format!("{start}{end}"));
+        let (capitals, without_other) = (word.to_uppercase(), format!("{word} -{other}"));
+        check(
+            &format!("https://example.com/{word}"),
+            &[&word, &capitals, &prefix, &longer_prefix, &without_other],
+            &[&other, &start],
+        );
+        check(&start, &[&start, &prefix], &[&word, &longer_prefix]);
+        assert!(parse(&start).needs_recheck());
+        let question = format!("{other} {word} {other}");
+        let natural =
+            TextQuery::parse_in_mode(&question, Analyzer::English, QueryMode::Natural).unwrap();
+        assert!(natural.matches(&word) && !natural.matches(&start));
+    }
+}
+
+#[test]
 fn operators_work_as_in_web_search() {
     check(
         "The meetings in New York moved: use --force, or e-mail Ann",
