@@ -40,7 +40,7 @@ pub(crate) fn check(
     statement: &Statement,
 ) -> Result<(), Error> {
     if env.caller.role == Role::Service {
-        return check_service_write(env, statement);
+        return check_service_write(env, prepared, statement);
     }
     for id in unchosen_tables(env, prepared, statement)? {
         if has_other_owner(env, &id, |_| true)? {
@@ -101,43 +101,41 @@ fn has_new_column(table: &Table) -> bool {
             .is_some_and(|earlier| earlier < count)
 }
 
-/// Rejects a service's UPDATE, DELETE or TRUNCATE that is not by primary key, if it would skip the rows of accounts that the
-/// service may impersonate.
-fn check_service_write(env: &StatementEnv<'_>, statement: &Statement) -> Result<(), Error> {
-    let (table, alias, filter) = match statement.as_write() {
-        Some(Write::Update(own)) => (&own.table, own.alias.as_deref(), own.filter.as_ref()),
-        Some(Write::Delete(own)) => (&own.table, own.alias.as_deref(), own.filter.as_ref()),
-        Some(Write::Truncate(table)) => (table, None, None),
-        Some(Write::Ctes(writes)) => {
-            return (writes.parts.iter()).try_for_each(|part| check_service_write(env, part));
-        }
-        Some(Write::Insert(_) | Write::Call(_)) | None => return Ok(()),
-    };
-    let catalog = env.catalog();
-    let id = table_lookup::table_id(&env.namespace, table);
-    let Some(def) = id
-        .and_then(|id| catalog.table(&id))
-        .map(|table| &*table.def)
-    else {
+/// Rejects a service's UPDATE, DELETE or TRUNCATE if its target or a table that it reads would lack the rows of accounts that
+/// the service may impersonate.
+fn check_service_write(
+    env: &StatementEnv<'_>,
+    prepared: &Prepared,
+    statement: &Statement,
+) -> Result<(), Error> {
+    if !changes_existing_rows(statement) || has_scope(env) || env.caller.is_definer() {
         return Ok(());
-    };
-    if def.has_one_scope()
-        || has_scope(env)
-        || env.caller.is_definer()
-        || filter.is_some_and(|filter| names_rows(filter, def, alias))
-    {
+    }
+    let catalog = env.catalog();
+    let tables = || per_user_tables(&catalog, &env.namespace, statement);
+    if !prepared.uses_private_rows(&catalog, || !tables().is_empty()) {
         return Ok(());
     }
     let account = env.state.engine.users().get(&env.caller.user)?;
     if account.is_none_or(|own| own.is_isolated || own.uses_own_rows) {
         return Ok(());
     }
-    if has_other_owner(env, &def.id, |owner| env.caller.may_impersonate(owner))? {
-        return Err(Error::OtherUsersRows {
-            table: def.id.to_string(),
-        });
+    for id in tables() {
+        if has_other_owner(env, &id, |owner| env.caller.may_impersonate(owner))? {
+            return Err(Error::OtherUsersRows {
+                table: id.to_string(),
+            });
+        }
     }
     Ok(())
+}
+
+fn changes_existing_rows(statement: &Statement) -> bool {
+    match statement.as_write() {
+        Some(Write::Update(_) | Write::Delete(_) | Write::Truncate(_)) => true,
+        Some(Write::Ctes(writes)) => (writes.parts.iter()).any(changes_existing_rows),
+        Some(Write::Insert(_) | Write::Call(_)) | None => false,
+    }
 }
 
 /// Like [`check`], for any UPDATE or DELETE of a per-user table. A key does not show whose row a migration means, or a
