@@ -309,11 +309,17 @@ async fn a_definition_that_depends_on_the_zone_needs_a_session_in_utc() {
            CHECK (b > a AND b <= a + INTERVAL '30 days' AND extract(dow FROM day) < 6),
            CHECK (extract(hour FROM a AT TIME ZONE 'America/New_York') >= 9))",
         "CREATE POLICY recent ON e FOR DELETE USING (b > now() AND a > now() - INTERVAL '1 day')",
+        "CREATE SCHEDULE often EVERY '1 hour' AS DELETE FROM e WHERE b < $2",
+        "CREATE SCHEDULE yearly CRON '0 3 1 1 *' AT TIME ZONE 'UTC' AS DELETE FROM e WHERE b < $2",
         // The stored definitions are not checked again.
         "ALTER TABLE t ADD COLUMN n INT",
         "ALTER POLICY d ON t RENAME TO on_mondays",
     ];
     run(&mut client, &in_any_zone).await;
+    let local =
+        "CREATE SCHEDULE nightly CRON '0 3 * * *' AT TIME ZONE 'Asia/Tokyo' AS DELETE FROM e";
+    let error = client.query(local).await.unwrap_err();
+    assert!(error.contains("must be 'UTC'"), "{error}");
     node.stop().await;
 }
 

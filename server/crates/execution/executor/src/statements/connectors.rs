@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use kalam_engine::connectors::NewPositions;
 use kalam_model::connector::{
-    ConnectorDef, ConnectorKind, ConnectorNumber, ConnectorState, Direction, Schedule,
+    ConnectorDef, ConnectorKind, ConnectorNumber, ConnectorState, Direction, Schedule, Timing,
 };
 use kalam_model::{Role, TableId, TableKind, UserId};
 use kalam_query::request::statement_env::StatementEnv;
@@ -116,12 +116,21 @@ async fn resolve(
                 new_owner(env, owner)?,
             )
         }
-        NewConnector::Schedule { timing, topic } => {
-            // Its routines and views can be replaced, so the statement does not show whether the zone matters.
-            if env.time_zone() != kalam_sql::Zone::UTC {
+        NewConnector::Schedule {
+            timing,
+            names_zone,
+            topic,
+        } => {
+            if matches!(timing, Some(Timing::Cron(_)))
+                && !*names_zone
+                && env.time_zone() != kalam_sql::Zone::UTC
+            {
                 return Err(Error::Unsupported {
-                    what: "CREATE SCHEDULE in a time zone other than UTC".to_owned(),
-                    hint: Some("a schedule runs in UTC: run SET TIME ZONE 'UTC' first, and write AT TIME ZONE '…' for local times".to_owned()),
+                    what: "a cron pattern in a time zone other than UTC".to_owned(),
+                    hint: Some(
+                        "give the hours in UTC, and say so: CRON '0 3 * * *' AT TIME ZONE 'UTC'"
+                            .to_owned(),
+                    ),
                 });
             }
             let topic = topic

@@ -55,6 +55,8 @@ pub enum NewConnector {
     /// [`scheduled_text`] returns the statement.
     Schedule {
         timing: Option<Timing>,
+        /// Whether a cron pattern is followed by `AT TIME ZONE 'UTC'`.
+        names_zone: bool,
         topic: Option<TableRef>,
     },
 }
@@ -201,6 +203,13 @@ fn create_schedule(
         })?,
         every => every,
     };
+    let names_zone = matches!(timing, Some(Timing::Cron(_))) && input.eat("AT TIME ZONE");
+    if names_zone && !input.string("a time zone")?.eq_ignore_ascii_case("UTC") {
+        return Err(Error::invalid_with_hint(
+            "the time zone of a cron pattern must be 'UTC'",
+            "convert the pattern's hours to UTC, and write AT TIME ZONE 'UTC'",
+        ));
+    }
     let topic = input.after("FROM TOPIC", |input| input.table("the name of a topic"))?;
     if timing.is_none() && topic.is_none() {
         return Err(input.expected("EVERY, CRON or FROM TOPIC"));
@@ -218,7 +227,11 @@ fn create_schedule(
     }
     Ok(ConnectorAction::Create {
         if_exists,
-        kind: NewConnector::Schedule { timing, topic },
+        kind: NewConnector::Schedule {
+            timing,
+            names_zone,
+            topic,
+        },
         options: ConnectorOptions(options.unwrap_or_default()),
     })
 }
