@@ -46,6 +46,8 @@ export class ListSide<T> {
   #opened: LiveQuery<T>[] = [];
   /** The number of rows that were requested but are not shown yet. */
   #wanted = 0;
+  /** Whether the sort column can be NULL. A query that allows for NULL cannot use an index range. */
+  #isNullable = false;
   isLoading = false;
   /** The error from loading the most recent page. */
   error: KalamError | undefined;
@@ -117,6 +119,10 @@ export class ListSide<T> {
   async #addRange(size: number): Promise<void> {
     const after = this.#ranges.at(-1)?.last;
     const { last, query } = await this.#findBoundary(after, size);
+    const { by } = this.#owner.spec;
+    this.#isNullable = !query.schema.some(
+      ({ name, flags }) => name === by && flags?.includes("nn"),
+    );
     try {
       this.#ranges.push(await this.#loadRange(after, last));
     } finally {
@@ -148,13 +154,9 @@ export class ListSide<T> {
     const order = descending === this.#isBackward ? "ASC" : "DESC";
     const find = async (offset: number) => {
       const limit = `LIMIT ${size + 1 - offset}${offset ? ` OFFSET ${offset}` : ""}`;
-      const query = await this.#open(
-        quoted(by),
-        after,
-        undefined,
-        order,
+      const query = await this.#open(quoted(by), after, undefined, order, {
         limit,
-      );
+      });
       const [row, next] = (query.rows as Row[]).slice(size - 1 - offset);
       return { query, last: next && row?.[by] };
     };
@@ -169,7 +171,11 @@ export class ListSide<T> {
     const { spec, onChange } = this.#owner;
     // Both sides sort in the list's order, because reversing the rows would also reverse ties.
     const order = spec.descending ? "DESC" : "ASC";
-    const query = await this.#open("*", after, last, order);
+    // NULL sorts above every value and is never a boundary, so it belongs to the range without an upper bound.
+    const upperBound =
+      spec.descending === this.#isBackward ? last : (after ?? spec.startAt);
+    const hasNulls = this.#isNullable && upperBound === undefined;
+    const query = await this.#open("*", after, last, order, { hasNulls });
     return new ListRange(query, last, this.#isBackward, onChange);
   }
 
@@ -179,24 +185,26 @@ export class ListSide<T> {
     after: unknown,
     last: unknown,
     order: string,
-    limit = "",
+    { limit = "", hasNulls = false },
   ): Promise<LiveQuery<T>> {
     const { client, spec, signal, onResync, onClosed } = this.#owner;
     signal.throwIfAborted();
     const by = quoted(spec.by);
     const params = [...spec.params];
-    const conditions = [`${by} IS NOT NULL`];
+    const bounds = [`${by} IS NOT NULL`];
     const compare = (operator: string, value: unknown) => {
       if (value !== undefined)
-        conditions.push(`${by} ${operator} $${params.push(value)}`);
+        bounds.push(`${by} ${operator} $${params.push(value)}`);
     };
     const [beyond, within] =
       spec.descending === this.#isBackward ? [">", "<="] : ["<", ">="];
-    // The line break ends a comment.
-    if (spec.where) conditions.push(`(${spec.where}\n)`);
     if (after !== undefined) compare(beyond, after);
     else compare(this.#isBackward ? beyond : `${beyond}=`, spec.startAt);
     compare(within, last);
+    const range = bounds.join(" AND ");
+    const conditions = [hasNulls ? `(${range} OR ${by} IS NULL)` : range];
+    // The line break ends a comment.
+    if (spec.where) conditions.push(`(${spec.where}\n)`);
     const sql = `SELECT ${columns} FROM ${checkTableName(spec.table)} WHERE ${conditions.join(" AND ")} ORDER BY ${by} ${order} ${limit}`;
     const options: OwnedLiveOptions<T> = {
       // The next list has other ranges, so an offline client would never read this result again.

@@ -193,6 +193,30 @@ test("a row that moves between ranges is never shown twice", async () => {
   expect([...repeats]).toEqual([0]);
 });
 
+test.each([
+  { descending: false, startAt: undefined, ids: [1, 2, 3, 4, 5, 6] },
+  { descending: false, startAt: 3, ids: [1, 2, 3, 4, 5, 6] },
+  { descending: true, startAt: undefined, ids: [5, 6, 4, 3, 2, 1] },
+  { descending: true, startAt: 2, ids: [5, 6, 4, 3, 2, 1] },
+])(
+  "a list has the rows whose sort column is NULL (descending: $descending, startAt: $startAt)",
+  async ({ ids, ...options }) => {
+    const client = connect();
+    const table = `undated_${options.descending}_${options.startAt}`;
+    await client.query(`CREATE SHARED TABLE ${table} (id INT PRIMARY KEY, rank INT);
+      INSERT INTO ${table} VALUES (1, 1), (2, 2), (3, 3), (4, 4), (5, NULL), (6, NULL), (7, NULL)`);
+    const list = watch<Item>(client, {
+      table,
+      by: "rank",
+      where: "id < 7",
+      pageSize: 1,
+      ...options,
+    });
+    await list.loadAll();
+    expect(list.ids()).toEqual(ids);
+  },
+);
+
 test("a view that omits part of the primary key keeps all its rows", async () => {
   const client = connect();
   await client.query(`CREATE SHARED TABLE pairs (id INT, other INT, PRIMARY KEY (id, other));
