@@ -179,7 +179,7 @@ async fn lock_table_takes_the_write_lock() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i26_a_message_that_only_the_final_seq_selects_is_checked_before_the_commit() {
     let (node, _client) = start(SETUP).await;
-    let topic = "CREATE TOPIC early; ALTER TOPIC early ADD SOURCE t ON INSERT WHERE _seq < 1152921504606846976";
+    let topic = "CREATE TOPIC early; ALTER TOPIC early ADD SOURCE t ON INSERT WHERE _seq < 1152921504606846976 WITH (payload = 'full')";
     node.sql_ok("root", topic).await;
     // JSON needs six bytes for each of these characters.
     let sql = "BEGIN MIGRATION; INSERT INTO t (n, body) VALUES (1, repeat(chr(1), 3000000)); ALTER TABLE t ADD x INT; ROLLBACK";
