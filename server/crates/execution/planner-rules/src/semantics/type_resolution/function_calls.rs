@@ -22,7 +22,7 @@ use kalam_sql::functions::{self, INT_TO_HEX, INTERVAL_CHOICES, Kind, REGEXP_MATC
 
 use super::common_types::{CoercionContext, as_interval, cast_each, unify, unify_alternatives};
 use super::operand::{Operand, TypeInfo};
-use super::untyped_operands::read_numbers;
+use super::untyped_operands::{is_readable_as, read_numbers};
 use crate::common::decimal_types::{decimal_type, digits_of};
 use crate::common::scalar_values::decimal_scalar;
 use crate::error::Error;
@@ -206,7 +206,11 @@ fn scalar_arguments(name: &str, args: &mut [Operand<'_>]) -> Result<()> {
         ("abs" | "round" | "to_char" | "arrow_cast" | "arrow_typeof", _) => {}
         ("concat" | "concat_ws", _) => prepare_for_concat(args),
         ("nvl2", [_, results @ ..]) => unify(results, CoercionContext::Choice)?,
-        ("nvl", [a, b]) if a.data_type().is_string() != b.data_type().is_string() => {}
+        // A string such as 'never' converts the other argument to TEXT.
+        ("nvl", [a, b])
+            if a.data_type().is_string() != b.data_type().is_string()
+                && !is_readable_as(a, b)
+                && !is_readable_as(b, a) => {}
         ("nullif", _) => unify(args, CoercionContext::Choice)?,
         ("make_array", _) if is_declared => unify(args, CoercionContext::Choice)?,
         ("make_array", _) if has_instant => unify(args, CoercionContext::Choice)?,

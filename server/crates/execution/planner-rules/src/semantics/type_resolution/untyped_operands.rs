@@ -152,6 +152,17 @@ pub(super) fn read_numbers(operands: &mut [Operand<'_>]) {
     }
 }
 
+/// Returns whether `literal` is an untyped string that is a valid value of the type of `other`, which is no number.
+pub(super) fn is_readable_as(literal: &Operand<'_>, other: &Operand<'_>) -> bool {
+    let text = literal.text().filter(|_| is_untyped(literal));
+    match (text, type_of_untyped(other.data_type())) {
+        (Some(text), Some(ArrowType::Binary)) => text.starts_with("\\x"),
+        (Some(text), Some(ArrowType::List(_))) => text.starts_with('{'),
+        (Some(text), Some(target)) => ScalarValue::from(text).cast_to(&target).is_ok(),
+        _ => false,
+    }
+}
+
 /// Returns whether the operand is NULL, or a string literal without a cast.
 fn is_untyped(operand: &Operand<'_>) -> bool {
     matches!(
