@@ -1,8 +1,6 @@
 //! Compiles CASE, and finds the type of the expressions that return one of their operands.
 
-use kalam_functions::result_types::{
-    is_decimal, is_integer, is_numeric, rounds_decimals_to_float, union_type,
-};
+use kalam_functions::result_types::{is_decimal, is_integer, rounds_decimals_to_float, union_type};
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
 
@@ -91,12 +89,7 @@ impl Compiler<'_> {
             _ => Origin::Plain,
         };
         let name = call_parts(ast).map(|(name, _)| name).unwrap_or_default();
-        let has_number = (choices.iter()).any(|own| own.ty.known().is_some_and(is_numeric));
-        let has_parameter = (choices.iter()).any(|own| matches!(own.node, Node::Parameter { .. }));
-        if self.last_choice.is_string()
-            || !matches!(&*name, "nvl" | "ifnull")
-            || (has_number && has_parameter)
-        {
+        if self.last_choice.is_string() || !matches!(&*name, "nvl" | "ifnull") {
             self.type_alternatives(&mut choices, origins, ast)?;
         } else {
             // As in CASE, a string that is no number converts the other argument of `nvl` to a string.
