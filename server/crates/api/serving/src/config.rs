@@ -412,8 +412,8 @@ settings! {
         unauthenticated_bytes_max: usize = 16_384,
         /// Maximum number of subscriptions per socket.
         subscriptions_max: usize = kalam_engine::live::ConnOptions::default().subscriptions_max,
-        /// Maximum messages per second from one socket; 0 means no limit. Not enforced while the server listens on a
-        /// loopback address.
+        /// Maximum messages per second from one socket; 0 means no limit. It applies only to
+        /// [external](../operations/security.md#network) requests.
         messages_per_second: u32 = 1_000,
         /// How long a client can be silent before the server pings it.
         ping_after_ms: u64 = kalam_engine::live::ConnOptions::default().ping_after_ms,
@@ -480,14 +480,14 @@ settings! {
         /// Maximum number of rows that a simple query reads on the fast path before it falls back to the query planner.
         /// With 0, all queries that the planner supports use it, except primary key lookups.
         direct_rows_max: usize = kalam_executor::Limits::default().direct_rows_max,
-        /// Maximum statements per second per user; 0 means no limit. Not enforced while the server listens on a
-        /// loopback address.
+        /// Maximum statements per second per user; 0 means no limit. It applies only to
+        /// [external](../operations/security.md#network) requests.
         statements_per_second: u32 = 10_000,
     }
     /// The Prometheus endpoint, `/metrics`.
     metrics: MetricsConfig {
-        /// Bearer token for reading `/metrics`. An access token with the role `dba` or `system` also works. If unset,
-        /// only external requests, such as those from another host or through a proxy, need an access token.
+        /// Bearer token for reading `/metrics`. An access token with the role `dba` or `system` also works. Every
+        /// request needs one of them.
         token: Option<Secret> = None,
     }
 }
