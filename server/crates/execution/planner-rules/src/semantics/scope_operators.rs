@@ -6,7 +6,8 @@ use std::sync::Arc;
 use datafusion::common::{Column, DFSchema, Result, plan_err};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::utils::disjunction;
-use datafusion::logical_expr::{Cast, Expr, lit, when};
+use datafusion::logical_expr::{Cast, Expr, ExprSchemable as _, lit, when};
+use kalam_arrow_results::wire_type_of;
 use kalam_link_core::DataType;
 use kalam_segment::arrow_types::typed_field;
 use kalam_sql::ast::BinaryOperator;
@@ -24,6 +25,9 @@ pub(super) const INPUT_OR_RESULT: &str = "input or result column";
 
 /// The condition of a USING that was rewritten to ON. The left operand is the condition, which gets this name as its alias.
 pub(super) const USING_CONDITION: &str = "condition of using";
+
+/// The left operand, which is a column of a table, with its declared type even if USING has joined it to a wider one.
+pub(super) const TABLE_COLUMN: &str = "column of a table";
 
 /// Returns the name of the constant column that tells a missing row of `table` from a row of NULLs.
 pub(super) fn row_marker(table: &str) -> String {
@@ -59,6 +63,10 @@ impl ExprPlanner for ScopeOperators {
                 row(operator, name.trim_end_matches(".*"), &expr.right, schema)?
             }
             (USING_CONDITION, _) => expr.left.alias(USING_CONDITION),
+            (TABLE_COLUMN, _) => match wire_type_of(&expr.left.get_type(schema)?) {
+                own @ (DataType::SmallInt | DataType::Int) => cast(expr.left, own),
+                _ => expr.left,
+            },
             _ => return Ok(PlannerResult::Original(expr)),
         }))
     }
@@ -106,9 +114,10 @@ fn row(operator: &str, table: &str, is_optional: &Expr, schema: &DFSchema) -> Re
     if !is_optional {
         return Ok(object);
     }
-    let json = Arc::new(typed_field("", DataType::Json, true));
-    Ok(Expr::Cast(Cast::new_from_field(
-        Box::new(when(exists, object).end()?),
-        json,
-    )))
+    Ok(cast(when(exists, object).end()?, DataType::Json))
+}
+
+fn cast(value: Expr, data_type: DataType) -> Expr {
+    let field = Arc::new(typed_field("", data_type, true));
+    Expr::Cast(Cast::new_from_field(Box::new(value), field))
 }

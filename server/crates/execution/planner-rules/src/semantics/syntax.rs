@@ -26,6 +26,7 @@ mod named_windows;
 pub(crate) mod operators;
 mod order_by_names;
 pub(crate) mod outer_columns;
+mod qualified_sums;
 pub(crate) mod repeated_names;
 mod row_comparisons;
 mod series_in_select;
@@ -228,6 +229,7 @@ impl<R: RelationLookup> SelectRewriter<'_, R> {
         }
         let has_outer = from.has_outer;
         if by_name {
+            qualified_sums::mark_qualified_sums(select, order_by, &from)?;
             using_columns::resolve_select(select, order_by, &parts, &self.copies)?;
         }
         Ok(wildcard_expansion::expand_wildcards(

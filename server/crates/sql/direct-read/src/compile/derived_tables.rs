@@ -7,13 +7,14 @@ use std::collections::BTreeSet;
 use std::mem::{replace, take};
 use std::rc::Rc;
 
-use kalam_link_core::Value;
+use kalam_link_core::{DataType, Value};
 use kalam_model::{Field, ViewDef};
 use kalam_sql::expr_tree::{Node, Origin, SqlType, constant};
 use kalam_sql::query_shape::{JoinKind, QueryParts};
 use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
 
-use super::names::{SourceColumn, SourceNames, column_aliases, full_name};
+use super::expressions::BoundValue;
+use super::names::{SourceColumn, SourceNames, column_aliases, full_name, is_not_null};
 use super::{Compiler, Naming, Output, PendingBlock, computed_field};
 use crate::{Formula, Relation, SubqueryKind};
 
@@ -97,13 +98,28 @@ impl<'t> Compiler<'_, 't> {
     /// Adds a block as the last source of the current one.
     pub(super) fn add_block(
         &mut self,
-        inner: PendingBlock<'t>,
+        mut inner: PendingBlock<'t>,
         qualifier: Vec<String>,
         kind: JoinKind,
     ) -> Option<()> {
+        let needs_marker =
+            kind != JoinKind::Inner && !inner.outputs.iter().any(|own| is_not_null(&own.field));
+        if needs_marker {
+            let boolean = SqlType::computed(DataType::Boolean, Origin::Plain);
+            let marker = BoundValue::new(Node::Constant(Value::Boolean(true)), boolean);
+            let marker = inner.block.add_operand(marker);
+            inner.add_output(String::new(), Naming::Certain, marker)?;
+        }
         let columns = self.add_source_subquery(inner)?;
         let relation = Relation::Subquery(self.current.block.subqueries.len() - 1);
-        self.current.add_derived(relation, qualifier, columns, kind)
+        self.current
+            .add_derived(relation, qualifier, columns, kind)?;
+        if needs_marker {
+            let source = self.current.names.sources.last_mut()?;
+            source.columns.pop();
+            source.row_marker = Some(source.columns.len());
+        }
+        Some(())
     }
 
     /// Compiles a UNION into the only source of the current block.
@@ -281,6 +297,7 @@ fn derived_names<'t>(
         dropped: Vec::new(),
         offset: 0,
         is_optional: kind != JoinKind::Inner,
+        row_marker: None,
         is_scalar: false,
         allows_wildcard: true,
     }

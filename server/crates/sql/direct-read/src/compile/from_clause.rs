@@ -415,6 +415,7 @@ impl<'t> Compiler<'_, 't> {
             dropped,
             offset: 0,
             is_optional: kind == JoinKind::Left,
+            row_marker: None,
             is_scalar: false,
             allows_wildcard: true,
         })?;

@@ -37,6 +37,8 @@ pub(super) struct MergedColumn {
     /// The column that the unqualified name refers to.
     pub left: (usize, usize),
     pub right: (usize, usize),
+    /// The origin of the left column before the join. Its qualified name keeps that origin.
+    pub left_origin: Origin,
 }
 
 /// The name and the columns of a source.
@@ -52,6 +54,8 @@ pub(super) struct SourceNames<'t> {
     pub offset: usize,
     /// Whether an outer join can pad it with NULLs.
     pub is_optional: bool,
+    /// The position, after `offset`, of a hidden boolean that is NULL only in such a padded row.
+    pub row_marker: Option<usize>,
     /// Whether its name also stands for its only column, as that of a function does.
     pub is_scalar: bool,
     /// Whether the names that `*` gives to its columns are known.
@@ -85,6 +89,10 @@ pub(super) fn reference(expr: &ast::Expr) -> Option<Vec<String>> {
         ast::Expr::CompoundIdentifier(parts) => Some(parts.iter().map(fold).collect()),
         _ => None,
     }
+}
+
+pub(super) fn is_not_null(field: &Field) -> bool {
+    field.flags.contains(&FieldFlag::NotNull)
 }
 
 /// Returns the qualifier of a table or a view without an alias.
@@ -155,7 +163,8 @@ impl<'t> BlockNames<'t> {
                 .iter()
                 .all(|own| own.ty().known().is_some_and(is_integer));
             (are_integers || types[0] == types[1]).then_some(())?;
-            let merged = types[0].origin().merged_with(types[1].origin());
+            let left_origin = types[0].origin();
+            let merged = left_origin.merged_with(types[1].origin());
             if let (SqlType::Stored(_, origin), Some(merged)) =
                 (&mut self.sources[left.0].columns[left.1].sql_type, merged)
             {
@@ -180,6 +189,7 @@ impl<'t> BlockNames<'t> {
                     first_source: joined.start,
                     left,
                     right,
+                    left_origin,
                 },
             );
         }
@@ -306,10 +316,16 @@ impl<'t> BlockNames<'t> {
         }
         let mut object = json_row(members.into_iter(), ast).ok()?;
         if source.is_optional {
-            // Without such a column, only the planner can tell a missing row from a row of NULLs.
-            let is_required = |own: &SourceColumn| own.field.flags.contains(&FieldFlag::NotNull);
-            let required = source.read(source.columns.iter().position(is_required)?);
-            let exists = negate(boolean(Node::IsNull(Box::new(required.node))));
+            // Without a marker or a NOT NULL column, only the planner can tell a missing row from a row of NULLs.
+            let marker = match source.row_marker {
+                Some(position) => boolean(Node::Column(source.offset + position)),
+                None => {
+                    let mut columns = source.columns.iter();
+                    let required = columns.position(|own| is_not_null(&own.field))?;
+                    source.read(required).node
+                }
+            };
+            let exists = negate(boolean(Node::IsNull(Box::new(marker))));
             object.node = Node::Case {
                 operand: None,
                 branches: vec![(exists, object.clone())],
@@ -364,7 +380,20 @@ impl Compiler<'_, '_> {
         let (mut names, mut level) = (&self.current.names, self.enclosing.len());
         let mut value = loop {
             match names.find(parts) {
-                Lookup::Column(source, column) => break names.sources[source].read(column),
+                Lookup::Column(source, column) => {
+                    let mut value = names.sources[source].read(column);
+                    let first_join = names
+                        .merged
+                        .iter()
+                        .rfind(|own| own.left == (source, column));
+                    if parts.len() > 1
+                        && let (SqlType::Stored(_, origin), Some(join)) =
+                            (&mut value.sql_type, first_join)
+                    {
+                        *origin = join.left_origin;
+                    }
+                    break value;
+                }
                 Lookup::Seq => break seq_column(),
                 Lookup::Missing if !names.is_isolated && level > 0 => level -= 1,
                 Lookup::Missing => {

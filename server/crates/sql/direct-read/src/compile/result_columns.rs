@@ -159,7 +159,12 @@ impl PendingBlock<'_> {
             && sources.all(|source| wildcards.iter().any(|own| source.qualifier.ends_with(own)))
     }
 
-    fn add_output(&mut self, name: String, naming: Naming, value: Operand) -> Option<()> {
+    pub(super) fn add_output(
+        &mut self,
+        name: String,
+        naming: Naming,
+        value: Operand,
+    ) -> Option<()> {
         let index = self.outputs.len();
         let computed = computed_field(name, index, &value.sql_type);
         let mut field = match &value.column {

@@ -6,7 +6,8 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, OrderBy,
-    Query, Select, SelectItem, SelectItemQualifiedWildcardKind, TableAlias, TableFactor, Value,
+    Query, Select, SelectItem, SelectItemQualifiedWildcardKind, SetExpr, TableAlias, TableFactor,
+    Value,
 };
 use kalam_sql::generated_query::select_of;
 use kalam_sql::walk;
@@ -85,35 +86,13 @@ pub(super) fn mark_whole_rows(
     (marked.intersection(keyless)).try_for_each(|table| add_row_marker(select, table))
 }
 
-/// Replaces the source `table` with a subquery that also has its [`row_marker`], and keeps that column out of `*`.
+/// Gives the source `table` its [`row_marker`], and keeps that column out of `*`.
 fn add_row_marker(select: &mut Select, table: &str) -> Result<(), Error> {
     let marker = row_marker(table);
     for (factor, _) in factors(&mut select.from) {
-        if qualifier(factor).as_deref() != Some(table) {
-            continue;
+        if qualifier(factor).as_deref() == Some(table) {
+            add_constant_column(factor, table, &marker)?;
         }
-        let mut subquery = kalam_sql::parse_query("SELECT * FROM t")?;
-        let inner = select_of(&mut subquery)?;
-        inner.projection.push(SelectItem::ExprWithAlias {
-            expr: Expr::value(Value::Boolean(true)),
-            alias: quoted(&marker),
-        });
-        let lateral = match factor {
-            TableFactor::Derived { lateral, .. } => std::mem::take(lateral),
-            _ => false,
-        };
-        std::mem::swap(&mut inner.from[0].relation, factor);
-        *factor = TableFactor::Derived {
-            lateral,
-            subquery,
-            alias: Some(TableAlias {
-                explicit: true,
-                name: quoted(table),
-                columns: Vec::new(),
-                at: None,
-            }),
-            sample: None,
-        };
     }
     for item in &mut select.projection {
         let options = match item {
@@ -131,6 +110,48 @@ fn add_row_marker(select: &mut Select, table: &str) -> Result<(), Error> {
         };
         *options = excluding(std::mem::take(options), &[marker.as_str()]);
     }
+    Ok(())
+}
+
+/// Extends the select list of a subquery if possible, because DataFusion cannot decorrelate nested LATERAL joins through
+/// another level. Wraps any other source in a subquery.
+fn add_constant_column(factor: &mut TableFactor, table: &str, name: &str) -> Result<(), Error> {
+    let column = SelectItem::ExprWithAlias {
+        expr: Expr::value(Value::Boolean(true)),
+        alias: quoted(name),
+    };
+    let mut is_lateral = false;
+    if let TableFactor::Derived {
+        lateral,
+        subquery,
+        alias,
+        ..
+    } = &mut *factor
+    {
+        if subquery.pipe_operators.is_empty()
+            && alias.as_ref().is_some_and(|own| own.columns.is_empty())
+            && let SetExpr::Select(inner) = &mut *subquery.body
+        {
+            inner.projection.push(column);
+            return Ok(());
+        }
+        is_lateral = std::mem::take(lateral);
+    }
+    let mut subquery = kalam_sql::parse_query("SELECT * FROM t")?;
+    let inner = select_of(&mut subquery)?;
+    inner.projection.push(column);
+    std::mem::swap(&mut inner.from[0].relation, factor);
+    *factor = TableFactor::Derived {
+        lateral: is_lateral,
+        subquery,
+        alias: Some(TableAlias {
+            explicit: true,
+            name: quoted(table),
+            columns: Vec::new(),
+            at: None,
+        }),
+        sample: None,
+    };
     Ok(())
 }
 

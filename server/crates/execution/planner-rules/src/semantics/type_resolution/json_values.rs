@@ -91,20 +91,26 @@ pub(super) fn compare_by_value(operands: &mut [Operand<'_>]) {
     }
 }
 
-/// Rejects `min` and `max` of JSON, which PostgreSQL lacks and DataFusion would compute from the text.
+/// Rejects the aggregates of JSON that PostgreSQL lacks and DataFusion would compute from the text.
 pub(super) fn check_aggregate(expr: &Expr, parts: &[TypeInfo]) -> Result<()> {
-    let name = match expr {
-        Expr::AggregateFunction(call) => call.func.name(),
-        Expr::WindowFunction(call) => call.fun.name(),
+    let (name, is_distinct_window) = match expr {
+        Expr::AggregateFunction(call) => (call.func.name(), false),
+        Expr::WindowFunction(call) => (call.fun.name(), call.params.distinct),
         _ => return Ok(()),
     };
-    if matches!(name, "min" | "max") && parts.first().is_some_and(|own| own.origin == Origin::Json)
-    {
-        let hint =
-            "cast the value, as in max((j ->> 'n')::numeric) or max(j::text), or use any_value(j)";
-        return Err(Error::unsupported_with_hint(format!("`{name}` of JSON"), hint).external());
-    }
-    Ok(())
+    let (what, hint) = match name {
+        _ if parts.first().is_none_or(|own| own.origin != Origin::Json) => return Ok(()),
+        "min" | "max" => (
+            format!("`{name}` of JSON"),
+            "cast the value, as in max((j ->> 'n')::numeric) or max(j::text), or use any_value(j)",
+        ),
+        "array_agg" | "string_agg" if is_distinct_window => (
+            "collecting DISTINCT values as JSON in a window".to_owned(),
+            "compute the aggregate with GROUP BY, and join its result",
+        ),
+        _ => return Ok(()),
+    };
+    Err(Error::unsupported_with_hint(what, hint).external())
 }
 
 /// Rewrites the JSON values that a function call compares, sorts or partitions by. `parts` describes all of its children.
@@ -116,7 +122,9 @@ pub(super) fn resolve_call_keys(expr: &mut Expr, parts: &[TypeInfo]) {
             }
             return;
         }
-        Expr::AggregateFunction(call) if call.params.distinct && call.func.name() == "count" => {
+        Expr::AggregateFunction(call)
+            if counts_distinct(call.func.name(), call.params.distinct) =>
+        {
             (call.params.args.iter_mut().collect(), 0)
         }
         Expr::AggregateFunction(call) => {
@@ -131,12 +139,16 @@ pub(super) fn resolve_call_keys(expr: &mut Expr, parts: &[TypeInfo]) {
             )
         }
         Expr::WindowFunction(call) => {
+            let first = match counts_distinct(call.fun.name(), call.params.distinct) {
+                true => 0,
+                false => call.params.args.len(),
+            };
             let params = &mut call.params;
             let order = params.order_by.iter_mut().map(|term| &mut term.expr);
-            (
-                params.partition_by.iter_mut().chain(order).collect(),
-                params.args.len(),
-            )
+            let keys = params.args[first..]
+                .iter_mut()
+                .chain(&mut params.partition_by);
+            (keys.chain(order).collect(), first)
         }
         _ => return,
     };
@@ -145,6 +157,10 @@ pub(super) fn resolve_call_keys(expr: &mut Expr, parts: &[TypeInfo]) {
             *key = order_key(take(key));
         }
     }
+}
+
+fn counts_distinct(function: &str, is_distinct: bool) -> bool {
+    function == "approx_distinct" || (is_distinct && function == "count")
 }
 
 /// Rewrites the JSON values that a plan node sorts or groups by. `json` has the node's expressions that hold JSON, and

@@ -10,7 +10,9 @@ use datafusion::common::{DFSchema, DFSchemaRef, Result};
 use datafusion::datasource::{provider_as_source, source_as_provider};
 use datafusion::logical_expr::logical_plan::RecursiveQuery;
 use datafusion::logical_expr::type_coercion::binary::type_union_resolution;
-use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Projection, Union, Values};
+use datafusion::logical_expr::{
+    Distinct, Expr, LogicalPlan, LogicalPlanBuilder, Projection, Union, Values,
+};
 use kalam_arrow_results::wire_type;
 use kalam_link_core::{DataType, Decimal};
 use kalam_sql::decimal_arithmetic::{Arithmetic, PrecisionScale, ROUNDED_SCALE_MIN};
@@ -19,7 +21,7 @@ use kalam_sql::expr_tree::Origin;
 use super::common_types::{CoercionContext, cast_each, unify, unify_alternatives};
 use super::expressions::is_implicit_cast;
 use super::operand::{Operand, TypeInfo};
-use super::{ResolvedPlan, TypeResolver};
+use super::{ResolvedPlan, TypeResolver, json_values};
 use crate::common::decimal_types::{decimal_type, digits_of};
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::semantics::declared_arrays::element_in;
@@ -256,10 +258,14 @@ impl TypeResolver {
             Arc::new(next.finish()?.plan),
             query.is_distinct,
         )?;
-        Ok(ResolvedPlan {
-            plan: LogicalPlan::RecursiveQuery(query),
-            origins: first.origins,
-        })
+        let (is_distinct, origins) = (query.is_distinct, first.origins);
+        let mut plan = LogicalPlan::RecursiveQuery(query);
+        // The iterations compare only the text of JSON.
+        if is_distinct && origins.contains(&Origin::Json) {
+            let rows = LogicalPlan::Distinct(Distinct::All(Arc::new(plan)));
+            plan = json_values::resolve_node_keys(rows, &[], &origins)?;
+        }
+        Ok(ResolvedPlan { plan, origins })
     }
 
     /// Resolves the recursive term of the CTE `name` for a work table with the columns of `first`.
