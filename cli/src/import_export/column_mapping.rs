@@ -9,7 +9,10 @@ use super::error::Error;
 use super::print_warnings::Notices;
 
 /// The columns that an exported query can have beside the table's own. The server sets them.
-const SYSTEM_COLUMNS: [&str; 3] = ["_seq", "_row_id", "_user"];
+const SYSTEM_COLUMNS: [&str; 2] = ["_seq", "_row_id"];
+
+/// The column in which `all_users` returns each row's owner.
+const OWNER_COLUMN: &str = "_user";
 
 /// The mapping from input columns to table columns.
 pub struct ColumnMapping {
@@ -159,10 +162,14 @@ impl ColumnMapping {
             return Err(Error::NoCommonColumn { names, columns });
         }
         let matched = self.filled.iter().map(|target| &*self.fields[*target].name);
+        let matched = Vec::from_iter(matched).join(",");
+        if names.iter().any(|name| name == OWNER_COLUMN) {
+            return Err(Error::OwnersInInput { matched });
+        }
         Err(Error::UnmatchedColumns {
             names,
             columns,
-            matched: Vec::from_iter(matched).join(","),
+            matched,
         })
     }
 }

@@ -77,6 +77,11 @@ pub enum Error {
         /// The table columns that the input fills, separated by commas.
         matched: String,
     },
+    #[error("the input has the column `_user`, but an import cannot keep the owners of its rows")]
+    OwnersInInput {
+        /// The table columns that the input fills, separated by commas.
+        matched: String,
+    },
     #[error("column `{column}`: {question}")]
     AmbiguousFormat {
         column: String,
@@ -244,6 +249,9 @@ impl SubcommandError for Error {
             ),
             Self::UnmatchedColumns { matched, .. } => format!(
                 "correct the names in the input, add the columns to the table, or skip the unmatched values with --columns {matched}"
+            ),
+            Self::OwnersInInput { matched } => format!(
+                "to import all rows as the signed-in user, pass --columns {matched}; to keep the owners, import each user's rows as that user"
             ),
             Self::NoSheet { sheets, .. } => format!("its sheets are {}", format_list(sheets)),
             other => other.fixed_hint()?.to_owned(),

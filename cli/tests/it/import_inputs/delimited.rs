@@ -182,9 +182,16 @@ async fn skipped_or_shifted_data_is_always_reported() {
             .succeeds_with_rows("1,,\n2,,\n");
     }
     table
-        .import("in.csv", "_user,id,name,_seq,\nann,1,a,7,\n")
+        .import("in.csv", "id,name,_seq,\n1,a,7,\n")
         .succeeds_with_rows("1,a,\n")
-        .prints("`_user` is skipped");
+        .prints("`_seq` is skipped");
+    table
+        .import("in.csv", "_user,id,name\nann,1,a\n")
+        .fails("cannot keep the owners")
+        .prints("--columns id,name");
+    table
+        .import("in.csv --columns id,name", "_user,id,name\nann,1,a\n")
+        .succeeds_with_rows("1,a,\n");
     table
         .import(
             "in.csv --no-header --skip-lines 1 --columns note,id",
