@@ -17,6 +17,8 @@ use super::{Proposal, ReplySender, Writer};
 pub(super) struct LargeWrites {
     waiting: VecDeque<LargeWrite>,
     drafting: Option<Drafting>,
+    /// The time at which the last large write was committed.
+    committed_at: Timestamp,
     pub(super) drafter: Drafter,
     queue: mpsc::WeakSender<Option<Proposal>>,
 }
@@ -57,6 +59,7 @@ impl LargeWrites {
         Self {
             waiting: VecDeque::new(),
             drafting: None,
+            committed_at: Timestamp::default(),
             drafter: Drafter::default(),
             queue: queue.downgrade(),
         }
@@ -87,8 +90,15 @@ impl Writer {
                             budget: proposal.budget,
                         });
                         self.large_writes.waiting.extend(write);
-                    } else if let Some(drafting) = &self.large_writes.drafting {
-                        write.time = write.time.min(drafting.times.others_max);
+                        continue;
+                    }
+                    // The wait for a large write's commit must not count towards the TTL of STREAM rows.
+                    if write.time < self.large_writes.committed_at {
+                        write.time = Timestamp::now();
+                    }
+                    if let Some(drafting) = &self.large_writes.drafting {
+                        let catalog = self.applier.catalog();
+                        write.time = drafting.times.of_other(write, write.time, &catalog);
                     }
                 }
                 _ => {}
@@ -153,6 +163,7 @@ impl Writer {
             self.commit_draft(draft, write.reply);
             let unused = (write.command, write.budget);
             self.large_writes.drafter.drop_in_background(unused);
+            self.large_writes.committed_at = Timestamp::now();
             return;
         }
         let mut command = Arc::unwrap_or_clone(write.command);
@@ -171,6 +182,7 @@ impl Writer {
             Routing::Queued,
             None,
         );
+        self.large_writes.committed_at = Timestamp::now();
     }
 
     fn commit_draft(&mut self, draft: Draft, reply: ReplySender) {

@@ -7,7 +7,7 @@ use kalam_model::topic::{
     Author, Operation, Payload, TopicCommand, TopicDef, TopicNumber, TopicSource,
 };
 use kalam_model::{ColumnId, Command, Scope, SeqRange, TableKind, WriteCommand};
-use kalam_state::Drafter;
+use kalam_state::{DraftTimes, Drafter};
 use kalam_store::cold_tier::directories;
 use kalam_store::{Batch, Sync};
 
@@ -155,4 +155,28 @@ fn i2_a_draft_stores_the_same_messages_without_leaving_them_to_sort_and_encode()
     // Only the partition's extent is not in RocksDB's format yet.
     let (_fixture, batch) = adopt_overtaken_draft();
     assert_eq!(batch.into_raw_writes().unwrap().len(), 1);
+}
+
+#[test]
+fn a_late_draft_does_not_expire_the_stream_rows_that_overtake_it() {
+    let times = DraftTimes {
+        write: at(1_001),
+        others_max: at(1_000),
+    };
+    let (mut fixture, lasting) = Fixture::with_table(TableKind::User);
+    let mut stream = table_def("events", TableKind::Stream);
+    stream.options.ttl_seconds = Some(1);
+    let stream = fixture.create_table(stream);
+    let catalog = fixture.applier.catalog();
+    for (table, now, expected) in [
+        (&lasting, 3_000, 1_000),
+        (&stream, 900, 900),
+        (&stream, 1_010, 1_000),
+        (&stream, 1_011, 1_011),
+        (&stream, 3_000, 3_000),
+    ] {
+        let rows = table_write(table.def.number, &alice(), vec![insert(1, "a")]);
+        let command = write(at(now), vec![rows]);
+        assert_eq!(times.of_other(&command, at(now), &catalog), at(expected));
+    }
 }

@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::{Either, join_all, select};
+use kalam_model::presence::PresenceCommand;
 use kalam_model::{Command, MemberId, Timestamp};
 use kalam_state::{DraftTimes, Drafter};
 use kalam_store::system_records::LAST_SEQ;
@@ -165,9 +166,23 @@ impl<E: Environment> ReplicaState<E> {
                     it.bytes = None;
                     it.times.write
                 }
-                Some(it) => now.min(it.times.others_max),
-                None => now,
+                Some(it) if now > it.times.others_max => self.time_of_late(it.times, commands, now),
+                _ => now,
             }
         })
+    }
+
+    /// Returns the time of an entry that overtakes a draft after the draft's expected commit.
+    fn time_of_late(&self, times: DraftTimes, commands: &Commands, now: Timestamp) -> Timestamp {
+        let catalog = self.live.state.catalog();
+        // The state machine reports commands that cannot be decoded.
+        (commands.decode().into_iter().flatten())
+            .filter_map(|command| match command {
+                Command::Write(write) | Command::Presence(PresenceCommand::Write { write, .. }) => {
+                    Some(times.of_other(&write, now, &catalog))
+                }
+                _ => None,
+            })
+            .fold(times.others_max, Timestamp::max)
     }
 }

@@ -10,6 +10,7 @@ use kalam_model::{SeqId, Timestamp, WriteCommand};
 use kalam_store::{Batch, ReadSet, Sync, WrittenKeys};
 
 use crate::apply::{Applier, Draft};
+use crate::catalog::Catalog;
 
 /// The number of rows from which a write is drafted. A smaller write blocks other writes for a few milliseconds.
 const LARGE_ROWS: u64 = 4_096;
@@ -22,6 +23,9 @@ const ROWS_PER_MS: u64 = 512;
 
 /// The sequence numbers that other writes may use during a draft, for each row of the draft.
 const SPARE_SEQS_PER_ROW: u64 = 2;
+
+/// The time that a draft may take from a concurrent STREAM row, for each second of its TTL.
+const EARLY_MS_PER_TTL_SECOND: u64 = 10;
 
 /// The stack size of a thread that applies commands. Topic source conditions are parsed and evaluated recursively. Only
 /// the used part of a stack takes memory.
@@ -44,6 +48,23 @@ impl DraftTimes {
         Self {
             write,
             others_max: write.minus_ms(spare_ms),
+        }
+    }
+
+    /// Returns the time of a write that overtakes the draft at `now`. A STREAM row expires by that time, so a write whose
+    /// rows would lose more than 1% of their TTL keeps its time, which invalidates the draft.
+    #[must_use]
+    pub fn of_other(self, write: &WriteCommand, now: Timestamp, catalog: &Catalog) -> Timestamp {
+        let expires_early = (write.writes.iter())
+            .filter_map(|rows| catalog.table_by_number(rows.table)?.def.options.ttl_seconds)
+            .any(|ttl| {
+                now > self
+                    .others_max
+                    .plus_ms(u64::from(ttl) * EARLY_MS_PER_TTL_SECOND)
+            });
+        match expires_early {
+            true => now,
+            false => now.min(self.others_max),
         }
     }
 }
