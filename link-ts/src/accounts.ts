@@ -7,7 +7,7 @@ import { guarded, type KalamError } from "./errors.js";
 import { ignoreUnauthorized, type LoginResponse } from "./http.js";
 import { dropResults, eraseUser } from "./offline/device-data.js";
 import { globalFetch } from "./platform.js";
-import { newRequestId } from "./request-id.js";
+import { newRetryKey } from "./request-id.js";
 
 /**
  * The signed-in user of an {@link AccountSession}.
@@ -326,7 +326,10 @@ export class AccountSession {
       const tokens = (await request()) as Tokens;
       // The current session keeps its retry key.
       if (signOuts === this.#signOuts)
-        this.#stored = { retryKey: newRequestId(), ...tokens };
+        this.#stored = {
+          retryKey: newRetryKey(tokens.access_token),
+          ...tokens,
+        };
       return userOf(tokens);
     });
   }

@@ -3,7 +3,7 @@ import { fromBase64 } from "./base64.js";
 import { typeName } from "./build-statements.js";
 import { KalamError } from "./errors.js";
 import { type HttpRequest, type RawResponse, Servers } from "./failover.js";
-import { newRequestId } from "./request-id.js";
+import { newRetryKey } from "./request-id.js";
 import { Resender } from "./resend.js";
 import { NOT_APPLIED_STATUSES, TEMPORARY_STATUSES } from "./retry-rules.js";
 import type { StatementResult } from "./types.js";
@@ -123,7 +123,6 @@ export class Http {
 
   /** Refreshes a session. If `token` is omitted, the browser sends the refresh cookie. */
   async refresh(token?: string, retryKey?: string): Promise<LoginResponse> {
-    this.#retryKey ??= newRequestId();
     return this.#signIn({
       path: "/v1/api/auth/refresh",
       token,
@@ -138,8 +137,14 @@ export class Http {
       timeoutMs: SIGN_IN_MAX_MS,
     });
     const tokens = response.json as Partial<LoginResponse> | undefined;
-    if (response.status === 200 && tokens?.access_token && tokens.refresh_token)
+    if (
+      response.status === 200 &&
+      tokens?.access_token &&
+      tokens.refresh_token
+    ) {
+      this.#retryKey ??= newRetryKey(tokens.access_token);
       return tokens as LoginResponse;
+    }
     throw responseError(response);
   }
 }
