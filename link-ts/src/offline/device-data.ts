@@ -1,5 +1,7 @@
 // Deletes offline data that no open client may be responsible for: that of an ended session, a deleted account or another user.
 // `docs/internals/offline.md` describes the keys.
+import type { SessionProvider } from "../auth.js";
+import type { OfflineStorage } from "./types.js";
 
 const PREFIX = "kalam-link:";
 const STORE = "entries";
@@ -50,6 +52,35 @@ export async function eraseUser(user: string): Promise<void> {
     tabs.postMessage(null);
     tabs.close();
   }
+}
+
+/** Applies {@link dropResults} and {@link eraseUser} to the application's own storage, from when its client has closed. */
+export async function followAfterClose(
+  session: SessionProvider,
+  storage: OfflineStorage,
+  closed: Promise<unknown>,
+): Promise<void> {
+  const [identity] = await storage.scan("outbox/identity");
+  await closed;
+  if (!identity) return;
+  const drop = async (...prefixes: string[]) => {
+    const entries = await Promise.all(prefixes.map((one) => storage.scan(one)));
+    const keys = entries.flat().map(([key]) => key);
+    // With another identity, the storage has been erased, and may belong to another user.
+    if (!(await storage.commit([identity], [], keys))) unsubscribe();
+  };
+  const check = () => {
+    if (session.isDeleted?.()) drop("").catch(logFailure);
+    else if (!session.isSignedIn())
+      drop("committed/", "index/", "result/").catch(logFailure);
+  };
+  const unsubscribe = session.onChange(check);
+  check();
+}
+
+/** Logs a failed deletion, because a closed client has no listeners for errors. */
+export function logFailure(error: unknown): void {
+  console.error("kalam-link could not delete offline data:", error);
 }
 
 /** Returns `localStorage`, unless the runtime has none or denies access to it. */

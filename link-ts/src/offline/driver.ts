@@ -16,7 +16,12 @@ import { newRequestId } from "../request-id.js";
 import { WriteAttempts } from "../resend.js";
 import type { Row } from "../types.js";
 import { WRITES_PATH } from "../write-queues.js";
-import { dropResults, storageName } from "./device-data.js";
+import {
+  dropResults,
+  followAfterClose,
+  logFailure,
+  storageName,
+} from "./device-data.js";
 import type { OfflineEvent } from "./events.js";
 import { Deferred, fullName, StoredOutbox } from "./outbox.js";
 import { decodeValues, mapCells, normalize } from "./patch-values.js";
@@ -188,6 +193,14 @@ export class OfflineDriver {
         this.#run((link) => link.forgetResults());
     };
     this.#cleanups.push(session.onChange(check));
+    const { storage } = this.#options;
+    // A session finds the IndexedDB databases of closed clients by itself.
+    if (storage)
+      followAfterClose(
+        session as SessionProvider,
+        storage,
+        this.closed.promise,
+      ).catch(logFailure);
     check();
   }
 
