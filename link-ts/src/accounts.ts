@@ -3,6 +3,7 @@
 import type { AuthProvider } from "kalam-link";
 import { AccountRoutes } from "./account-routes.js";
 import { Auth, type SessionProvider } from "./auth.js";
+import { claimsOf } from "./base64.js";
 import { guarded, type KalamError } from "./errors.js";
 import { ignoreUnauthorized, type LoginResponse } from "./http.js";
 import { dropResults, eraseUser } from "./offline/device-data.js";
@@ -81,20 +82,15 @@ export function parseLink(
     /#.*kalam_action(?:=|%3D)(signup|recover|upgrade|email)(?:&|%26)kalam_token(?:=|%3D)([\w.-]+)/.exec(
       href,
     ) ?? [];
-  try {
-    const claims = token.split(".")[1] ?? "";
-    const { email } = JSON.parse(
-      atob(claims.replaceAll("-", "+").replaceAll("_", "/")),
-    );
-    return {
+  const claims = claimsOf(token);
+  return (
+    claims && {
       token,
-      email: String(email),
+      email: String(claims.email),
       action: action as AccountLink["action"],
       needsPassword: action !== "email",
-    };
-  } catch {
-    return undefined;
-  }
+    }
+  );
 }
 
 const LOCKED_RETRY_MS = 1_000;

@@ -22,3 +22,13 @@ export function toBase64(bytes: Uint8Array): string {
     binary += String.fromCharCode(...bytes.subarray(at, at + CHUNK_BYTES));
   return btoa(binary);
 }
+
+/** Returns the unverified claims of a JWT, or `undefined` for another token. Text beyond ASCII is not decoded. */
+export function claimsOf(token = ""): Record<string, unknown> | undefined {
+  const claims = token.split(".")[1] ?? "";
+  try {
+    return JSON.parse(atob(claims.replaceAll("-", "+").replaceAll("_", "/")));
+  } catch {
+    return undefined;
+  }
+}

@@ -174,13 +174,20 @@ export class KalamClient<D = any> extends Queries<D> {
       wasReached: http.wasReached,
       batches: platform.cancelsIo
         ? undefined
-        : new StreamBatches((body) =>
-            tokens.send((token) =>
-              http.post({ path: "/v1/api/sql/batch", body, token }),
-            ),
+        : new StreamBatches((body, checkUser) =>
+            tokens.send((token) => {
+              checkUser();
+              return http.post({ path: "/v1/api/sql/batch", body, token });
+            }),
           ),
-      transact: (body, options) =>
-        this.#socketParts().transactions.run(body, options),
+      newUserCheck: () => tokens.newUserCheck(),
+      transact: (body, options) => {
+        const checkUser = tokens.newUserCheck();
+        return this.#socketParts().transactions.run((send) => {
+          checkUser();
+          return body(send);
+        }, options);
+      },
     };
     super(context);
     this.#context = context;
@@ -280,8 +287,14 @@ export class KalamClient<D = any> extends Queries<D> {
   writeWithRetry(
     sql: string,
     params: readonly unknown[],
+    checkUser: () => void,
   ): Promise<QueryAnswer> {
-    return writeWithRetry(this, sql, params);
+    return writeWithRetry(this, sql, params, checkUser);
+  }
+
+  /** @hidden Returns a function that throws if the user has changed since its first call. */
+  newUserCheck(): () => void {
+    return this.#context.newUserCheck();
   }
 
   /** Returns the start and end offset of each statement in `sql`, as the server would split it. Sends no request. */

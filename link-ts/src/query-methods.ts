@@ -81,6 +81,8 @@ export interface QueryContext {
   /** Absent if streams cannot share requests. */
   batches?: StreamBatches | undefined;
   files: FileTransfers;
+  /** Returns a function that throws if the user has changed since its first call. */
+  newUserCheck: () => () => void;
   /** Runs `body` in a new interactive transaction. It is absent inside a transaction. */
   transact?: <T>(
     body: (send: Send) => Promise<T>,
@@ -398,15 +400,19 @@ export class Queries<D = any> {
       namespace,
       batches = new StreamBatches(),
     } = this.#context;
+    const checkUser = this.#context.newUserCheck();
+    checkUser();
+    const call = { ...options, checkUser };
     const write = columnWriter(table, where as Row, column, {
       batches,
+      checkUser,
       namespace: options.namespace ?? namespace,
       signal: options.signal,
       canRetry: transact && this.#context.wasReached,
       encode: ({ sql, params }) =>
         this.#forUser(sql, toCheckedParams(params), params.length),
       run: async (sql, params, id) =>
-        count(await this.#send(send, sql, params, { ...options, ...id })),
+        count(await this.#send(send, sql, params, { ...call, ...id })),
     });
     return batches.during(() => writePieces(pieces, write, batches, options));
   }

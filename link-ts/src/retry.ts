@@ -15,11 +15,13 @@ export async function writeWithRetry(
   client: KalamClient,
   sql: string,
   params: readonly unknown[],
+  checkUser: () => void,
 ): Promise<QueryAnswer> {
-  const requestId = newRequestId();
+  checkUser();
+  const options = { requestId: newRequestId(), ordered: false, checkUser };
   for (let failures = 0; ; failures += 1) {
     try {
-      return await client.query(sql, params, { requestId, ordered: false });
+      return await client.query(sql, params, options);
     } catch (error) {
       if (!(error instanceof KalamError && error.retryable)) throw error;
     }

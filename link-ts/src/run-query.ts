@@ -38,8 +38,11 @@ export async function runQuery(
     id ? { ...options, requestId: id } : options,
   );
   const write = id && isIdempotentWrite(sql) ? new WriteAttempts() : undefined;
-  const send = (token: string | undefined) =>
-    http.post({ path: "/v1/api/sql", body, token, signal, isSentOnce, write });
+  const request = { path: "/v1/api/sql", body, signal, isSentOnce, write };
+  const send = (token: string | undefined) => {
+    options.checkUser?.();
+    return http.post({ ...request, token });
+  };
   try {
     return envelopeOf(await tokens.send(send, signal));
   } catch (error) {

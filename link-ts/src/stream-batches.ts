@@ -11,7 +11,12 @@ export interface BatchTarget {
   /** `head`, followed by the Raft group of the stream's row once the server has named it. */
   key: string;
   signal: AbortSignal | undefined;
+  /** Throws if the stream belongs to a previous user. */
+  checkUser: () => void;
 }
+
+/** Sends a batch, unless `checkUser` throws. */
+type Post = (body: string, checkUser: () => void) => Promise<RawResponse>;
 
 interface BatchRow {
   target: BatchTarget;
@@ -22,7 +27,7 @@ interface BatchRow {
 
 /** The ticks and the open batches of a client. */
 export class StreamBatches {
-  readonly #post: ((body: string) => Promise<RawResponse>) | undefined;
+  readonly #post: Post | undefined;
   /** The running timer of each interval, and the streams that wait for it. */
   readonly #ticks = new Map<
     number,
@@ -32,7 +37,7 @@ export class StreamBatches {
   #streams = 0;
 
   /** Without `post`, every append is sent alone. */
-  constructor(post?: (body: string) => Promise<RawResponse>) {
+  constructor(post?: Post) {
     this.#post = post;
   }
 
@@ -93,6 +98,9 @@ export class StreamBatches {
       rows.length > 1
         ? await this.#post?.(
             `${head.slice(0, -1)},"rows":[${rows.map(({ params }) => params)}]}`,
+            () => {
+              for (const { target } of rows) target.checkUser();
+            },
           )
         : undefined;
     if (response && response.status !== 200) throw errorOf(response);

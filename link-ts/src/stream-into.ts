@@ -48,6 +48,7 @@ interface Transport {
   batches: StreamBatches;
   namespace: string | undefined;
   signal: AbortSignal | undefined;
+  checkUser: () => void;
   /** Returns false while the URL may be wrong. It is absent inside a transaction, which any error fails. */
   canRetry: (() => boolean) | undefined;
   /** Returns the SQL and the JSON parameters, with the impersonated user. */
@@ -71,12 +72,12 @@ export function columnWriter(
   table: string,
   where: Row,
   column: string,
-  { batches, namespace, signal, canRetry, encode, run }: Transport,
+  { batches, namespace, signal, checkUser, canRetry, encode, run }: Transport,
 ): Write {
   const [sql, template = ""] = encode(appendTo(table, where, column, "", 0));
   const keyAndUser = template.slice('["",0'.length);
   const head = JSON.stringify({ sql, namespace_id: namespace });
-  const target = { head, key: head, signal };
+  const target = { head, key: head, signal, checkUser };
   let isBatched = true;
   // Reading a part of a concatenated string would copy all of it, so the new text is kept separately.
   let text = "";
@@ -92,7 +93,7 @@ export function columnWriter(
         if (count !== undefined) return count;
       } catch (error) {
         if ((error as KalamError)?.retryable) throw error;
-        // The server lacks the route, or cannot batch the statement.
+        // The server lacks the route or cannot batch the statement, or a stream of the batch belongs to a previous user.
         isBatched = false;
       }
     return run(sql, params).catch((error) => {

@@ -158,10 +158,11 @@ class Writer<T extends object> {
     transaction,
   }: InsertMutationFnParams<T, RowKey>): Promise<void> {
     const { mutations } = transaction;
+    const write = this.#writerForCurrentUser();
     const send = async () => {
       const rows = mutations.map(({ modified }) => writableColumns(modified));
       const { sql, params } = insertInto(this.#table, rows);
-      return this.#write(sql, params);
+      return (await write(`${sql}, _seq`, params)).rows();
     };
     await this.#queue.take(mutations, send, async (response) =>
       Promise.all((await response).map((row) => this.#arrival(row))),
@@ -172,6 +173,7 @@ class Writer<T extends object> {
     transaction,
   }: UpdateMutationFnParams<T, RowKey>): Promise<void> {
     const { mutations } = transaction;
+    const write = this.#writerForCurrentUser();
     const arrivals: Promise<void>[] = [];
     const send = async () => {
       for (const { original, changes } of mutations) {
@@ -189,7 +191,7 @@ class Writer<T extends object> {
           this.#keyValues(original as Row),
           set,
         );
-        const stored = await this.#write(`${sql} RETURNING *`, params);
+        const stored = (await write(`${sql} RETURNING *, _seq`, params)).rows();
         if (stored.length === 0)
           throw new KalamError({
             code: "NOT_FOUND",
@@ -208,6 +210,7 @@ class Writer<T extends object> {
     transaction,
   }: DeleteMutationFnParams<T, RowKey>): Promise<void> {
     const { mutations } = transaction;
+    const write = this.#writerForCurrentUser();
     const params: unknown[] = [];
     const filters = mutations.map(
       ({ original }) =>
@@ -215,11 +218,10 @@ class Writer<T extends object> {
     );
     const rows = `FROM ${this.#table} WHERE ${filters.join(" OR ")}`;
     const send = async () => {
-      const run = (sql: string) => this.client.writeWithRetry(sql, params);
-      const { results } = await run(`DELETE ${rows}`);
+      const { results } = await write(`DELETE ${rows}`, params);
       if (results[0]?.row_count === mutations.length) return;
       // Either another client deleted a row first or a policy protects it. The server reports neither as an error.
-      if ((await run(`SELECT 1 ${rows} LIMIT 1`)).rows().length > 0)
+      if ((await write(`SELECT 1 ${rows} LIMIT 1`, params)).rows().length > 0)
         throw new KalamError({
           code: "PERMISSION_DENIED",
           message: `a row of ${this.#table} may not be deleted`,
@@ -235,10 +237,12 @@ class Writer<T extends object> {
     );
   }
 
-  /** Runs a write and returns the stored rows, including `_seq`. */
-  async #write(sql: string, params: unknown[]): Promise<Row[]> {
-    const response = await this.client.writeWithRetry(`${sql}, _seq`, params);
-    return response.rows();
+  /** Returns the function that sends the statements of a mutation. They may wait in the queue while the user changes. */
+  #writerForCurrentUser() {
+    const checkUser = this.client.newUserCheck();
+    checkUser();
+    return (sql: string, params: unknown[]) =>
+      this.client.writeWithRetry(sql, params, checkUser);
   }
 
   /** Resolves when the live query has this version of the row or a newer one, or is known never to receive it. */

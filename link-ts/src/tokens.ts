@@ -1,5 +1,6 @@
 // Performs the steps of the core's token machine: calls the `auth` function, signs in and refreshes.
 import type { AuthKind, AuthProvider, SessionProvider } from "./auth.js";
+import { claimsOf } from "./base64.js";
 import { invalid, typeName } from "./build-statements.js";
 import { Login, TokenMachine, TokenNeed, TokenStep } from "./core.js";
 import { KalamError, unlessAborted } from "./errors.js";
@@ -30,6 +31,8 @@ export class TokenSource {
   #early: [Promise<AuthKind>, Promise<LoginResponse | undefined>] | undefined;
   /** The error of the last sign-in or refresh. */
   #error: unknown;
+  /** The subject of the last token. Unlike the machine's token, it remains while a renewal fails. */
+  #user: unknown;
 
   constructor(http: Http, auth: AuthKind | AuthProvider, cancelsIo = false) {
     this.#cancelsIo = cancelsIo;
@@ -57,6 +60,24 @@ export class TokenSource {
     if (typeof this.#auth !== "function") return;
     this.#outdated = this.#renewal;
     this.#early = undefined;
+  }
+
+  /**
+   * Returns a function that throws if the user has changed since its first call with a known user. An operation with several
+   * requests calls it before each, once the token is known, so that the operation never continues as another user.
+   */
+  newUserCheck(): () => void {
+    let user: unknown;
+    return () => {
+      user ??= this.#user;
+      if (user !== this.#user)
+        throw new KalamError({
+          code: "INVALID_CREDENTIALS",
+          message: "the user who started the operation is no longer signed in",
+          outcome: "unknown",
+          retryable: false,
+        });
+    };
   }
 
   /** Starts the first sign-in, so that it overlaps with loading the core. */
@@ -166,7 +187,10 @@ export class TokenSource {
       }
       session = undefined;
     }
-    if (step === TokenStep.Ready) return machine.token();
+    if (step === TokenStep.Ready) {
+      this.#user = claimsOf(machine.token())?.sub;
+      return machine.token();
+    }
     if (step === TokenStep.RequestFailed) throw this.#error;
     throw new KalamError(
       step === TokenStep.Expired

@@ -143,6 +143,8 @@ export interface QueryOptions {
    * {@link KalamClient.sync}.
    */
   sync?: boolean;
+  /** @internal Throws if an unordered request must not be sent as the current user. */
+  checkUser?: () => void;
 }
 
 /**

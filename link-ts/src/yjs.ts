@@ -80,6 +80,8 @@ export class YjsProvider {
   readonly #table: string;
   readonly #docId: string;
   readonly #updates: LiveQuery<UpdateRow>;
+  /** Keeps the document of one user from being merged with the rows of the next. */
+  readonly #checkUser: () => void;
   readonly #listeners = new Set<(error: KalamError) => void>();
   readonly #stop = new AbortController();
   #presence: Presence | undefined;
@@ -105,6 +107,7 @@ export class YjsProvider {
     this.#client = client;
     this.#table = checkTableName(table);
     this.#docId = docId;
+    this.#checkUser = client.newUserCheck();
     const { signal } = this.#stop;
     const optimistic = {
       table,
@@ -119,6 +122,11 @@ export class YjsProvider {
       },
     );
     this.#updates.onEdits((edits, status) => {
+      try {
+        if (status === "live" || edits.length > 0) this.#checkUser();
+      } catch (error) {
+        return this.#fail(error as KalamError);
+      }
       const rows = edits.flatMap((edit) =>
         edit.kind === "reset"
           ? edit.rows
@@ -274,7 +282,11 @@ export class YjsProvider {
   #write(update: Uint8Array): Promise<unknown> {
     this.#inFlight.add(update);
     return this.#client
-      .writeWithRetry(this.#insert, [this.#docId, newUuid(), update])
+      .writeWithRetry(
+        this.#insert,
+        [this.#docId, newUuid(), update],
+        this.#checkUser,
+      )
       .finally(() => this.#inFlight.delete(update));
   }
 
