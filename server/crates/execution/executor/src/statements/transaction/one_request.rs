@@ -185,11 +185,14 @@ async fn run_in_schema_block(
     }
     let (mut results, mut result_budget) = (Vec::with_capacity(steps.len()), env.result_budget);
     for (index, step) in steps.iter().enumerate() {
-        let env = StatementEnv {
-            result_budget,
-            ..step.env.clone()
+        let step = Step {
+            env: StatementEnv {
+                result_budget,
+                ..step.env.clone()
+            },
+            ..*step
         };
-        let ran = block.run(&Step { env, ..*step }, cache).await;
+        let ran = block.run(&step, cache).await;
         let result = match ran {
             Ok(result) => result,
             Err(error) => {
