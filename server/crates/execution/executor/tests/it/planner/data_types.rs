@@ -221,7 +221,7 @@ async fn casts_to_json_and_uuid_validate_their_input() {
     let db = table_with_every_type().await;
     let root = caller("root", Role::System);
     for data_type in ["JSON", "UUID"] {
-        let sql = format!("SELECT max(CAST(x AS {data_type})) FROM t.all");
+        let sql = format!("SELECT count(CAST(x AS {data_type})) FROM t.all");
         let error = db.error(&root, &sql).await;
         let expected = format!("'héllo' is not a valid {data_type}");
         assert_eq!(
