@@ -122,7 +122,7 @@ async fn parameters_and_columns_have_their_declared_types() {
         ),
         ("SELECT coalesce(note::JSON, '{}') FROM a", " -> JSON"),
         (
-            "SELECT max(coalesce(note::JSON, '{}')) FROM a GROUP BY ROLLUP (name)",
+            "SELECT any_value(coalesce(note::JSON, '{}')) FROM a GROUP BY ROLLUP (name)",
             " -> JSON?",
         ),
         ("SELECT round($1, 2)", "parameter $1: its type is not known"),
