@@ -50,7 +50,7 @@ pub fn expand_array_params(sql: &str, params: &[Json]) -> Result<Option<Expanded
     if code.iter().copied().filter_map(parameter_number).max() != Some(params.len()) {
         return Ok(None);
     }
-    match typed_uses::rewrite(sql, params, &starts, &code) {
+    match typed_uses::rewrite(sql, params, &starts, &code)? {
         Some(typed) => Ok(ExpandedSql::of_comparisons(&typed.sql, &typed.params)?.or(Some(typed))),
         None => expand_comparisons(sql, params, &starts, &code),
     }

@@ -8,6 +8,7 @@ use kalam_link_core::statements::parameter_number;
 use serde_json::Value as Json;
 
 use super::ExpandedSql;
+use crate::error::Error;
 
 const BYTES_TYPES: &str = "bytea bytes binary blob";
 
@@ -16,8 +17,8 @@ const BYTES_FUNCTIONS: &str =
     "md5 sha224 sha256 sha384 sha512 digest encode convert_from length octet_length bit_length";
 
 /// The functions that embed their arguments in a document.
-const JSON_FUNCTIONS: &str =
-    "to_json to_jsonb json_build_array jsonb_build_array json_build_object jsonb_build_object";
+const JSON_FUNCTIONS: &str = "to_json to_jsonb array_to_json \
+    json_build_array jsonb_build_array json_build_object jsonb_build_object";
 
 /// Returns whether `sql` may call one of the [`JSON_FUNCTIONS`]. It spares an ordinary write of an object the lexer.
 pub(super) fn may_build_json(sql: &str) -> bool {
@@ -32,7 +33,7 @@ pub(super) fn rewrite(
     params: &[Json],
     starts: &[usize],
     code: &[&str],
-) -> Option<ExpandedSql> {
+) -> Result<Option<ExpandedSql>, Error> {
     let (mut rewritten, mut copied, mut added) = (String::new(), 0, Vec::new());
     // The number of the added parameter with the hexadecimal digits, keyed by the number of the original.
     let mut hex_numbers: BTreeMap<usize, Option<usize>> = BTreeMap::new();
@@ -55,13 +56,17 @@ pub(super) fn rewrite(
         let is_argument = matches!(before, "(" | ",") && matches!(after, [")" | ",", ..]);
         let is_passed_to =
             |names: &str| is_argument && calls.last().is_some_and(|call| is_among(call, names));
-        let replacement = if is_cast_to_bytes(before, after)
-            || (before == "(" && is_passed_to(BYTES_FUNCTIONS))
-        {
+        let is_cast = is_cast_to_bytes(before, after);
+        let replacement = if is_cast || (before == "(" && is_passed_to(BYTES_FUNCTIONS)) {
             let hex_number = hex_numbers.entry(number).or_insert_with(|| {
                 added.push(hex_digits(value)?);
                 Some(params.len() + added.len())
             });
+            if is_cast && value.is_array() && hex_number.is_none() {
+                return Err(Error::argument(format!(
+                    "parameter ${number}: an array that is cast to BYTES must contain only integers from 0 to 255"
+                )));
+            }
             hex_number.map(|hex_number| format!("decode(${hex_number}, 'hex')"))
         } else {
             is_passed_to(JSON_FUNCTIONS).then(|| format!("${number}::json"))
@@ -73,11 +78,11 @@ pub(super) fn rewrite(
             copied = starts[at] + code[at].len();
         }
     }
-    (copied > 0).then(|| ExpandedSql {
+    Ok((copied > 0).then(|| ExpandedSql {
         sql: rewritten + &sql[copied..],
         params: params.iter().cloned().chain(added).collect(),
         elements: BTreeMap::new(),
-    })
+    }))
 }
 
 /// Returns whether the pieces around a parameter cast it to BYTES, and not to an array of BYTES.
