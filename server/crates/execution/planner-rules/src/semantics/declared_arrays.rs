@@ -186,12 +186,19 @@ impl ExprPlanner for DeclaredArrays {
 }
 
 /// Restores a type such as UUID, which the elements lose in `unnest`. DataFusion puts a projection above each `unnest`.
+/// Rejects elements that are arrays, because PostgreSQL returns the elements of all dimensions.
 pub(super) fn type_unnested_elements(plan: LogicalPlan) -> Result<LogicalPlan> {
     let mut fields = HashMap::new();
     if let LogicalPlan::Projection(projection) = &plan
         && let LogicalPlan::Unnest(unnest) = &*projection.input
     {
         for (index, list) in &unnest.list_type_columns {
+            let output = (unnest.schema).field_with_unqualified_name(&list.output_column.name);
+            if output.is_ok_and(|field| matches!(field.data_type(), ArrowType::List(_))) {
+                return not_impl_err!(
+                    "unnest of an array with several dimensions is not supported: write unnest(flatten(array))"
+                );
+            }
             if let Some(element) = element_in(unnest.input.schema().field(*index))
                 && element != wire_type_of(&arrow_type(element.data_type)).into()
             {
