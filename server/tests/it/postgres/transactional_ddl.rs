@@ -167,12 +167,14 @@ async fn a_serializable_schema_transaction_locks_the_table_of_all_users() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lock_table_takes_the_write_lock() {
     let (node, mut holder) = start(SETUP).await;
-    holder
-        .ok("BEGIN MIGRATION; LOCK TABLE t IN ACCESS EXCLUSIVE MODE")
-        .await;
     let mut other = PgClient::open(&node, "root").await;
-    let delete = "SET lock_timeout = 50; DELETE FROM t WHERE id = 1";
-    assert_eq!(other.code(delete).await, "55P03");
+    for begin in ["BEGIN MIGRATION", "BEGIN"] {
+        let lock = format!("{begin}; LOCK TABLE t IN ACCESS EXCLUSIVE MODE");
+        holder.ok(&lock).await;
+        let delete = "SET lock_timeout = 50; DELETE FROM t WHERE id = 1";
+        assert_eq!(other.code(delete).await, "55P03", "{begin}");
+        holder.ok("ROLLBACK").await;
+    }
     node.stop().await;
 }
 

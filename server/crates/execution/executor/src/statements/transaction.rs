@@ -26,7 +26,7 @@ use kalam_query_runtime::error::transaction::TransactionError;
 use kalam_query_runtime::output::result::StatementResult;
 use kalam_query_runtime::{Error, OutputMemory};
 use kalam_sql::parse::transaction::{
-    AccessMode, IsolationLevel, TransactionControl, TransactionModes,
+    AccessMode, IsolationLevel, SchemaControl, TransactionControl, TransactionModes,
 };
 use kalam_sql::statement::Statement;
 use kalam_store::LastSeqs;
@@ -223,6 +223,12 @@ impl Transaction {
         self.steps += 1;
         step.env.result_budget.check(0, 0)?;
         match step.statement {
+            // Alembic and Django migrations lock a table before their first DDL statement. A read-only dump must not block writers.
+            Statement::TransactionControl(TransactionControl::Schema(
+                SchemaControl::LockTables(_),
+            )) if step.env.caller.role.is_admin() && self.access != AccessMode::ReadOnly => {
+                return Err(TransactionError::NeedsSchemaTransaction.into());
+            }
             Statement::TransactionControl(control) => {
                 let message = self.control(control)?;
                 return Ok(StepResult::Finished(step.env.message(message)));

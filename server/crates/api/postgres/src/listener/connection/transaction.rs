@@ -7,7 +7,9 @@ use std::borrow::Cow;
 
 use kalam_executor::{Executor, Session};
 use kalam_model::Timestamp;
-use kalam_sql::parse::transaction::{AccessMode, TransactionControl, TransactionModes};
+use kalam_sql::parse::transaction::{
+    AccessMode, SchemaControl, TransactionControl, TransactionModes,
+};
 
 use super::Connection;
 use super::call_executor::Unit;
@@ -186,6 +188,13 @@ impl Connection {
                         control.keywords()
                     ),
                 ));
+            }
+            // The executor's transaction does not know the connection's access mode.
+            TransactionControl::Schema(SchemaControl::LockTables(_))
+                if self.settings.is_read_only() =>
+            {
+                return Err(Error::unsupported("LOCK TABLE in a read-only transaction")
+                    .with_hint("use REPEATABLE READ for a consistent snapshot"));
             }
             TransactionControl::Schema(_) => {
                 self.call(&request, Unit::Transaction).await?;
