@@ -251,3 +251,18 @@ async fn stored_failures_quote_no_values_and_services_see_no_names() {
     assert!(!jobs.contains("root") && !jobs.contains("UPDATE"), "{jobs}");
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_hint_for_a_service_names_only_what_a_service_may_run() {
+    let node = TestNode::start().await;
+    node.create_user("ann", "user").await;
+    node.create_user("worker", "service").await;
+    node.sql_ok("root", "CREATE USER TABLE notes (id INT PRIMARY KEY)")
+        .await;
+    node.sql_ok("ann", "INSERT INTO notes VALUES (1)").await;
+    let response = node.sql("worker", "DELETE FROM notes").await;
+    let hint = response["error"]["hint"].as_str().unwrap();
+    assert!(hint.contains("EXECUTE AS USER"), "{hint}");
+    assert!(!hint.contains("ALL USERS"), "{hint}");
+    node.stop().await;
+}

@@ -8,9 +8,8 @@ mod missing_functions;
 pub mod transaction;
 
 use kalam_backup::UserDataError;
-use kalam_link_core::ErrorCode;
 use kalam_link_core::diagnostics::ErrorKind;
-use kalam_link_core::quote;
+use kalam_link_core::{ErrorCode, Role, quote};
 use kalam_model::topic::TopicRejection;
 use kalam_model::{
     AllUsersJob, ConstraintKind, MemberId, NameError, ServerError, TableDef, TableId,
@@ -255,7 +254,7 @@ pub enum Error {
     #[error(
         "other accounts have rows in the per-user table `{table}`, and this statement would use only yours"
     )]
-    OtherUsersRows { table: String },
+    OtherUsersRows { table: String, role: Role },
 
     // Planning and limits.
     #[error("{what} is not supported")]
@@ -643,7 +642,10 @@ impl Error {
             }
             Self::Conflict => Some("try again".to_owned()),
             Self::ResultChanged => Some("run the whole transaction again".to_owned()),
-            Self::OtherUsersRows { table } => Some(format!(
+            Self::OtherUsersRows { role: Role::Service, .. } => Some(
+                "run it for each user with EXECUTE AS USER 'name' (…); for the service's own rows, give the service's name".to_owned(),
+            ),
+            Self::OtherUsersRows { table, .. } => Some(format!(
                 "read all rows from all_users('{table}'); to change a per-user table for everyone, use EXECUTE FOR ALL USERS (…), or a statement of its own with kalam.user_rows = 'all'; for your own rows, \
                  use EXECUTE AS USER, or ALTER USER … SET kalam.user_rows = 'own'"
             )),

@@ -46,6 +46,7 @@ pub(crate) fn check(
         if has_other_owner(env, &id, |_| true)? {
             return Err(Error::OtherUsersRows {
                 table: id.to_string(),
+                role: env.caller.role,
             });
         }
     }
@@ -84,6 +85,7 @@ fn check_backfill_query(env: &StatementEnv<'_>, prepared: &Prepared) -> Result<(
         {
             return Err(Error::OtherUsersRows {
                 table: id.to_string(),
+                role: env.caller.role,
             });
         }
     }
@@ -124,6 +126,7 @@ fn check_service_write(
         if has_other_owner(env, &id, |owner| env.caller.may_impersonate(owner))? {
             return Err(Error::OtherUsersRows {
                 table: id.to_string(),
+                role: env.caller.role,
             });
         }
     }
@@ -151,6 +154,7 @@ pub(crate) fn check_key_exemption(env: &StatementEnv<'_>, table: &TableDef) -> R
     if !is_exempt && has_other_owner(env, &table.id, |_| true)? {
         return Err(Error::OtherUsersRows {
             table: table.id.to_string(),
+            role: env.caller.role,
         });
     }
     Ok(())
@@ -235,6 +239,7 @@ pub(crate) async fn check_keys(
     if is_missing {
         return Err(Error::OtherUsersRows {
             table: table.id.to_string(),
+            role: env.caller.role,
         });
     }
     Ok(())
