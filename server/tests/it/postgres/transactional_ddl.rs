@@ -165,6 +165,20 @@ async fn a_serializable_schema_transaction_locks_the_table_of_all_users() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lock_table_follows_the_search_path() {
+    let (node, mut holder) = start(SETUP).await;
+    let setup = "CREATE SCHEMA app; CREATE SHARED TABLE app.t (id INT PRIMARY KEY)";
+    node.sql_ok("root", setup).await;
+    holder.ok("SET search_path = app").await;
+    holder.ok("BEGIN; LOCK TABLE t").await;
+    let mut other = PgClient::open(&node, "root").await;
+    other.ok("SET lock_timeout = 50").await;
+    other.ok("DELETE FROM t WHERE id = 1").await;
+    assert_eq!(other.code("INSERT INTO app.t VALUES (1)").await, "55P03");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lock_table_takes_the_write_lock() {
     let (node, mut holder) = start(SETUP).await;
     let mut other = PgClient::open(&node, "root").await;

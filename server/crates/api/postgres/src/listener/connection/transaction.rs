@@ -197,6 +197,8 @@ impl Connection {
                     .with_hint("use REPEATABLE READ for a consistent snapshot"));
             }
             TransactionControl::Schema(_) => {
+                // The names in LOCK TABLE depend on `search_path`.
+                let request = self.request(sql.to_owned(), Vec::new());
                 self.call(&request, Unit::Transaction).await?;
             }
             TransactionControl::Savepoint(name) => {
