@@ -179,6 +179,18 @@ async fn lock_table_follows_the_search_path() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lock_table_has_the_permissions_of_the_role() {
+    let (node, mut holder) = start(SETUP).await;
+    node.create_user("ann", "user").await;
+    for begin in ["BEGIN MIGRATION", "BEGIN"] {
+        holder.ok(&format!("{begin}; SET LOCAL ROLE ann")).await;
+        assert_eq!(holder.code("LOCK TABLE t").await, "42501", "{begin}");
+        holder.ok("ROLLBACK").await;
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lock_table_takes_the_write_lock() {
     let (node, mut holder) = start(SETUP).await;
     let mut other = PgClient::open(&node, "root").await;

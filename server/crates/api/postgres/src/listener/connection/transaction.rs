@@ -196,7 +196,16 @@ impl Connection {
                 return Err(Error::unsupported("LOCK TABLE in a read-only transaction")
                     .with_hint("use REPEATABLE READ for a consistent snapshot"));
             }
-            TransactionControl::Schema(_) => {
+            TransactionControl::Schema(schema_control) => {
+                // The executor sees only the authenticated account, because EXECUTE AS cannot enclose LOCK TABLE.
+                if matches!(schema_control, SchemaControl::LockTables(_))
+                    && self.role().is_some()
+                    && !self.effective_caller(&[]).await?.role.is_admin()
+                {
+                    let message = "permission denied: LOCK TABLE needs the role dba";
+                    return Err(Error::new(sqlstate::INSUFFICIENT_PRIVILEGE, message)
+                        .with_hint("lock the table before SET ROLE"));
+                }
                 // The names in LOCK TABLE depend on `search_path`.
                 let request = self.request(sql.to_owned(), Vec::new());
                 self.call(&request, Unit::Transaction).await?;
