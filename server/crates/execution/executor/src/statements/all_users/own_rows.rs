@@ -1,7 +1,7 @@
 //! Rejects an administrator's statement that would silently skip the other accounts' rows of a per-user table.
 //!
 //! Every statement is scoped to its caller, but an administrator's backfill, cleanup or export is usually meant for everyone.
-//! So is the UPDATE, DELETE or TRUNCATE of a service that may impersonate users.
+//! So is the write of a service that may impersonate users.
 //! `notice` covers the queries whose results can carry a notice.
 
 use std::collections::BTreeSet;
@@ -103,14 +103,13 @@ fn has_new_column(table: &Table) -> bool {
             .is_some_and(|earlier| earlier < count)
 }
 
-/// Rejects a service's UPDATE, DELETE or TRUNCATE if its target or a table that it reads would lack the rows of accounts that
-/// the service may impersonate.
+/// Rejects a service's write if one of its [`per_user_tables`] would lack the rows of accounts that the service may impersonate.
 fn check_service_write(
     env: &StatementEnv<'_>,
     prepared: &Prepared,
     statement: &Statement,
 ) -> Result<(), Error> {
-    if !changes_existing_rows(statement) || has_scope(env) || env.caller.is_definer() {
+    if statement.as_write().is_none() || has_scope(env) || env.caller.is_definer() {
         return Ok(());
     }
     let catalog = env.catalog();
@@ -131,14 +130,6 @@ fn check_service_write(
         }
     }
     Ok(())
-}
-
-fn changes_existing_rows(statement: &Statement) -> bool {
-    match statement.as_write() {
-        Some(Write::Update(_) | Write::Delete(_) | Write::Truncate(_)) => true,
-        Some(Write::Ctes(writes)) => (writes.parts.iter()).any(changes_existing_rows),
-        Some(Write::Insert(_) | Write::Call(_)) | None => false,
-    }
 }
 
 /// Like [`check`], for any UPDATE or DELETE of a per-user table. A key does not show whose row a migration means, or a
