@@ -268,7 +268,7 @@ const ARRAY_BYTES_MAX = 65_536;
 
 /** Matches a parameter in a cast to BYTES or in a function of bytes, where the server would read base64 as text. */
 const BYTES_WITHOUT_COLUMN =
-  /\$\d+\s*(::|as\s)\s*(bytea|bytes|binary|blob)\b|(md5|sha\d+|digest|encode|convert_from|length)\s*\(\s*\$\d/i;
+  /\$\d+[\s)]*(::|as\s)\s*(bytea|bytes|binary|blob)\b|(md5|sha\d+|digest|encode|convert_from|length)\s*\([\s(]*\$\d/i;
 
 /** Copies the parameters of a request, for {@link toParams}. Large binary data is sent as base64, which is a third of the size of an array. */
 export function toCells(params: readonly unknown[], sql = ""): unknown[] {
@@ -280,7 +280,8 @@ export function toCells(params: readonly unknown[], sql = ""): unknown[] {
   );
 }
 
-const JSON_BUILDER = /\b(to_jsonb?|jsonb?_build_(array|object))\s*\(/i;
+const JSON_BUILDER =
+  /\b(to_jsonb?|jsonb?_(build_array|build_object|agg|object_agg))\s*\(/i;
 
 /** Matches quoted text and comments, an opening bracket with its function, a closing bracket, or the last operand of an argument. */
 const CALL_PART =

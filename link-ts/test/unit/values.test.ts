@@ -144,7 +144,13 @@ test("a value without data is rejected", () => {
 test("large bytes are base64 only where a column gives them their type", () => {
   const params = [new Uint8Array(70_000)];
   expect(toParams(params, "INSERT INTO t VALUES ($1)")).toMatch(/^\["AAAA/);
-  for (const use of ["$1::bytea", "CAST($1 AS BYTES)", "sha256( $1 )"])
+  for (const use of [
+    "$1::bytea",
+    "($1)::bytea",
+    "CAST($1 AS BYTES)",
+    "sha256( $1 )",
+    "sha256(($1))",
+  ])
     expect(toParams(params, `SELECT ${use}`)).toMatch(/^\[\[0,0,/);
 });
 

@@ -42,7 +42,7 @@ struct ArrayComparison<'a> {
 pub fn expand_array_params(sql: &str, params: &[Json]) -> Result<Option<ExpandedSql>, Error> {
     let is_array = |param: &Json| param.is_array() || exponent_array_text(param).is_some();
     let may_expand = params.iter().any(is_array)
-        || (params.iter().any(Json::is_object) && typed_uses::may_build_json(sql));
+        || (params.iter().any(Json::is_object) && typed_uses::may_type_object(sql));
     if !may_expand {
         return Ok(None);
     }

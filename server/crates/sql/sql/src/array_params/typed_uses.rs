@@ -18,12 +18,20 @@ const BYTES_FUNCTIONS: &str =
 
 /// The functions that embed their arguments in a document.
 const JSON_FUNCTIONS: &str = "to_json to_jsonb array_to_json \
-    json_build_array jsonb_build_array json_build_object jsonb_build_object";
+    json_build_array jsonb_build_array json_build_object jsonb_build_object \
+    json_agg jsonb_agg json_object_agg jsonb_object_agg";
 
-/// Returns whether `sql` may call one of the [`JSON_FUNCTIONS`]. It spares an ordinary write of an object the lexer.
-pub(super) fn may_build_json(sql: &str) -> bool {
-    (sql.as_bytes().windows("to_json".len()))
-        .any(|part| part.eq_ignore_ascii_case(b"to_json") || part.eq_ignore_ascii_case(b"_build_"))
+/// The keywords that an expression can follow. A bracket after any other word belongs to a call or a list.
+const KEYWORDS: &str =
+    "select distinct case when then else where having on and or not between by returning";
+
+/// Returns whether `sql` may name one of the [`JSON_FUNCTIONS`] or [`BYTES_TYPES`]. It spares an ordinary write of an object
+/// the lexer.
+pub(super) fn may_type_object(sql: &str) -> bool {
+    let sql = sql.to_ascii_lowercase();
+    (BYTES_TYPES.split(' '))
+        .chain(["to_json", "_build_", "_agg"])
+        .any(|part| sql.contains(part))
 }
 
 /// Returns the request with each such use rewritten, or `None` if it has none. `code` has the pieces of `sql`, which begin
@@ -49,22 +57,28 @@ pub(super) fn rewrite(
         let Some(number @ 1..) = parameter_number(code[at]) else {
             continue;
         };
-        let (before, after, value) = (code[at - 1], &code[at + 1..], &params[number - 1]);
+        let value = &params[number - 1];
         if !value.is_array() && !value.is_object() {
             continue;
         }
-        let is_argument = matches!(before, "(" | ",") && matches!(after, [")" | ",", ..]);
+        let depth = redundant_brackets(code, at);
+        let (before, after) = (code[at - depth - 1], &code[at + depth + 1..]);
+        let is_argument = is_among(before, "( , distinct")
+            && after
+                .first()
+                .is_some_and(|next| is_among(next, ") , order"));
+        let call = calls.iter().rev().nth(depth);
         let is_passed_to =
-            |names: &str| is_argument && calls.last().is_some_and(|call| is_among(call, names));
+            |names: &str| is_argument && call.is_some_and(|call| is_among(call, names));
         let is_cast = is_cast_to_bytes(before, after);
         let replacement = if is_cast || (before == "(" && is_passed_to(BYTES_FUNCTIONS)) {
             let hex_number = hex_numbers.entry(number).or_insert_with(|| {
                 added.push(hex_digits(value)?);
                 Some(params.len() + added.len())
             });
-            if is_cast && value.is_array() && hex_number.is_none() {
+            if is_cast && hex_number.is_none() {
                 return Err(Error::argument(format!(
-                    "parameter ${number}: an array that is cast to BYTES must contain only integers from 0 to 255"
+                    "parameter ${number}: only a string or an array of integers from 0 to 255 can be cast to BYTES"
                 )));
             }
             hex_number.map(|hex_number| format!("decode(${hex_number}, 'hex')"))
@@ -83,6 +97,18 @@ pub(super) fn rewrite(
         params: params.iter().cloned().chain(added).collect(),
         elements: BTreeMap::new(),
     }))
+}
+
+/// Returns how many pairs of brackets enclose only the piece at `at`, apart from the brackets of a call or a list.
+fn redundant_brackets(code: &[&str], at: usize) -> usize {
+    let is_name = |piece: &str| {
+        piece.ends_with(|last: char| last.is_alphanumeric() || matches!(last, '_' | '"'))
+            && !is_among(piece, KEYWORDS)
+    };
+    (code[..at].windows(2).rev())
+        .zip(&code[at + 1..])
+        .take_while(|(before, after)| before[1] == "(" && **after == ")" && !is_name(before[0]))
+        .count()
 }
 
 /// Returns whether the pieces around a parameter cast it to BYTES, and not to an array of BYTES.
