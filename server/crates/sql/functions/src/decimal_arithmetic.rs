@@ -329,16 +329,21 @@ pub fn fits_double(number: Decimal) -> bool {
         || format!("{:e}", to_double(number)).parse() == Ok(number)
 }
 
-/// Parses a numeric literal as a decimal. Returns `None` if the literal is a DOUBLE: it has more than 38 digits, or it
-/// has an exponent and fits into a DOUBLE but not into DECIMAL(38,18). Decimal arithmetic on a number of that magnitude, as in
-/// `1e30 / 3` or `n * 1e-30`, would overflow or be rounded to 0.
+/// Parses a numeric literal as a decimal. Returns `None` if the literal is a DOUBLE: it has more than 38 digits, or it has an
+/// exponent, is very small or large, and a DOUBLE can represent it. Decimal arithmetic on a number of that magnitude, as in
+/// `1e30 / 3` or `1e-9 / 3e9`, would overflow or lose digits.
 #[must_use]
 pub fn literal(written: &str) -> Option<Decimal> {
-    let number = written.parse().ok()?;
+    const MODERATE_SCALE_MAX: u8 = 6;
+    let number: Decimal = written.parse().ok()?;
     let digits = PrecisionScale::of(number);
-    let is_moderate = digits.scale <= ROUNDED_SCALE_MIN
+    let is_moderate = digits.scale <= MODERATE_SCALE_MAX
         && digits.integer_digits() <= PRECISION_MAX - ROUNDED_SCALE_MIN;
-    (!written.contains(['e', 'E']) || is_moderate || !fits_double(number)).then_some(number)
+    // `%.17g` prints a DOUBLE with digits that a round trip does not keep.
+    let is_printed_double =
+        digits.scale > ROUNDED_SCALE_MIN && number.unscaled().unsigned_abs() < 10_u128.pow(17);
+    let is_double = !is_moderate && (is_printed_double || fits_double(number));
+    (!written.contains(['e', 'E']) || !is_double).then_some(number)
 }
 
 /// Parses a string such as `1e3`, which Arrow cannot cast to a decimal. Returns `None` for any other string.

@@ -64,10 +64,6 @@ pub static EXACT_DIGITS: Function = Function::new("exact_digits", &[Any], TEXT, 
 pub static REJECT_ROUNDING: Function =
     Function::new("reject_rounding", &[Any], LIKE_FIRST, reject_rounding);
 
-/// The step before a cast of a float to NUMERIC without a precision, which fails if that cast would keep none of its digits.
-pub static REJECT_UNDERFLOW: Function =
-    Function::new("reject_underflow", &[Any], LIKE_FIRST, reject_underflow);
-
 /// The step before a cast of JSON to an integer, which rounds a number. The cast rejects any other value.
 pub static ROUND_JSON: Function = Function::new("round_json", &[Text], TEXT, |call| {
     let json = call.text(0)?;
@@ -101,17 +97,6 @@ fn reject_rounding<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
     if is_rounded {
         return Err(Error::argument(format!(
             "a cast to NUMERIC would round a value to {DECIMAL_SCALE_DEFAULT} decimal places: declare a scale, as in NUMERIC(38,18)"
-        )));
-    }
-    Ok(call.arguments[0].clone())
-}
-
-fn reject_underflow<'a>(call: &Call<'a>) -> Result<Datum<'a>, Error> {
-    const HALF_UNIT: f64 = 0.5 / 10_u64.pow(DECIMAL_SCALE_DEFAULT as u32) as f64;
-    let number = call.double(0)?;
-    if number != 0.0 && number.abs() < HALF_UNIT {
-        return Err(Error::argument(format!(
-            "a cast to NUMERIC would round {number:e} to 0: declare a scale, as in NUMERIC(38,18)"
         )));
     }
     Ok(call.arguments[0].clone())

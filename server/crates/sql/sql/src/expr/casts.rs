@@ -16,7 +16,7 @@ use super::session_zone::before_cast;
 use super::shared_call::SharedCall;
 use super::{Node, OnFailure, Ty, TypedNode};
 use crate::error::Error;
-use crate::functions::casts::{REJECT_ROUNDING, REJECT_UNDERFLOW, ROUND_JSON, TO_DECIMAL};
+use crate::functions::casts::{REJECT_ROUNDING, ROUND_JSON, TO_DECIMAL};
 use crate::functions::named;
 use crate::functions::operators::TO_INTERVAL;
 use crate::functions::syntax::{rewritten_call, string_literal};
@@ -116,19 +116,19 @@ impl Compiler<'_> {
         Ok(cast_to(input, target, on_failure, ast)?.with_rounded_time(is_time))
     }
 
-    /// Rejects a string that a cast to NUMERIC would round, and a float that it would round to 0. An exact cast rounds no float.
+    /// Rejects a string that a cast to NUMERIC would round, and also a float if the cast is exact.
     fn with_rounding_check(&self, input: TypedNode, ast: &ast::Expr) -> Result<TypedNode, Error> {
-        let check = match input.ty {
-            Ty::Known(DataType::Text | DataType::Json) => &REJECT_ROUNDING,
+        let is_checked = match input.ty {
+            Ty::Known(DataType::Text | DataType::Json) => true,
             Ty::Known(DataType::Float | DataType::Double) => {
-                match self.exact_casts.contains(ast) && input.reads_row() {
-                    true => &REJECT_ROUNDING,
-                    false => &REJECT_UNDERFLOW,
-                }
+                self.exact_casts.contains(ast) && input.reads_row()
             }
-            _ => return Ok(input),
+            _ => false,
         };
-        SharedCall::new(check).with_arguments(vec![input], ast)
+        if is_checked {
+            return SharedCall::new(&REJECT_ROUNDING).with_arguments(vec![input], ast);
+        }
+        Ok(input)
     }
 
     /// Converts the string literals among operands that are compared with BYTES or with a DATE.

@@ -18,7 +18,7 @@ use kalam_sql::Zone;
 use kalam_sql::decimal_arithmetic::{Arithmetic, decimal_for_places, fits_double};
 use kalam_sql::expr_tree::Origin;
 use kalam_sql::functions;
-use kalam_sql::functions::casts::{REJECT_ROUNDING, REJECT_UNDERFLOW, ROUND_JSON};
+use kalam_sql::functions::casts::{REJECT_ROUNDING, ROUND_JSON};
 use kalam_sql::functions::is_fractional_in_postgres;
 
 use super::common_types::{
@@ -81,7 +81,7 @@ impl<'a> ExprScope<'a> {
         })?;
         cancellation::check()?;
         let mut expr = resolved.data;
-        check_rounding(&mut expr, &mut parts);
+        check_rounding(&mut expr, &mut parts, &self.schema);
         if let Expr::InList(test) = &mut expr
             && parts[0].data_type == ArrowType::Float32
         {
@@ -400,19 +400,16 @@ fn as_operator(mut expr: Expr) -> Expr {
     expr
 }
 
-/// Makes a cast to NUMERIC fail instead of rounding a string, or of rounding a float to 0. The first argument of `round` and
-/// `trunc` is exempt, and keeps the places that they need.
-fn check_rounding(expr: &mut Expr, parts: &mut [TypeInfo]) {
+/// Makes a cast of a string to NUMERIC fail instead of rounding. As the first argument of `round` or `trunc`, a cast of a string or
+/// a float instead keeps the places that they need.
+fn check_rounding(expr: &mut Expr, parts: &mut [TypeInfo], schema: &DFSchema) {
     match expr {
         Expr::Cast(Cast { expr: input, field })
-            if field.name() == UNCONSTRAINED_DECIMAL && input.as_literal().is_none() =>
+            if field.name() == UNCONSTRAINED_DECIMAL
+                && parts[0].data_type.is_string()
+                && input.as_literal().is_none() =>
         {
-            let check = match &parts[0].data_type {
-                own if own.is_string() => &REJECT_ROUNDING,
-                own if own.is_floating() => &REJECT_UNDERFLOW,
-                _ => return,
-            };
-            **input = shared::scalar_function(check).call(vec![take(input)]);
+            **input = shared::scalar_function(&REJECT_ROUNDING).call(vec![take(input)]);
         }
         Expr::ScalarFunction(call) if matches!(call.name(), "round" | "trunc") => {
             let wider = match call.args.get(1).and_then(Expr::as_literal) {
@@ -420,12 +417,19 @@ fn check_rounding(expr: &mut Expr, parts: &mut [TypeInfo]) {
                 _ => None,
             };
             if let Some(Expr::Cast(cast)) = call.args.first_mut()
-                && let Expr::ScalarFunction(check) = &mut *cast.expr
-                && [REJECT_ROUNDING.name(), REJECT_UNDERFLOW.name()].contains(&check.name())
+                && cast.field.name() == UNCONSTRAINED_DECIMAL
+                && cast.expr.as_literal().is_none()
             {
-                let input = take(&mut check.args[0]);
-                *cast.expr = input;
-                if let Some(wider) = wider {
+                let mut is_rounded =
+                    (cast.expr.get_type(schema)).is_ok_and(|own| own.is_floating());
+                if let Expr::ScalarFunction(check) = &mut *cast.expr
+                    && check.name() == REJECT_ROUNDING.name()
+                {
+                    let input = take(&mut check.args[0]);
+                    *cast.expr = input;
+                    is_rounded = true;
+                }
+                if is_rounded && let Some(wider) = wider {
                     Arc::make_mut(&mut cast.field).set_data_type(arrow_type(wider));
                     parts[0] = TypeInfo::new(arrow_type(wider), Origin::Declared);
                 }

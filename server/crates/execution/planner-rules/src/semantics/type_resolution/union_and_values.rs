@@ -136,14 +136,32 @@ fn widen(mut first: Operand<'_>, next: &ArrowType) -> bool {
     wide != own
 }
 
-/// Makes a column of the recursive term fail before it loses its last digits, if it is a product or a quotient.
-fn reject_underflow(mut next: Operand<'_>) {
+/// Makes the column `name` of the recursive term fail before it loses its last digits, if it is a product or a quotient of
+/// its own previous value. A product of other columns can be a rounding residue, such as the interest on a repaid balance.
+fn reject_underflow(mut next: Operand<'_>, name: &str) {
     if let Expr::ScalarFunction(call) = &mut *next.expr
         && let Some(&DecimalOperator(operator)) = DecimalOperator::of(&call.func)
         && matches!(operator, Arithmetic::Multiply | Arithmetic::Divide)
+        && call.args.iter().any(|factor| has_factor(factor, name))
     {
         let product = RecursiveProduct(operator).call(take(&mut call.args));
         next.wrap(decimal_type(RecursiveProduct::DIGITS), |_| product);
+    }
+}
+
+/// Returns whether `expr` is the column `name`, or a product or quotient of it.
+fn has_factor(expr: &Expr, name: &str) -> bool {
+    match expr {
+        Expr::Column(column) => column.name == name,
+        Expr::Cast(cast) => has_factor(&cast.expr, name),
+        Expr::Negative(inner) => has_factor(inner, name),
+        Expr::ScalarFunction(call) => {
+            matches!(
+                DecimalOperator::of(&call.func),
+                Some(&DecimalOperator(Arithmetic::Multiply | Arithmetic::Divide))
+            ) && call.args.iter().any(|factor| has_factor(factor, name))
+        }
+        _ => false,
     }
 }
 
@@ -248,7 +266,7 @@ impl TypeResolver {
             if first.origins[at] == Origin::Unconstrained
                 && digits_of(field.data_type()) == Some(RecursiveProduct::DIGITS)
             {
-                reject_underflow(next.operand(at));
+                reject_underflow(next.operand(at), field.name());
             }
             next.operand(at).cast(field.data_type());
         }
