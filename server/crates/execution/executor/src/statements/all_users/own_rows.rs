@@ -1,7 +1,7 @@
 //! Rejects an administrator's statement that would silently skip the other accounts' rows of a per-user table.
 //!
 //! Every statement is scoped to its caller, but an administrator's backfill, cleanup or export is usually meant for everyone.
-//! So is the write of a service that may impersonate users.
+//! So is the write or routine of a service that may impersonate users.
 //! `notice` covers the queries whose results can carry a notice.
 
 use std::collections::BTreeSet;
@@ -40,7 +40,7 @@ pub(crate) fn check(
     statement: &Statement,
 ) -> Result<(), Error> {
     if env.caller.role == Role::Service {
-        return check_service_write(env, prepared, statement);
+        return check_service(env, prepared, statement);
     }
     for id in unchosen_tables(env, prepared, statement)? {
         if has_other_owner(env, &id, |_| true)? {
@@ -103,13 +103,14 @@ fn has_new_column(table: &Table) -> bool {
             .is_some_and(|earlier| earlier < count)
 }
 
-/// Rejects a service's write if one of its [`per_user_tables`] would lack the rows of accounts that the service may impersonate.
-fn check_service_write(
+/// Rejects a service's write, or a query of its routine, if one of its [`per_user_tables`] would lack the rows of accounts that
+/// the service may impersonate.
+fn check_service(
     env: &StatementEnv<'_>,
     prepared: &Prepared,
     statement: &Statement,
 ) -> Result<(), Error> {
-    if statement.as_write().is_none() || has_scope(env) || env.caller.is_definer() {
+    if (statement.as_write().is_none() && env.caller.routine.is_none()) || has_scope(env) {
         return Ok(());
     }
     let catalog = env.catalog();
