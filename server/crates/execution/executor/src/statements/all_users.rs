@@ -2,6 +2,7 @@
 //!
 //! The job is part of the replicated state, so any node can start, await and cancel it. [`runner`] runs it.
 
+pub(crate) mod mixed_owners;
 pub(crate) mod notice;
 pub(crate) mod own_rows;
 pub(crate) mod owners;

@@ -34,6 +34,7 @@ use kalam_query_runtime::output::result::StatementResult;
 use kalam_sql::routine_results::RoutineResults;
 use kalam_sql::statement::{Statement, TableRef, Write};
 
+use super::all_users::mixed_owners;
 use super::all_users::own_rows::{self, KeyCheck, check_keys};
 use super::commit::{self, CommitUnit};
 pub(crate) use exclusive::{
@@ -145,6 +146,9 @@ async fn evaluate_write(
         .plan(&table, env.time_zone(), || compile(step.statement, &table))?;
     let (statement, def) = (step.statement, &table.def);
     let checks_keys = env.caller.role.is_admin() && !def.has_one_scope();
+    if checks_keys {
+        mixed_owners::check(env, statement, def)?;
+    }
     if checks_keys && !matches!(plan.kind, PlanKind::Insert(_)) {
         own_rows::check_key_exemption(env, def)?;
     }

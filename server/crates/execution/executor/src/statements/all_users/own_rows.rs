@@ -314,7 +314,7 @@ pub(crate) fn has_other_owner(
 }
 
 /// Returns whether the request can only mean the caller's own rows.
-fn has_chosen(env: &StatementEnv<'_>) -> bool {
+pub(super) fn has_chosen(env: &StatementEnv<'_>) -> bool {
     !env.caller.role.is_admin() || has_scope(env)
 }
 
@@ -327,7 +327,7 @@ fn has_scope(env: &StatementEnv<'_>) -> bool {
         || env.meta.settings.user_rows == Some(UserRowsSetting::Own)
 }
 
-fn account_has_chosen(env: &StatementEnv<'_>) -> Result<bool, Error> {
+pub(super) fn account_has_chosen(env: &StatementEnv<'_>) -> Result<bool, Error> {
     Ok(setting(env)? == Some(UserRowsSetting::Own))
 }
 

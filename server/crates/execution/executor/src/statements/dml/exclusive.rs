@@ -22,8 +22,8 @@ use kalam_sql::{ast, walk};
 
 use super::large_write::{self, LargeWrite};
 use super::{PendingResult, Step, run_one, target};
-use crate::statements::all_users::own_rows;
 use crate::statements::all_users::owners::{self, Owners};
+use crate::statements::all_users::{mixed_owners, own_rows};
 use crate::statements::routines::Reach;
 use crate::statements::routines::describe::plain_write;
 use crate::statements::schema_transaction;
@@ -156,6 +156,10 @@ pub(crate) async fn run_for(
     let (env, engine) = (&step.env, &step.env.state.engine);
     let write = plain_write(step)?.ok_or(Error::internal("expected a write of one table"))?;
     let (table, scope) = written_table(step, &write)?;
+    // Each part runs on behalf of one account, which would count as a choice of the owner.
+    if owners == Owners::AllAsAdministrator {
+        mixed_owners::check(env, &write, &table.def)?;
+    }
     // The main group of a cluster commits the transaction, and cannot store a record in a user's slot.
     let written = (table.def.number, &scope);
     let slots = RequestSlots::new(engine.node().cluster().is_none().then_some(written));
