@@ -153,8 +153,10 @@ impl Executor {
                 hint: Some("send BEGIN … COMMIT in one request".to_owned()),
             });
         }
-        let running = session.run(env, prepared, &self.cache, &self.open_transactions);
-        long_polls::write(env.input_bytes(), Box::pin(running)).await
+        let running = dispatch::pin_in_place(move || {
+            session.run(env, prepared, &self.cache, &self.open_transactions)
+        });
+        long_polls::write(env.input_bytes(), running).await
     }
 }
 
@@ -181,8 +183,10 @@ async fn run_unit(
     match &prepared.parsed.statement {
         Statement::Begin(modes) => {
             let modes = session.map_or(*modes, |session| session.modes(*modes));
-            let running = one_request::run(env, statements, index, modes, request, results);
-            return long_polls::write(request.0.sql.len(), Box::pin(running)).await;
+            let running = dispatch::pin_in_place(move || {
+                one_request::run(env, statements, index, modes, request, results)
+            });
+            return long_polls::write(request.0.sql.len(), running).await;
         }
         Statement::UseNamespace { name } => {
             // The session's schema transaction may have created the namespace.

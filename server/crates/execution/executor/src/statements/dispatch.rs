@@ -1,6 +1,7 @@
 //! Passes an autocommit statement to the module that executes it.
 
 use std::future::ready;
+use std::pin::Pin;
 
 use futures::FutureExt as _;
 use kalam_engine::cluster::BoxFuture;
@@ -35,6 +36,12 @@ pub(crate) async fn run(
         return Box::pin(run_as(env, user, prepared, statement, key)).await;
     }
     run_plain(env, prepared, statement, key).await
+}
+
+/// Creates a future directly on the heap. `Box::pin` would copy it from the stack, and a write's future has about 8 kB.
+#[inline]
+pub(crate) fn pin_in_place<F: Future>(create: impl FnOnce() -> F) -> Pin<Box<F>> {
+    Box::into_pin(Box::write(Box::new_uninit(), create()))
 }
 
 /// Runs a statement of a DO block in the block's schema transaction.
@@ -91,16 +98,14 @@ async fn run_plain(
         }
         (_, Statement::Call(call)) => {
             prepared.check_params(env.params)?;
-            let running: BoxFuture<'_, _> = Box::pin(routines::run_alone(
-                dml::Step::new(env.clone(), prepared),
-                call,
-                key,
-            ));
+            let running: BoxFuture<'_, _> = pin_in_place(|| {
+                routines::run_alone(dml::Step::new(env.clone(), prepared), call, key)
+            });
             long_polls::write(env.input_bytes(), running).await
         }
         (StatementKind::Write(_), _) => {
             prepared.check_params(env.params)?;
-            let write = Box::pin(dml::run_one(env, prepared, statement, key));
+            let write = pin_in_place(|| dml::run_one(env, prepared, statement, key));
             long_polls::write(env.input_bytes(), write).await
         }
         (_, Statement::UndoRun(..)) => {
