@@ -358,3 +358,25 @@ async fn an_error_names_its_entry_in_the_statement_log() {
     }
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_statement_log_has_the_failures_of_the_listener() {
+    let (node, _) = start(SETUP).await;
+    let (client, reader) = (connect(&node, "root").await, connect(&node, "root").await);
+    for (sql, expected) in [
+        ("selec secret", "(not parsed)"),
+        ("COPY missing FROM STDIN", "COPY missing FROM STDIN"),
+        (
+            "SET statement_timeout = 50; SELECT count(*) FROM generate_series(1, 100000000) g WHERE md5(g::text) = 'secret'",
+            "SELECT count(*) FROM generate_series(",
+        ),
+    ] {
+        let error = client.batch_execute(sql).await.unwrap_err();
+        let id = error.as_db_error().unwrap().file().unwrap();
+        let sql = format!("SELECT query FROM system.failed_statements WHERE request_id = '{id}'");
+        let query: String = reader.query_one(&sql, &[]).await.unwrap().get(0);
+        assert!(query.starts_with(expected), "{query}");
+        assert!(!query.contains("secret"), "{query}");
+    }
+    node.stop().await;
+}

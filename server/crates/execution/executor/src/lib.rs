@@ -49,6 +49,7 @@ pub use kalam_query_runtime::resources::fair_budget::RequestReservation;
 pub use kalam_query_runtime::resources::request_memory::RequestMemory;
 pub use kalam_query_runtime::resources::spill_directory::clear_spill_directory;
 pub use kalam_query_runtime::{Error, Limits};
+pub use kalam_routines::conditions::name_of as condition_name;
 pub use kalam_sql::RoundedParams;
 pub use kalam_sql::parse::backup::restore_time;
 pub use kalam_sql::parse::transaction::IsolationLevel;

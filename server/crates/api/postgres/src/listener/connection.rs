@@ -3,6 +3,7 @@
 mod call_executor;
 mod copy;
 mod extended_protocol;
+mod log_failures;
 mod portals;
 mod prepare;
 mod run_statement;
@@ -139,6 +140,7 @@ impl Connection {
                 if self.client.fatal.is_some() {
                     return;
                 }
+                let error = self.log_failure(None, error);
                 self.client.output().report(Severity::Error, error);
                 Box::pin(self.fail_transaction()).await;
                 self.is_skipping = true;

@@ -61,6 +61,11 @@ impl Error {
         error
     }
 
+    /// Returns the file field, which carries the id of the statement log's entry. psql shows a file only together with a line.
+    pub(crate) fn request_id_fields(id: String) -> [(u8, String); 2] {
+        [(b'F', id), (b'L', "0".to_owned())]
+    }
+
     #[must_use]
     pub(crate) fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.details.fields.push((b'H', hint.into()));

@@ -116,7 +116,8 @@ impl Connection {
             &prepared.statement.parameters,
             &bind.parameters,
             &Formats(bind.parameter_format_codes),
-        )?;
+        )
+        .map_err(|error| self.log_failure(Some(&*prepared.statement), error))?;
         let name = bind.portal_name.unwrap_or_default();
         if !name.is_empty() {
             if self.portals.named().contains_key(&name) {
@@ -220,14 +221,18 @@ impl Connection {
                 self.confirm_access("").await?;
                 rows
             }
-            None => self.open_portal(&mut portal, limit).await?,
+            None => self
+                .open_portal(&mut portal, limit)
+                .await
+                .map_err(|error| self.log_failure(Some(&*portal.prepared.statement), error))?,
         };
         let (columns, formats) = (Arc::clone(&rows.columns), &portal.formats);
         let sent = rows
             .send(&mut self.client, limit, |output, row| {
                 output.data_row(row, &columns, formats)
             })
-            .await?;
+            .await
+            .map_err(|error| self.log_failure(Some(&*portal.prepared.statement), error))?;
         if let Some(memory) = &mut portal.batch_memory {
             *memory = RequestReservation::default();
             *memory = self.client.retain_if_large(rows.batch_bytes())?;

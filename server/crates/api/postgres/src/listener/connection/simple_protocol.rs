@@ -33,7 +33,8 @@ impl Connection {
             Some(TemplateStatus::Valid) => match self.prepare(key).await {
                 Ok(statement) if is_shareable(&statement) => {
                     if let Some(values) = template::values(&literals, &statement.parameters) {
-                        return self.respond(&statement, &values, Position::Last).await;
+                        let sent = self.respond(&statement, &values, Position::Last).await;
+                        return sent.map_err(|error| self.log_failure(Some(&*statement), error));
                     }
                 }
                 Err(error) if TRANSIENT_CLASSES.contains(&&error.code[..2]) => return Err(error),
@@ -58,7 +59,8 @@ impl Connection {
             } else {
                 Position::BeforeOthers
             };
-            self.respond(statement, &[], position).await?;
+            let sent = self.respond(statement, &[], position).await;
+            sent.map_err(|error| self.log_failure(Some(statement), error))?;
         }
         Ok(())
     }

@@ -26,9 +26,8 @@ impl From<ServerError> for Error {
             fields.extend(error.details.map(|detail| (b'D', detail)));
         }
         fields.extend(error.fields.context.map(|context| (b'W', context)));
-        // The file field carries the id of the statement log's entry. psql shows a file only together with a line.
         if let Some(id) = error.fields.request_id {
-            fields.extend([(b'F', id), (b'L', "0".to_owned())]);
+            fields.extend(Self::request_id_fields(id));
         }
         // The hint for an unknown outcome recommends a request id, which this protocol does not have.
         fields.extend(
