@@ -33,7 +33,7 @@ pub(super) struct Reference {
     pub kind: ReferenceKind,
     /// Whether the reference is an item of a select list or of FROM, and has no alias.
     pub needs_alias: bool,
-    /// The number of levels of relations around the reference.
+    /// The number of levels of relations around the reference, or the level of the relation that qualifies it.
     pub depth: usize,
 }
 
@@ -47,6 +47,21 @@ pub(super) enum ReferenceKind {
     },
     /// A query of WITH, which is defined at this location.
     Cte(Location),
+    /// An aggregate or window function, which reads the rows of its query even if it names no column.
+    Aggregate,
+}
+
+/// The aggregate functions whose names do not end with `_agg`.
+const AGGREGATES: &str = "count sum avg min max any_value median approx_distinct every bool_and bool_or bit_and bit_or bit_xor \
+    stddev stddev_pop stddev_samp variance var_pop var_samp";
+
+fn is_aggregate(call: &ast::Function) -> bool {
+    let has_name =
+        |name: String| name.ends_with("_agg") || AGGREGATES.split(' ').any(|own| own == name);
+    call.over.is_some()
+        || call.filter.is_some()
+        || !call.within_group.is_empty()
+        || parts_of(&call.name).pop().is_some_and(has_name)
 }
 
 /// The result of the walk.
@@ -449,6 +464,9 @@ impl<'a> Finder<'a> {
                 let kind = ReferenceKind::Call { site, alias };
                 self.add(identifiers(&call.name), kind, needs_alias);
             }
+            Expr::Function(call) if is_aggregate(call) => {
+                self.add(identifiers(&call.name), ReferenceKind::Aggregate, false);
+            }
             Expr::CompoundFieldAccess { access_chain, .. } => {
                 for access in access_chain {
                     if let ast::AccessExpr::Dot(field) = access {
@@ -487,12 +505,20 @@ impl<'a> Finder<'a> {
         if self.is_recording
             && let Some(location) = names.peek().map(|first| location_of(first))
         {
+            let parts = Vec::from_iter(names.map(fold));
+            let relation = match (&kind, &parts[..]) {
+                (ReferenceKind::Name(_), [qualifier @ .., _]) if !qualifier.is_empty() => {
+                    self.relation(qualifier)
+                }
+                _ => None,
+            };
+            let depth = relation.map_or(self.levels.len(), |(depth, _)| depth);
             self.findings.references.push(Reference {
                 location,
-                parts: names.map(fold).collect(),
+                parts,
                 kind,
                 needs_alias,
-                depth: self.levels.len(),
+                depth,
             });
         }
     }

@@ -241,7 +241,9 @@ impl Compiler<'_> {
                 ReferenceKind::Call { site, alias } if kind != FragmentKind::CatalogCondition => {
                     Some(self.call(&reference.parts, *site, alias.clone(), cursor)?)
                 }
-                ReferenceKind::Call { .. } | ReferenceKind::Cte(_) => None,
+                ReferenceKind::Call { .. } | ReferenceKind::Cte(_) | ReferenceKind::Aggregate => {
+                    None
+                }
             };
             if let Some(source) = source {
                 let has_name = reference.needs_alias && !matches!(source, Source::Fields(_));
@@ -496,6 +498,9 @@ impl Compiler<'_> {
             ReferenceKind::Cte(_) => format!(
                 "the WITH query `{name}` as an argument of the stored function `{function}` in this statement"
             ),
+            ReferenceKind::Aggregate => format!(
+                "`{name}` as an argument of the stored function `{function}` in this statement"
+            ),
             ReferenceKind::Name(_) => format!(
                 "the column `{name}` as an argument of the stored function `{function}` in this statement"
             ),
@@ -516,7 +521,9 @@ impl Compiler<'_> {
             ReferenceKind::Name(Meaning::Column { depth } | Meaning::Undecided { depth }) => {
                 depth <= call.depth
             }
-            ReferenceKind::Name(Meaning::Variable(_)) => reference.depth <= call.depth,
+            ReferenceKind::Name(Meaning::Variable(_)) | ReferenceKind::Aggregate => {
+                reference.depth <= call.depth
+            }
             ReferenceKind::Cte(definition) => definition < call.location,
             ReferenceKind::Call { .. } => false,
         }
