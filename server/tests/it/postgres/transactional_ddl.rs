@@ -365,7 +365,6 @@ async fn the_statement_log_has_the_failures_of_the_listener() {
     let (client, reader) = (connect(&node, "root").await, connect(&node, "root").await);
     for (sql, expected) in [
         ("selec secret", "(not parsed)"),
-        ("COPY missing FROM STDIN", "COPY missing FROM STDIN"),
         (
             "SET statement_timeout = 50; SELECT count(*) FROM generate_series(1, 100000000) g WHERE md5(g::text) = 'secret'",
             "SELECT count(*) FROM generate_series(",
@@ -378,5 +377,13 @@ async fn the_statement_log_has_the_failures_of_the_listener() {
         assert!(query.starts_with(expected), "{query}");
         assert!(!query.contains("secret"), "{query}");
     }
+    let copy = "COPY t (n) FROM STDIN";
+    let mut importer = PgClient::open(&node, "root").await;
+    let response = importer.copy_in(copy, "secret\n", 9).await;
+    assert_eq!(response["error"]["sqlstate"], "22P02", "{response}");
+    let sql = "SELECT query, error FROM system.failed_statements WHERE query LIKE 'COPY%'";
+    let entry = reader.query_one(sql, &[]).await.unwrap();
+    assert_eq!(entry.get::<_, &str>(0), copy);
+    assert!(!entry.get::<_, &str>(1).contains("secret"));
     node.stop().await;
 }
