@@ -1,4 +1,4 @@
-//! What the statements of a READ COMMITTED transaction see after it has written a row.
+//! Tests the visibility of concurrent commits in a READ COMMITTED transaction that has written a row.
 
 use serde_json::json;
 

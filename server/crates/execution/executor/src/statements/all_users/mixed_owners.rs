@@ -1,6 +1,6 @@
 //! Rejects a write to a per-user table that reads `all_users`.
 //!
-//! A written row belongs to the account for which the write runs, whoever owns its source. Such a write would therefore give
+//! A written row belongs to the account for which the write runs, not to the owner of its source. Such a write would therefore give
 //! every user's rows to the administrator, or to each account.
 
 use std::ops::ControlFlow;
